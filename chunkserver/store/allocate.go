@@ -27,8 +27,8 @@ const (
 // allocateAheadLocked allocates the next step if rec is a streamed write that enters it. A failure
 // costs only speed, and the write itself finds any fault of the disk. appendMu is held, and the log
 // is a file of its own, without a footer.
-func (st *openLog) allocateAheadLocked(rec *record) {
-	x, d := st.x, st.r.disk
+func (o *openLog) allocateAheadLocked(rec *record) {
+	x, d := o.x, o.r.disk
 	step := (rec.off + rec.len - 1) / allocStep * allocStep // where the step of its last byte begins
 	if rec.payloadLen < allocMinWrite || rec.off != x.length || rec.off > step || step == 0 || x.end+rec.len < allocStep {
 		return
@@ -37,12 +37,12 @@ func (st *openLog) allocateAheadLocked(rec *record) {
 		return
 	}
 	n := step + allocStep - rec.off
-	if errors.Is(vfs.Allocate(st.log.f, x.end, n), errors.ErrUnsupported) {
+	if errors.Is(vfs.Allocate(o.log.f, x.end, n), errors.ErrUnsupported) {
 		return
 	}
-	st.preallocEnd = max(st.preallocEnd, x.end+n)
-	st.r.allocated.Store(true)
-	st.r.keepPrealloc()
+	o.preallocEnd = max(o.preallocEnd, x.end+n)
+	o.r.allocated.Store(true)
+	o.r.keepPrealloc()
 }
 
 // freeAllocated frees the blocks ahead of a disk's logs, and reports whether there may have been

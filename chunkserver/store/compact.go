@@ -30,9 +30,9 @@ func (x *index) scattered(size int64) bool {
 
 // compactIfWorthwhile queues a compaction if more than half of the log is overwritten, or if its
 // extents are tiny; appendMu is held.
-func (st *openLog) compactIfWorthwhile() {
-	if x := st.x; st.r.overwritten.Load() > x.end/2 || x.scattered(tinyExtent) {
-		st.r.wantCompaction(x.end)
+func (o *openLog) compactIfWorthwhile() {
+	if x := o.x; o.r.overwritten.Load() > x.end/2 || x.scattered(tinyExtent) {
+		o.r.wantCompaction(x.end)
 	}
 }
 
@@ -44,16 +44,16 @@ func (s *Store) CompactIdle() {
 	s.mu.Unlock()
 	for _, r := range open {
 		r.openMu.Lock()
-		st := r.open
+		o := r.open
 		r.openMu.Unlock()
-		if st == nil {
+		if o == nil {
 			continue
 		}
-		st.mu.Lock()
-		idle := st.x.lastSeq == st.idleCheckSeq
-		st.idleCheckSeq = st.x.lastSeq
-		end, scattered := st.x.end, st.corrupt == nil && st.x.scattered(smallExtent)
-		st.mu.Unlock()
+		o.mu.Lock()
+		idle := o.x.lastSeq == o.idleCheckSeq
+		o.idleCheckSeq = o.x.lastSeq
+		end, scattered := o.x.end, o.corrupt == nil && o.x.scattered(smallExtent)
+		o.mu.Unlock()
 		if idle && scattered {
 			r.wantCompaction(end)
 		}
@@ -218,19 +218,19 @@ type rewriteOptions struct {
 var errUncommitted = errors.New("merged mutations are not committed")
 
 func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return err
 	}
 	defer r.release()
-	if !st.compactMu.TryLock() {
+	if !o.compactMu.TryLock() {
 		return dfserr.Errorf(dfserr.ErrBusy, "chunk %v is being compacted", r.id)
 	}
-	defer st.compactMu.Unlock()
+	defer o.compactMu.Unlock()
 	if err := r.onDisk().failed(); err != nil {
 		return err
 	}
-	src, err := st.newSource(0, true, how.speculative)
+	src, err := o.newSource(0, true, how.speculative)
 	if err != nil {
 		return err
 	}
@@ -246,15 +246,15 @@ func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := st.compactInto(ctx, b, src); err != nil {
+	if err := o.compactInto(ctx, b, src); err != nil {
 		if abandonErr := b.abandon(); abandonErr != nil {
 			r.s.logger.Warn("cannot remove unfinished compaction", "chunk", r.id, "error", abandonErr)
 		}
-		st.markCorruptIf(src.log, err)
+		o.markCorruptIf(src.log, err)
 		return err
 	}
-	if st.hasReleased(src.pins) { // the new log has their states, and a move has emptied the queue
-		st.compactIfReleased()
+	if o.hasReleased(src.pins) { // the new log has their states, and a move has emptied the queue
+		o.compactIfReleased()
 	}
 	if how.fetch != nil && src.lostBytes > 0 {
 		r.s.logger.Error("snapshots have lost bytes that were corrupt on every replica; 'dfs fsck -includeSnapshots' names the files",
@@ -293,7 +293,7 @@ func (e *placementError) Error() string { return e.err.Error() }
 func (e *placementError) Unwrap() error { return e.err }
 
 // compactInto fills the builder's log and installs it.
-func (st *openLog) compactInto(ctx context.Context, b *builder, src *source) error {
+func (o *openLog) compactInto(ctx context.Context, b *builder, src *source) error {
 	for {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -310,14 +310,14 @@ func (st *openLog) compactInto(ctx context.Context, b *builder, src *source) err
 		}
 	}
 	for range catchUpRounds {
-		st.mu.RLock()
-		behind := st.x.lastSeq > b.x.lastSeq
-		st.mu.RUnlock()
+		o.mu.RLock()
+		behind := o.x.lastSeq > b.x.lastSeq
+		o.mu.RUnlock()
 		if !behind {
 			break
 		}
 		copied := b.x.end
-		if err := st.catchUp(b, src); err != nil {
+		if err := o.catchUp(b, src); err != nil {
 			return err
 		}
 		if b.x.end-copied < catchUpEnough {
@@ -327,22 +327,22 @@ func (st *openLog) compactInto(ctx context.Context, b *builder, src *source) err
 	if err := b.sync(); err != nil {
 		return err
 	}
-	st.appendMu.Lock()
-	defer st.appendMu.Unlock()
-	if err := errors.Join(ctx.Err(), st.checkIntact()); err != nil {
+	o.appendMu.Lock()
+	defer o.appendMu.Unlock()
+	if err := errors.Join(ctx.Err(), o.checkIntact()); err != nil {
 		return err
 	}
-	st.mu.RLock()
-	committed := st.x.committed
-	st.mu.RUnlock()
+	o.mu.RLock()
+	committed := o.x.committed
+	o.mu.RUnlock()
 	if committed < src.committed {
 		return errUncommitted
 	}
 	durable := b.x.end
-	if err := st.catchUp(b, src); err != nil {
+	if err := o.catchUp(b, src); err != nil {
 		return err
 	}
-	if err := b.configure(st.x.version, st.x.pins); err != nil {
+	if err := b.configure(o.x.version, o.x.pins); err != nil {
 		return err
 	}
 	if b.x.end > durable {
@@ -350,21 +350,21 @@ func (st *openLog) compactInto(ctx context.Context, b *builder, src *source) err
 			return err
 		}
 	}
-	return st.installLocked(b)
+	return o.installLocked(b)
 }
 
 // catchUp copies the mutations that b lacks. It returns ErrBusy if the log was replaced or rolled
 // back since src was created.
-func (st *openLog) catchUp(b *builder, src *source) error {
-	tail, err := st.newSource(b.x.lastSeq, false, false)
+func (o *openLog) catchUp(b *builder, src *source) error {
+	tail, err := o.newSource(b.x.lastSeq, false, false)
 	if err == nil {
 		defer tail.close()
 	}
-	st.mu.RLock()
-	changed, version, pins := st.log != src.log || st.drops != src.drops, st.x.version, st.x.pins
-	st.mu.RUnlock()
+	o.mu.RLock()
+	changed, version, pins := o.log != src.log || o.drops != src.drops, o.x.version, o.x.pins
+	o.mu.RUnlock()
 	if changed {
-		return dfserr.Errorf(dfserr.ErrBusy, "chunk %v: log was changed during compaction", st.r.id)
+		return dfserr.Errorf(dfserr.ErrBusy, "chunk %v: log was changed during compaction", o.r.id)
 	}
 	if err != nil {
 		return err

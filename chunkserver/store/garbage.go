@@ -51,7 +51,7 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 	if s.refreshGarbage(r, maxVersion, keep) {
 		return nil
 	}
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if errors.Is(err, dfserr.ErrDiskFailed) && r.OnFailedDisk() {
 		r.abandon()
 		return nil
@@ -60,12 +60,12 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 		return err
 	}
 	defer r.release()
-	st.appendMu.Lock() // keeps the version from changing
-	defer st.appendMu.Unlock()
-	if err := st.usable(); err != nil {
+	o.appendMu.Lock() // keeps the version from changing
+	defer o.appendMu.Unlock()
+	if err := o.usable(); err != nil {
 		return err
 	}
-	if v := st.x.version; v > maxVersion {
+	if v := o.x.version; v > maxVersion {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "discard chunk %v: it has version %d, above %d", id, v, maxVersion)
 	}
 	s.mu.Lock()

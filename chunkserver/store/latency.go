@@ -30,35 +30,35 @@ type latencies struct {
 }
 
 // median returns the median latency, or 0 without samples.
-func (t *latencies) median() time.Duration {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return dfs.UsualTime(t.last)
+func (l *latencies) median() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return dfs.UsualTime(l.last)
 }
 
-func (t *latencies) addLocked() {
-	t.last = append(t.last, max(time.Microsecond, time.Since(t.begunAt)))
-	t.last = t.last[max(0, len(t.last)-latencySamples):]
+func (l *latencies) addLocked() {
+	l.last = append(l.last, max(time.Microsecond, time.Since(l.begunAt)))
+	l.last = l.last[max(0, len(l.last)-latencySamples):]
 }
 
 // begin reports whether a probe may start. If one is still running, its time so far counts as a
 // sample, so that a hung disk is slow too.
-func (t *latencies) begin() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.begunAt.IsZero() {
-		t.addLocked()
+func (l *latencies) begin() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.begunAt.IsZero() {
+		l.addLocked()
 		return false
 	}
-	t.begunAt = time.Now()
+	l.begunAt = time.Now()
 	return true
 }
 
-func (t *latencies) end() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.addLocked()
-	t.begunAt = time.Time{}
+func (l *latencies) end() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.addLocked()
+	l.begunAt = time.Time{}
 }
 
 // ProbeDisks makes each disk write, sync and read back one block in the background. A disk that

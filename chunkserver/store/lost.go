@@ -85,16 +85,16 @@ func (s *source) isPresent(e *extent, off, end int64) bool {
 // CheckAsOf returns ErrStateLost if the log lacks the chunk's state in the snapshot with index
 // asOf, or a part of it. It reads only the pieces that have the checksum of a lost one.
 func (r *Replica) CheckAsOf(asOf dfs.Index) error {
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return err
 	}
 	defer r.release()
-	at, err := st.locate(asOf, 0, dfs.MaxChunkSize, nil)
+	at, err := o.locate(asOf, 0, dfs.MaxChunkSize, nil)
 	if err != nil {
 		return err
 	}
-	defer st.releaseLog(at.log)
+	defer o.releaseLog(at.log)
 	for i, e := range at.extents {
 		if len(e.crcs) != 1 || e.crcs[0] != lostCRC(e.recEnd-e.recOff) { // a lost piece has a record of its own
 			continue

@@ -588,27 +588,27 @@ func punch(f vfs.File, off, n int64) error {
 }
 
 // unpackLocked durably copies a packed log into the replica's own file; appendMu is held.
-func (st *openLog) unpackLocked() error {
-	if st.r.packed.Load() == nil {
+func (o *openLog) unpackLocked() error {
+	if o.r.packed.Load() == nil {
 		return nil
 	}
-	err := st.copyOut()
-	if errors.Is(err, dfserr.ErrNoSpace) && st.r.disk.packs.sweep() == nil { // the sweep may have freed space
-		err = st.copyOut()
+	err := o.copyOut()
+	if errors.Is(err, dfserr.ErrNoSpace) && o.r.disk.packs.sweep() == nil { // the sweep may have freed space
+		err = o.copyOut()
 	}
 	return err
 }
 
 // copyOut makes one attempt to unpack the log.
-func (st *openLog) copyOut() error {
-	r, d := st.r, st.r.disk
-	log := make([]byte, st.x.end)
-	if readFull(st.log.f, log, 0) != nil { // zero the unreadable blocks, which then fail their checksums: the rest may be needed, or be overwritten
-		for off := int64(0); off < st.x.end; off += dfs.BlockSize {
-			block := log[off:min(off+dfs.BlockSize, st.x.end)]
-			err := readFull(st.log.f, block, off)
+func (o *openLog) copyOut() error {
+	r, d := o.r, o.r.disk
+	log := make([]byte, o.x.end)
+	if readFull(o.log.f, log, 0) != nil { // zero the unreadable blocks, which then fail their checksums: the rest may be needed, or be overwritten
+		for off := int64(0); off < o.x.end; off += dfs.BlockSize {
+			block := log[off:min(off+dfs.BlockSize, o.x.end)]
+			err := readFull(o.log.f, block, off)
 			if err != nil { // retry once: the packed copy is wiped afterwards, so a passing error would lose data
-				err = readFull(st.log.f, block, off)
+				err = readFull(o.log.f, block, off)
 			}
 			if vfs.IsTransient(err) {
 				return d.classify("read "+packsDir, err)
@@ -632,13 +632,13 @@ func (st *openLog) copyOut() error {
 	if err := d.putInPlace(tmp, r.id); err != nil {
 		return errors.Join(err, f.Close())
 	}
-	st.mu.Lock()
-	old := st.log
-	st.log = newLogFile(f, old.head)
-	st.mu.Unlock()
-	st.footer, st.dirDirty, st.preMark = false, false, -1
-	r.setBytes(st.x.end)
-	st.leavePack()
+	o.mu.Lock()
+	old := o.log
+	o.log = newLogFile(f, old.head)
+	o.mu.Unlock()
+	o.footer, o.dirDirty, o.preMark = false, false, -1
+	r.setBytes(o.x.end)
+	o.leavePack()
 	if err := old.release(); err != nil {
 		r.s.logger.Warn("cannot close log in pack", "chunk", r.id, "error", err)
 	}
@@ -650,8 +650,8 @@ func (st *openLog) copyOut() error {
 func (r *Replica) Packed() bool { return r.packed.Load() != nil }
 
 // leavePack records that the replica has its own durable file; appendMu is held.
-func (st *openLog) leavePack() {
-	if e := st.r.packed.Swap(nil); e != nil {
-		st.r.disk.packs.scheduleWipe(e, false)
+func (o *openLog) leavePack() {
+	if e := o.r.packed.Swap(nil); e != nil {
+		o.r.disk.packs.scheduleWipe(e, false)
 	}
 }

@@ -22,34 +22,34 @@ type located struct {
 
 // locate finds [off, off+n) in the state of snapshot asOf, or in the present if asOf is 0. It
 // appends the extents to buf.
-func (st *openLog) locate(asOf dfs.Index, off, n int64, buf []extent) (located, error) {
-	st.mu.RLock()
-	if err := st.checkIntactLocked(); err != nil {
-		st.mu.RUnlock()
+func (o *openLog) locate(asOf dfs.Index, off, n int64, buf []extent) (located, error) {
+	o.mu.RLock()
+	if err := o.checkIntactLocked(); err != nil {
+		o.mu.RUnlock()
 		return located{}, err
 	}
-	x, log := st.x, st.log.acquire()
+	x, log := o.x, o.log.acquire()
 	if asOf == 0 || dfs.Index(x.newest) < asOf {
-		defer st.mu.RUnlock()
+		defer o.mu.RUnlock()
 		return located{x.seen(off, n), log, x.extents.overlapping(buf, off, off+n)}, nil
 	}
-	version, drops, end := x.version, st.drops, x.end
+	version, drops, end := x.version, o.drops, x.end
 	for _, s := range x.pinned {
 		if dfs.Index(s.last) < asOf && asOf <= dfs.Index(s.next) {
 			end = s.end
 		}
 	}
-	st.mu.RUnlock()
-	t, err := st.timeline(log, drops, end, asOf)
+	o.mu.RUnlock()
+	t, err := o.timeline(log, drops, end, asOf)
 	if err != nil {
-		st.releaseLog(log)
+		o.releaseLog(log)
 		return located{}, err
 	}
 	past := t.state(asOf)
 	if len(past) == 0 {
-		st.releaseLog(log)
+		o.releaseLog(log)
 		return located{}, dfserr.Errorf(dfserr.ErrStateLost, "chunk %v as of index %d: no pin has kept that state from being merged with later writes",
-			st.r.id, asOf)
+			o.r.id, asOf)
 	}
 	// Nothing in the state is uncommitted: a primary orders mutations of a later version only after
 	// its activation has given every replica the whole log.
@@ -93,24 +93,24 @@ func visible(layers []layer, list []extent, off, end int64) []extent {
 }
 
 // releaseLog drops a reader's reference, which closes a log that was replaced meanwhile.
-func (st *openLog) releaseLog(log *logFile) {
+func (o *openLog) releaseLog(log *logFile) {
 	if err := log.release(); err != nil {
-		st.r.s.logger.Warn("cannot close replica log", "chunk", st.r.id, "error", err)
+		o.r.s.logger.Warn("cannot close replica log", "chunk", o.r.id, "error", err)
 	}
 }
 
 // LengthAsOf returns the chunk's length in the snapshot with index asOf, including mutations that
 // are not known to be committed. It returns ErrStateLost if the log no longer has that state.
 func (r *Replica) LengthAsOf(asOf dfs.Index) (int64, error) {
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return 0, err
 	}
 	defer r.release()
-	at, err := st.locate(asOf, 0, 0, nil)
+	at, err := o.locate(asOf, 0, 0, nil)
 	if err != nil {
 		return 0, err
 	}
-	st.releaseLog(at.log)
+	o.releaseLog(at.log)
 	return at.Length, nil
 }

@@ -45,16 +45,16 @@ func (r *Replica) PlanAsOf(asOf dfs.Index, off, n int64) (*Plan, error) {
 	if !dfs.CheckRange(off, n, dfs.MaxChunkSize) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunk %v: plan of %d+%d", r.id, off, n)
 	}
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return nil, err
 	}
 	defer r.release()
-	at, err := st.locate(asOf, off, n, nil)
+	at, err := o.locate(asOf, off, n, nil)
 	if err != nil {
 		return nil, err
 	}
-	defer st.releaseLog(at.log)
+	defer o.releaseLog(at.log)
 	p := &Plan{Seen: at.Seen, Log: at.log.head.nonce}
 	extents, end := at.extents, max(off, min(off+n, at.Length))
 	if len(extents) > MaxPlanExtents {
@@ -94,18 +94,18 @@ func (p *Plan) Trim(off, n int64) {
 
 // log returns the bytes of the replica's log.
 func (r *Replica) log() ([]byte, error) {
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return nil, err
 	}
 	defer r.release()
-	st.mu.RLock()
-	defer st.mu.RUnlock()
-	if err := st.usable(); err != nil {
+	o.mu.RLock()
+	defer o.mu.RUnlock()
+	if err := o.usable(); err != nil {
 		return nil, err
 	}
-	b := make([]byte, st.x.end)
-	return b, readFull(st.log.f, b, 0)
+	b := make([]byte, o.x.end)
+	return b, readFull(o.log.f, b, 0)
 }
 
 // OpenDirect opens the log that a Plan named, for reading by another process. The caller closes it.

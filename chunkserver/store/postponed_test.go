@@ -49,13 +49,13 @@ func TestReleasedSpaceReturnsAfterTheLogWasBusy(t *testing.T) {
 	fsys, opts := smallDisk(t)
 	s := openStore(t, fsys, opts)
 	r, _ := addLayers(t, s, testChunk, 2)
-	st, err := r.acquire()
+	o, err := r.acquire()
 	must(t, err)
 	defer r.release()
-	st.compactMu.Lock() // as by a repair that then fails
+	o.compactMu.Lock() // as by a repair that then fails
 	must(t, r.SetVersion(100))
 	s.wg.Wait()
-	st.compactMu.Unlock()
+	o.compactMu.Unlock()
 	s.RetryPostponed()
 	s.wg.Wait()
 	if layers := r.DiskBytes() / layeredChunk; layers != 1 || len(s.disks[0].postponed) > 0 {

@@ -27,23 +27,23 @@ const (
 
 // preallocateLocked extends the preallocation if needed. A sync calls it first, and so makes the
 // zeros durable with the appended records. appendMu is held.
-func (st *openLog) preallocateLocked() error {
-	x, d := st.x, st.r.disk
+func (o *openLog) preallocateLocked() error {
+	x, d := o.x, o.r.disk
 	fresh := x.end - x.synced
-	if st.footer || fresh > maxSmallSync {
-		st.smallSyncs = 0
+	if o.footer || fresh > maxSmallSync {
+		o.smallSyncs = 0
 		return nil
 	}
-	if st.smallSyncs++; st.smallSyncs < preallocAfterSyncs {
+	if o.smallSyncs++; o.smallSyncs < preallocAfterSyncs {
 		return nil
 	}
-	if st.r.allocated.Swap(false) { // those blocks lie beyond the file's length, so they save a sync nothing
-		if err := st.truncateLocked(); err != nil {
-			return d.markFailed("truncate the preallocation of "+chunkFile(st.r.id), err)
+	if o.r.allocated.Swap(false) { // those blocks lie beyond the file's length, so they save a sync nothing
+		if err := o.truncateLocked(); err != nil {
+			return d.markFailed("truncate the preallocation of "+chunkFile(o.r.id), err)
 		}
 	}
-	st.r.keepPrealloc()
-	from := max(x.end, st.preallocEnd)
+	o.r.keepPrealloc()
+	from := max(x.end, o.preallocEnd)
 	if from-x.end >= fresh { // the next append is probably as long as the last
 		return nil
 	}
@@ -51,38 +51,38 @@ func (st *openLog) preallocateLocked() error {
 	err := d.tryAllocate(n * zeroPage)
 	if err == nil {
 		zeros := make([]byte, zeroPage)
-		if _, err = st.log.f.WriteVAt(slices.Repeat([][]byte{zeros}, int(n)), from); err != nil {
-			err = d.writeFailed("preallocate "+chunkFile(st.r.id), err, st.truncateLocked())
+		if _, err = o.log.f.WriteVAt(slices.Repeat([][]byte{zeros}, int(n)), from); err != nil {
+			err = d.writeFailed("preallocate "+chunkFile(o.r.id), err, o.truncateLocked())
 		}
 	}
 	if errors.Is(err, dfserr.ErrNoSpace) {
-		st.smallSyncs = 0 // do without, and try again a few syncs later
+		o.smallSyncs = 0 // do without, and try again a few syncs later
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	st.preallocEnd = from + n*zeroPage
-	st.r.setBytes(st.preallocEnd)
+	o.preallocEnd = from + n*zeroPage
+	o.r.setBytes(o.preallocEnd)
 	return nil
 }
 
 // truncateLocked truncates the file at the end of the log; appendMu is held.
-func (st *openLog) truncateLocked() error {
-	st.preallocEnd = 0
-	st.r.setBytes(st.x.end)
-	return st.log.f.Truncate(st.x.end)
+func (o *openLog) truncateLocked() error {
+	o.preallocEnd = 0
+	o.r.setBytes(o.x.end)
+	return o.log.f.Truncate(o.x.end)
 }
 
 // trimPreallocLocked frees any preallocation; appendMu is held. If a crash undoes that, the next
 // open repeats it.
-func (st *openLog) trimPreallocLocked() error {
-	st.smallSyncs = 0
-	if st.preallocEnd <= st.x.end {
+func (o *openLog) trimPreallocLocked() error {
+	o.smallSyncs = 0
+	if o.preallocEnd <= o.x.end {
 		return nil
 	}
-	if err := st.truncateLocked(); err != nil {
-		return st.r.disk.markFailed("truncate the preallocation of "+chunkFile(st.r.id), err)
+	if err := o.truncateLocked(); err != nil {
+		return o.r.disk.markFailed("truncate the preallocation of "+chunkFile(o.r.id), err)
 	}
 	return nil
 }
@@ -123,15 +123,15 @@ func (s *Store) trimPrealloc(list []*Replica) {
 // trimPrealloc frees the preallocation of an open log. Closing a log has already done so.
 func (r *Replica) trimPrealloc() error {
 	r.openMu.Lock()
-	st := r.open
+	o := r.open
 	r.openMu.Unlock()
-	if st == nil {
+	if o == nil {
 		return nil
 	}
-	st.appendMu.Lock()
-	defer st.appendMu.Unlock()
-	if st.checkIntact() != nil || r.disk.failed() != nil {
+	o.appendMu.Lock()
+	defer o.appendMu.Unlock()
+	if o.checkIntact() != nil || r.disk.failed() != nil {
 		return nil
 	}
-	return st.trimPreallocLocked()
+	return o.trimPreallocLocked()
 }

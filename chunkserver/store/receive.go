@@ -192,27 +192,27 @@ func (rc *Receiver) record(rec *record, payload []byte) error {
 // appendTail appends a mutation unless the replica already has it. Its version may be lower than
 // the replica's.
 func (rc *Receiver) appendTail(rec *record, payload []byte) error {
-	st, err := rc.r.acquire()
+	o, err := rc.r.acquire()
 	if err != nil {
 		return err
 	}
 	defer rc.r.release()
-	st.appendMu.Lock()
-	defer st.appendMu.Unlock()
-	if err := st.checkIntact(); err != nil {
+	o.appendMu.Lock()
+	defer o.appendMu.Unlock()
+	if err := o.checkIntact(); err != nil {
 		return err
 	}
-	if rec.seq <= st.x.lastSeq {
+	if rec.seq <= o.x.lastSeq {
 		return nil
 	}
-	if rec.version > st.x.version {
-		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %v: copied mutation of version %d, replica has %d", rc.id, rec.version, st.x.version)
+	if rec.version > o.x.version {
+		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %v: copied mutation of version %d, replica has %d", rc.id, rec.version, o.x.version)
 	}
 	var data [][]byte
 	if len(payload) > 0 {
 		data = [][]byte{payload}
 	}
-	return st.appendMutation(rec, data)
+	return o.appendMutation(rec, data)
 }
 
 // Commit ends the copy, and makes the replica durable and visible. The stream must be complete
@@ -242,7 +242,7 @@ func (rc *Receiver) Commit() (*Replica, error) {
 }
 
 func (rc *Receiver) commitTail() error {
-	st, err := rc.r.acquire()
+	o, err := rc.r.acquire()
 	if err != nil {
 		return err
 	}
@@ -250,7 +250,7 @@ func (rc *Receiver) commitTail() error {
 	if err := rc.r.SetCommitted(rc.end.committed); err != nil {
 		return err
 	}
-	return st.sync(syncFile)
+	return o.sync(syncFile)
 }
 
 func (rc *Receiver) commitWhole() error {
@@ -262,7 +262,7 @@ func (rc *Receiver) commitWhole() error {
 	if rc.r == nil {
 		return rc.commitNew()
 	}
-	st, err := rc.r.acquire()
+	o, err := rc.r.acquire()
 	if errors.Is(err, dfserr.ErrNotExist) {
 		return dfserr.Errorf(dfserr.ErrBusy, "replica of chunk %v was deleted in the meantime", rc.id)
 	}
@@ -273,23 +273,23 @@ func (rc *Receiver) commitWhole() error {
 		return err
 	}
 	defer rc.r.release()
-	st.appendMu.Lock()
-	defer st.appendMu.Unlock()
-	if err := st.usable(); err != nil {
+	o.appendMu.Lock()
+	defer o.appendMu.Unlock()
+	if err := o.usable(); err != nil {
 		return err
 	}
-	if v := st.x.lastMutationVersion(); v > x.version {
+	if v := o.x.lastMutationVersion(); v > x.version {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %v: copy of version %d over mutations of version %d", rc.id, x.version, v)
 	}
-	if v := st.x.version; v > x.version {
-		if err := rc.b.configure(v, x.pins.with(st.x.pins)); err != nil {
+	if v := o.x.version; v > x.version {
+		if err := rc.b.configure(v, x.pins.with(o.x.pins)); err != nil {
 			return err
 		}
 	}
 	if err := rc.b.sync(); err != nil {
 		return err
 	}
-	return st.installLocked(rc.b)
+	return o.installLocked(rc.b)
 }
 
 // commitNew installs the copy when there is no replica, or none whose log can be opened.
@@ -326,23 +326,23 @@ func (rc *Receiver) commitNew() error {
 	if old.d != rc.d {
 		old.drop(rc.id)
 	}
-	st := newOpenLog(r, rc.b.log, rc.b.x)
+	o := newOpenLog(r, rc.b.log, rc.b.x)
 	rc.b.log = nil // the replica owns it now
-	r.setBytes(st.x.end)
-	st.appendMu.Lock()
-	defer st.appendMu.Unlock()
-	st.leavePack()
-	if err := st.markSyncedLocked(st.x.end, st.x.lastSeq); err != nil {
-		st.shutdownLocked(err)
+	r.setBytes(o.x.end)
+	o.appendMu.Lock()
+	defer o.appendMu.Unlock()
+	o.leavePack()
+	if err := o.markSyncedLocked(o.x.end, o.x.lastSeq); err != nil {
+		o.shutdownLocked(err)
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		st.shutdownLocked(dfserr.ErrClosed)
+		o.shutdownLocked(dfserr.ErrClosed)
 		return dfserr.Errorf(dfserr.ErrClosed, "store")
 	}
-	r.open = st
+	r.open = o
 	s.putLocked(r) // copying[id] has kept other calls from creating one
 	s.open = append(s.open, r)
 	rc.r = r

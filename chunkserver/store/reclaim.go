@@ -35,12 +35,12 @@ const (
 
 // updateOverwritten records how many bytes a compaction would free: none for a corrupt log, which
 // it cannot read. The caller holds mu and appendMu, or has not shared the log yet.
-func (st *openLog) updateOverwritten() {
-	n := st.x.garbage()
-	if st.corrupt != nil {
+func (o *openLog) updateOverwritten() {
+	n := o.x.garbage()
+	if o.corrupt != nil {
 		n = 0
 	}
-	r := st.r
+	r := o.r
 	if before := r.overwritten.Swap(max(1, n)); before >= minOverwritten || n < minOverwritten {
 		return
 	}

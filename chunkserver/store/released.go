@@ -17,10 +17,10 @@ const releasedShare = 8
 
 // compactIfReleased queues a compaction if enough of the log is garbage. If one is running, it may
 // have kept the released bytes, so another follows.
-func (st *openLog) compactIfReleased() {
-	st.mu.RLock()
-	r, d, end := st.r, st.r.disk, st.x.end
-	st.mu.RUnlock()
+func (o *openLog) compactIfReleased() {
+	o.mu.RLock()
+	r, d, end := o.r, o.r.disk, o.x.end
+	o.mu.RUnlock()
 	garbage := r.overwritten.Load()
 	if garbage <= max(end/criticalSpaceShare, dfs.BlockSize) || garbage <= end/releasedShare && d.shortage() == 0 {
 		return
@@ -32,10 +32,10 @@ func (st *openLog) compactIfReleased() {
 }
 
 // hasReleased reports whether the log lacks one of the given pins.
-func (st *openLog) hasReleased(pins pinSet) bool {
-	st.mu.RLock()
-	defer st.mu.RUnlock()
-	return !st.x.pins.includes(pins)
+func (o *openLog) hasReleased(pins pinSet) bool {
+	o.mu.RLock()
+	defer o.mu.RUnlock()
+	return !o.x.pins.includes(pins)
 }
 
 // Release is for a replica that has left its configuration, and so gets no SetVersion. pins are
@@ -46,24 +46,24 @@ func (r *Replica) Release(v dfs.Version, pins []dfs.Index) error {
 	if !r.onDisk().hasHadPins() { // so the log need not be opened
 		return nil
 	}
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return err
 	}
 	defer r.release()
-	st.appendMu.Lock()
-	defer st.appendMu.Unlock()
-	if err := st.checkIntact(); err != nil {
+	o.appendMu.Lock()
+	defer o.appendMu.Unlock()
+	if err := o.checkIntact(); err != nil {
 		return err
 	}
-	x := st.x
+	x := o.x
 	// Pins above the replica's version need only its present state.
 	kept := slices.DeleteFunc(pinSet{}.with(pins), func(pin dfs.Index) bool { return pin == 0 || pin > dfs.Index(x.version) })
 	if x.version >= v || kept.includes(x.pins) {
 		return nil
 	}
 	rec, payload := kept.record(x.version, x.lastSeq)
-	return st.appendPinsLocked(&rec, payload, kept)
+	return o.appendPinsLocked(&rec, payload, kept)
 }
 
 // hasHadPins reports whether any log on the disk has ever had a pin.
@@ -118,8 +118,8 @@ func (r *Replica) checkReleased() {
 	if r.onDisk().failed() != nil || r.Discarded() {
 		return
 	}
-	if st, err := r.acquire(); err == nil { // otherwise it is deleted, or the scrubber reports it
-		st.compactIfReleased()
+	if o, err := r.acquire(); err == nil { // otherwise it is deleted, or the scrubber reports it
+		o.compactIfReleased()
 		r.release()
 	}
 }

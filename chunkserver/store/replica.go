@@ -126,9 +126,9 @@ type openLog struct {
 }
 
 func newOpenLog(r *Replica, log *logFile, x *index) *openLog {
-	st := &openLog{r: r, log: log, x: x, preMark: -1}
-	st.updateOverwritten()
-	return st
+	o := &openLog{r: r, log: log, x: x, preMark: -1}
+	o.updateOverwritten()
+	return o
 }
 
 // acquire keeps the replica's log open until release, and opens it first when it is closed.
@@ -149,14 +149,14 @@ func (r *Replica) acquire() (*openLog, error) {
 		return nil, err
 	}
 	r.openMu.Lock()
-	st := r.open
-	if st == nil {
+	o := r.open
+	if o == nil {
 		r.closedClean = false
-		if st, err = r.openLocked(); err == nil {
-			r.open = st
+		if o, err = r.openLocked(); err == nil {
+			r.open = o
 			if !r.s.opened(r) {
 				r.open = nil
-				err = errors.Join(dfserr.Errorf(dfserr.ErrClosed, "store"), st.shutdown(false, dfserr.ErrClosed))
+				err = errors.Join(dfserr.Errorf(dfserr.ErrClosed, "store"), o.shutdown(false, dfserr.ErrClosed))
 			}
 		}
 	}
@@ -166,7 +166,7 @@ func (r *Replica) acquire() (*openLog, error) {
 		return nil, err
 	}
 	r.s.evict()
-	return st, nil
+	return o, nil
 }
 
 // durable reports whether there is nothing to sync, without opening a log that is closed for that.
@@ -343,12 +343,12 @@ func (r *Replica) openLocked() (*openLog, error) {
 		}
 		return nil, err
 	}
-	st := newOpenLog(r, rec.log, rec.x)
-	st.footer = rec.footer
-	st.dirDirty = rec.x.synced <= fileHeaderSize || e == nil && d.packs.has(r.id)
+	o := newOpenLog(r, rec.log, rec.x)
+	o.footer = rec.footer
+	o.dirDirty = rec.x.synced <= fileHeaderSize || e == nil && d.packs.has(r.id)
 	if rec.corrupt != nil {
-		st.corrupt, st.structural = rec.corrupt, true
-		st.updateOverwritten()
+		o.corrupt, o.structural = rec.corrupt, true
+		o.updateOverwritten()
 		r.s.logger.Error("replica is corrupt and quarantined", "chunk", r.id, "disk", d.Name, "error", rec.corrupt)
 	}
 	if rec.tornAt >= 0 && d.failed() == nil {
@@ -366,7 +366,7 @@ func (r *Replica) openLocked() (*openLog, error) {
 		}
 		r.setBytes(rec.tornAt)
 	}
-	return st, nil
+	return o, nil
 }
 
 // removeIncomplete removes a log whose creation was undone by a crash, or whose wiping from a pack
@@ -384,95 +384,95 @@ func (r *Replica) removeIncomplete(cause error) error {
 
 // shutdown closes the log. With clean set it first syncs the log, unless it is corrupt, and writes
 // an index footer, so that the next open need not scan the log. Calls in progress fail with why.
-func (st *openLog) shutdown(clean bool, why error) error {
-	st.syncMu.Lock()
-	defer st.syncMu.Unlock()
-	st.appendMu.Lock()
-	defer st.appendMu.Unlock()
-	if st.ended != nil {
+func (o *openLog) shutdown(clean bool, why error) error {
+	o.syncMu.Lock()
+	defer o.syncMu.Unlock()
+	o.appendMu.Lock()
+	defer o.appendMu.Unlock()
+	if o.ended != nil {
 		return nil
 	}
 	var err error
-	if clean && st.corrupt == nil && st.r.disk.failed() == nil {
-		err = st.writeFooterLocked()
-		st.closedClean = err == nil
+	if clean && o.corrupt == nil && o.r.disk.failed() == nil {
+		err = o.writeFooterLocked()
+		o.closedClean = err == nil
 	}
-	st.shutdownLocked(why)
+	o.shutdownLocked(why)
 	return err
 }
 
 // shutdownLocked closes the log without writing; appendMu is held.
-func (st *openLog) shutdownLocked(why error) {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	if st.ended != nil {
+func (o *openLog) shutdownLocked(why error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.ended != nil {
 		return
 	}
-	st.ended = why
-	st.r.s.timelines.remove(st)
-	if err := st.log.release(); err != nil {
-		st.r.s.logger.Warn("cannot close replica log", "chunk", st.r.id, "error", err)
+	o.ended = why
+	o.r.s.timelines.remove(o)
+	if err := o.log.release(); err != nil {
+		o.r.s.logger.Warn("cannot close replica log", "chunk", o.r.id, "error", err)
 	}
 }
 
 // writeFooterLocked makes the log durable and puts an index footer after it; syncMu and appendMu
 // are held.
-func (st *openLog) writeFooterLocked() error {
-	d, x := st.r.disk, st.x
-	if st.footer {
+func (o *openLog) writeFooterLocked() error {
+	d, x := o.r.disk, o.x
+	if o.footer {
 		return nil
 	}
-	if err := st.trimPreallocLocked(); err != nil { // recovery expects the footer at the end of the file
+	if err := o.trimPreallocLocked(); err != nil { // recovery expects the footer at the end of the file
 		return err
 	}
-	if x.dirtyEnd <= x.synced && st.preMark == x.synced {
+	if x.dirtyEnd <= x.synced && o.preMark == x.synced {
 		// Only a mark follows what is durable. The footer takes its place.
-		st.mu.Lock()
-		x.end, x.chain = st.preMark, st.preChain
-		st.mu.Unlock()
+		o.mu.Lock()
+		x.end, x.chain = o.preMark, o.preChain
+		o.mu.Unlock()
 	}
-	if x.end > x.synced || st.dirDirty {
-		if err := st.log.f.Sync(); err != nil {
-			return d.markFailed("sync "+chunkFile(st.r.id), err)
+	if x.end > x.synced || o.dirDirty {
+		if err := o.log.f.Sync(); err != nil {
+			return d.markFailed("sync "+chunkFile(o.r.id), err)
 		}
-		if err := st.syncDirLocked(); err != nil {
+		if err := o.syncDirLocked(); err != nil {
 			return err
 		}
 	}
-	st.mu.RLock()
+	o.mu.RLock()
 	payload, ok := x.encodeFooter()
-	st.mu.RUnlock()
+	o.mu.RUnlock()
 	if !ok {
 		return nil
 	}
 	t := trailer{
 		end: x.end, footerLen: int64(len(payload)), chain: x.chain, newest: x.storedNewest(),
-		footerCRC: dfs.UpdateCRC(st.log.seed, payload),
+		footerCRC: dfs.UpdateCRC(o.log.seed, payload),
 	}
 	if free, err := d.freeBeyond(d.reserved()); err != nil || free < t.footerLen {
 		return err // the next open will scan the log
 	}
-	last := t.encode(nil, st.log.seed)
-	if _, err := st.log.f.WriteVAt([][]byte{payload, last}, x.end); err != nil {
-		err = d.writeFailed("write index footer of "+chunkFile(st.r.id), err, st.truncateLocked())
+	last := t.encode(nil, o.log.seed)
+	if _, err := o.log.f.WriteVAt([][]byte{payload, last}, x.end); err != nil {
+		err = d.writeFailed("write index footer of "+chunkFile(o.r.id), err, o.truncateLocked())
 		if errors.Is(err, dfserr.ErrNoSpace) {
 			return nil
 		}
 		return err
 	}
-	st.r.setBytes(x.end + int64(len(payload)+len(last)))
+	o.r.setBytes(x.end + int64(len(payload)+len(last)))
 	return nil
 }
 
 // syncDirLocked makes the directory entry durable if it may not be; appendMu is held.
-func (st *openLog) syncDirLocked() error {
-	if !st.dirDirty || planted.Bug("the directory of a replica is not synced") {
+func (o *openLog) syncDirLocked() error {
+	if !o.dirDirty || planted.Bug("the directory of a replica is not synced") {
 		return nil
 	}
-	if err := st.r.disk.syncChunkDir(st.r.id); err != nil {
+	if err := o.r.disk.syncChunkDir(o.r.id); err != nil {
 		return err
 	}
-	st.dirDirty = false
+	o.dirDirty = false
 	return nil
 }
 
@@ -492,60 +492,60 @@ func (d *disk) writeFailed(what string, err, undo error) error {
 
 // usable returns why the log can neither be read nor written, nil when it can; mu or appendMu is
 // held.
-func (st *openLog) usable() error { return st.ended }
+func (o *openLog) usable() error { return o.ended }
 
 // checkIntact is like usable, but also refuses a log with structural damage.
-func (st *openLog) checkIntact() error {
-	st.mu.RLock()
-	defer st.mu.RUnlock()
-	return st.checkIntactLocked()
+func (o *openLog) checkIntact() error {
+	o.mu.RLock()
+	defer o.mu.RUnlock()
+	return o.checkIntactLocked()
 }
 
-func (st *openLog) checkIntactLocked() error {
-	if st.ended != nil {
-		return st.ended
+func (o *openLog) checkIntactLocked() error {
+	if o.ended != nil {
+		return o.ended
 	}
-	if st.structural {
-		return st.corrupt
+	if o.structural {
+		return o.corrupt
 	}
 	return nil
 }
 
 // markCorrupt records corruption that a read has found.
-func (st *openLog) markCorrupt(log *logFile, err error, structural bool) {
-	st.mu.Lock()
-	first, d := false, st.r.disk
-	if st.log == log && (st.corrupt == nil || structural && !st.structural) {
-		st.corrupt, st.structural, first = err, structural, true
-		st.r.overwritten.Store(1) // a compaction would fail
+func (o *openLog) markCorrupt(log *logFile, err error, structural bool) {
+	o.mu.Lock()
+	first, d := false, o.r.disk
+	if o.log == log && (o.corrupt == nil || structural && !o.structural) {
+		o.corrupt, o.structural, first = err, structural, true
+		o.r.overwritten.Store(1) // a compaction would fail
 	}
-	st.mu.Unlock()
+	o.mu.Unlock()
 	if first {
-		st.r.s.logger.Error("replica is corrupt", "chunk", st.r.id, "disk", d.Name, "error", err)
+		o.r.s.logger.Error("replica is corrupt", "chunk", o.r.id, "disk", d.Name, "error", err)
 	}
 }
 
 // State describes the replica. For a corrupt one it describes the intact part of the log.
 func (r *Replica) State() (State, error) {
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return State{}, err
 	}
 	defer r.release()
-	st.mu.RLock()
-	defer st.mu.RUnlock()
-	if err := st.usable(); err != nil {
+	o.mu.RLock()
+	defer o.mu.RUnlock()
+	if err := o.usable(); err != nil {
 		return State{}, err
 	}
-	x := st.x
+	x := o.x
 	state := State{
 		Version: x.version, LastSeq: x.lastSeq, BaseSeq: x.baseSeq, Epochs: slices.Clone(x.epochs),
 		Committed: x.committed, Length: x.length, CommittedLength: x.committedLength, TruncVersion: x.truncVersion,
 		Pins: slices.Clone(x.pins), Synced: x.syncedSeq, DiskBytes: r.bytes.Load(), Disk: r.disk.Name,
 		CopyBytes: x.end - max(0, x.garbage()),
 	}
-	if st.corrupt != nil {
-		state.Corrupt, state.Structural, state.CorruptReason = true, st.structural, st.corrupt.Error()
+	if o.corrupt != nil {
+		state.Corrupt, state.Structural, state.CorruptReason = true, o.structural, o.corrupt.Error()
 	}
 	return state, nil
 }
@@ -553,17 +553,17 @@ func (r *Replica) State() (State, error) {
 // LookupRequest reports whether a writer's request is in the log, and returns its offset in the
 // chunk and its seq. It returns ErrDuplicate if the request is too old to be known (WriterWindow).
 func (r *Replica) LookupRequest(writer, request uint64) (off int64, seq dfs.Seq, found bool, err error) {
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return 0, 0, false, err
 	}
 	defer r.release()
-	st.mu.RLock()
-	defer st.mu.RUnlock()
-	if err := st.checkIntactLocked(); err != nil {
+	o.mu.RLock()
+	defer o.mu.RUnlock()
+	if err := o.checkIntactLocked(); err != nil {
 		return 0, 0, false, err
 	}
-	d, found, err := st.x.writers.get(writer, request)
+	d, found, err := o.x.writers.get(writer, request)
 	if err != nil {
 		return 0, 0, false, dfserr.Errorf(dfserr.ErrDuplicate, "chunk %v: %v", r.id, err)
 	}
@@ -573,31 +573,31 @@ func (r *Replica) LookupRequest(writer, request uint64) (off int64, seq dfs.Seq,
 // Lacks reports whether a writer's request is certainly not in the log. If in doubt it returns
 // false.
 func (r *Replica) Lacks(writer, request uint64) bool {
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return false
 	}
 	defer r.release()
-	st.mu.RLock()
-	defer st.mu.RUnlock()
-	return st.checkIntactLocked() == nil && st.x.writers.lacks(writer, request)
+	o.mu.RLock()
+	defer o.mu.RUnlock()
+	return o.checkIntactLocked() == nil && o.x.writers.lacks(writer, request)
 }
 
 // SetCommitted records that every replica of the configuration has the mutations up to seq. The
 // commit point never decreases, and never passes the end of the log.
 func (r *Replica) SetCommitted(seq dfs.Seq) error {
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return err
 	}
 	defer r.release()
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	if err := st.usable(); err != nil {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if err := o.usable(); err != nil {
 		return err
 	}
-	st.x.setCommitted(seq)
-	st.updateOverwritten() // reclaimSpace may have skipped the log while it had uncommitted mutations
+	o.x.setCommitted(seq)
+	o.updateOverwritten() // reclaimSpace may have skipped the log while it had uncommitted mutations
 	return nil
 }
 
@@ -605,15 +605,15 @@ func (r *Replica) SetCommitted(seq dfs.Seq) error {
 // not known to be committed, 0 when there is none. A read that must not see uncommitted bytes uses
 // ReadResult.DirtyUpTo, which belongs to the same instant as the bytes.
 func (r *Replica) DirtyUpTo(off, n int64) (dfs.Seq, error) {
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return 0, err
 	}
 	defer r.release()
-	st.mu.RLock()
-	defer st.mu.RUnlock()
-	if err := st.checkIntactLocked(); err != nil {
+	o.mu.RLock()
+	defer o.mu.RUnlock()
+	if err := o.checkIntactLocked(); err != nil {
 		return 0, err
 	}
-	return st.x.dirtyUpTo(off, off+n), nil
+	return o.x.dirtyUpTo(off, off+n), nil
 }

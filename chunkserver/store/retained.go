@@ -24,28 +24,28 @@ type Retention struct {
 // Retained measures what the pins of the last SetVersion keep. It scans the log at most once, and
 // shares that scan with reads of snapshots. Its errors are those of ReadAt.
 func (r *Replica) Retained() (Retention, error) {
-	st, err := r.acquire()
+	o, err := r.acquire()
 	if err != nil {
 		return Retention{}, err
 	}
 	defer r.release()
-	st.mu.RLock()
-	if err := st.checkIntactLocked(); err != nil {
-		st.mu.RUnlock()
+	o.mu.RLock()
+	if err := o.checkIntactLocked(); err != nil {
+		o.mu.RUnlock()
 		return Retention{}, err
 	}
-	x, log, drops := st.x, st.log.acquire(), st.drops
+	x, log, drops := o.x, o.log.acquire(), o.drops
 	pins, end, layered := x.pins, x.end, x.pins.between(0, x.newest)
 	out := Retention{Alone: make(map[dfs.Index]int64, len(pins)), Present: x.extents.live}
-	st.mu.RUnlock()
-	defer st.releaseLog(log)
+	o.mu.RUnlock()
+	defer o.releaseLog(log)
 	for _, pin := range pins {
 		out.Alone[pin] = 0
 	}
 	if !layered {
 		return out, nil
 	}
-	t, err := st.timeline(log, drops, end, allVersions)
+	t, err := o.timeline(log, drops, end, allVersions)
 	if err != nil {
 		return Retention{}, err
 	}

@@ -25,10 +25,10 @@ const allVersions = dfs.Index(math.MaxUint64)
 // timeline returns a timeline with the state of snapshot asOf, which the records before end must
 // contain. It scans only the part of the log that the cached timeline lacks. log, drops and end
 // must belong to one instant.
-func (st *openLog) timeline(log *logFile, drops int, end int64, asOf dfs.Index) (*timeline, error) {
-	cache := &st.r.s.timelines
+func (o *openLog) timeline(log *logFile, drops int, end int64, asOf dfs.Index) (*timeline, error) {
+	cache := &o.r.s.timelines
 	cached := func() (t *timeline, enough bool) {
-		if t = cache.get(st); t == nil || t.drops != drops {
+		if t = cache.get(o); t == nil || t.drops != drops {
 			return &timeline{layers: make([]layer, 1), end: fileHeaderSize, drops: drops}, false
 		}
 		return t, t.end >= end || dfs.Index(t.layers[len(t.layers)-1].last) >= asOf
@@ -36,21 +36,21 @@ func (st *openLog) timeline(log *logFile, drops int, end int64, asOf dfs.Index) 
 	if t, enough := cached(); enough {
 		return t, nil
 	}
-	st.timelineMu.Lock()
-	defer st.timelineMu.Unlock()
+	o.timelineMu.Lock()
+	defer o.timelineMu.Unlock()
 	t, enough := cached()
 	if enough {
 		return t, nil
 	}
 	t, err := t.extend(log, end)
 	if err != nil {
-		st.markCorruptIf(log, err)
+		o.markCorruptIf(log, err)
 		return nil, err
 	}
-	st.mu.RLock()
-	defer st.mu.RUnlock()
-	if st.ended == nil && st.drops == drops {
-		cache.put(st, t)
+	o.mu.RLock()
+	defer o.mu.RUnlock()
+	if o.ended == nil && o.drops == drops {
+		cache.put(o, t)
 	}
 	return t, nil
 }
@@ -112,39 +112,39 @@ type timelineCache struct {
 }
 
 type cachedTimeline struct {
-	st     *openLog
+	open   *openLog
 	t      *timeline
 	memory int64
 }
 
 // get returns the timeline of a log, or nil.
-func (c *timelineCache) get(st *openLog) *timeline {
+func (c *timelineCache) get(o *openLog) *timeline {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.byLog.Use(st).t
+	return c.byLog.Use(o).t
 }
 
 // put replaces the timeline of a log, and evicts others to stay within the limit.
-func (c *timelineCache) put(st *openLog, t *timeline) {
+func (c *timelineCache) put(o *openLog, t *timeline) {
 	memory := t.memory()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.removeLocked(st)
+	c.removeLocked(o)
 	for c.memory+memory > c.limit && c.byLog.Len() > 0 {
-		c.removeLocked(c.byLog.Oldest().st)
+		c.removeLocked(c.byLog.Oldest().open)
 	}
-	c.byLog.Put(st, cachedTimeline{st, t, memory})
+	c.byLog.Put(o, cachedTimeline{o, t, memory})
 	c.memory += memory
 }
 
 // remove drops the timeline of a log that was closed or replaced.
-func (c *timelineCache) remove(st *openLog) {
+func (c *timelineCache) remove(o *openLog) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.removeLocked(st)
+	c.removeLocked(o)
 }
 
-func (c *timelineCache) removeLocked(st *openLog) {
-	c.memory -= c.byLog.Peek(st).memory
-	c.byLog.Delete(st)
+func (c *timelineCache) removeLocked(o *openLog) {
+	c.memory -= c.byLog.Peek(o).memory
+	c.byLog.Delete(o)
 }

@@ -51,111 +51,111 @@ func NewContents(leases Leases) *Contents {
 }
 
 // Made starts tracking a file that was just created through a write handle.
-func (t *Contents) Made(inode dfs.InodeID, handle any) {
-	if lease := t.leases.Serial(inode); lease != 0 {
-		t.add(&content{inode: inode, creator: handle, lease: lease})
+func (c *Contents) Made(inode dfs.InodeID, handle any) {
+	if lease := c.leases.Serial(inode); lease != 0 {
+		c.add(&content{inode: inode, creator: handle, lease: lease})
 	}
 }
 
 // put caches a file's bytes as of a data version.
-func (t *Contents) put(inode dfs.InodeID, dataVersion uint64, data []byte) {
-	t.add(&content{inode: inode, dataVersion: dataVersion, data: data})
+func (c *Contents) put(inode dfs.InodeID, dataVersion uint64, data []byte) {
+	c.add(&content{inode: inode, dataVersion: dataVersion, data: data})
 }
 
-func (t *Contents) add(e *content) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if old := t.files.Peek(e.inode); old != nil {
-		t.dropLocked(old)
+func (c *Contents) add(e *content) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if old := c.files.Peek(e.inode); old != nil {
+		c.dropLocked(old)
 	}
-	t.files.Put(e.inode, e)
-	t.growLocked(contentCost + int64(len(e.data)))
+	c.files.Put(e.inode, e)
+	c.growLocked(contentCost + int64(len(e.data)))
 }
 
 // has reports whether a file has an entry, valid or not.
-func (t *Contents) has(inode dfs.InodeID) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.files.Peek(inode) != nil
+func (c *Contents) has(inode dfs.InodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.files.Peek(inode) != nil
 }
 
 // valid reports whether an entry still matches the file.
-func (t *Contents) valid(e *content) bool {
+func (c *Contents) valid(e *content) bool {
 	if e.dataVersion != 0 {
-		return e.dataVersion == t.leases.DataVersion(e.inode)
+		return e.dataVersion == c.leases.DataVersion(e.inode)
 	}
-	return e.lease == t.leases.Serial(e.inode)
+	return e.lease == c.leases.Serial(e.inode)
 }
 
 // growLocked accounts for n more bytes, and evicts the least recently used entries beyond the
 // limit.
-func (t *Contents) growLocked(n int64) {
-	for t.bytes += n; t.bytes > contentsMax; {
-		t.dropLocked(t.files.Oldest())
+func (c *Contents) growLocked(n int64) {
+	for c.bytes += n; c.bytes > contentsMax; {
+		c.dropLocked(c.files.Oldest())
 	}
 }
 
 // Drop invalidates a file that has changed or is about to.
-func (t *Contents) Drop(inode dfs.InodeID) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if e := t.files.Peek(inode); e != nil {
-		t.dropLocked(e)
+func (c *Contents) Drop(inode dfs.InodeID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e := c.files.Peek(inode); e != nil {
+		c.dropLocked(e)
 	}
 }
 
-func (t *Contents) dropLocked(e *content) {
-	t.files.Delete(e.inode)
-	t.bytes -= contentCost + int64(len(e.data))
+func (c *Contents) dropLocked(e *content) {
+	c.files.Delete(e.inode)
+	c.bytes -= contentCost + int64(len(e.data))
 }
 
 // Writing announces a write. It drops the entry unless the creating handle writes at its end.
-func (t *Contents) Writing(inode dfs.InodeID, handle any, off int64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if e := t.files.Peek(inode); e != nil && (e.creator != handle || off != int64(len(e.data))) {
-		t.dropLocked(e)
+func (c *Contents) Writing(inode dfs.InodeID, handle any, off int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e := c.files.Peek(inode); e != nil && (e.creator != handle || off != int64(len(e.data))) {
+		c.dropLocked(e)
 	}
 }
 
 // Wrote adds p to the entry after the write has returned to the application.
-func (t *Contents) Wrote(inode dfs.InodeID, handle any, off int64, p []byte) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	e := t.files.Peek(inode)
+func (c *Contents) Wrote(inode dfs.InodeID, handle any, off int64, p []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.files.Peek(inode)
 	if e == nil {
 		return
 	}
 	if e.creator != handle || off != int64(len(e.data)) || off+int64(len(p)) > contentMax {
-		t.dropLocked(e)
+		c.dropLocked(e)
 		return
 	}
 	e.data = append(e.data, p...)
-	t.growLocked(int64(len(p)))
+	c.growLocked(int64(len(p)))
 }
 
 // Closed records the close of a handle. If it created the file, the entry stays only if ok says
 // that all its writes were replicated.
-func (t *Contents) Closed(inode dfs.InodeID, handle any, ok bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if e := t.files.Peek(inode); e != nil && e.creator == handle {
+func (c *Contents) Closed(inode dfs.InodeID, handle any, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e := c.files.Peek(inode); e != nil && e.creator == handle {
 		if e.creator = nil; !ok {
-			t.dropLocked(e)
+			c.dropLocked(e)
 		}
 	}
 }
 
 // Read copies cached bytes from off on. ok is false on a cache miss. A short count comes with
 // io.EOF.
-func (t *Contents) Read(inode dfs.InodeID, p []byte, off int64) (n int, err error, ok bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	e := t.files.Peek(inode)
-	if e == nil || !t.valid(e) {
+func (c *Contents) Read(inode dfs.InodeID, p []byte, off int64) (n int, err error, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.files.Peek(inode)
+	if e == nil || !c.valid(e) {
 		return 0, nil, false
 	}
-	t.files.Use(inode)
+	c.files.Use(inode)
 	if off < int64(len(e.data)) {
 		n = copy(p, e.data[off:])
 	}

@@ -28,8 +28,8 @@ type Abandoned struct {
 }
 
 // lastUnfenced returns the number of the latest write that may still take effect, or 0.
-func (g *Abandoned) lastUnfenced() uint64 {
-	fenced, writes := g.fenced.Load(), g.writes.Load()
+func (a *Abandoned) lastUnfenced() uint64 {
+	fenced, writes := a.fenced.Load(), a.writes.Load()
 	if writes == fenced {
 		return 0
 	}
@@ -37,32 +37,32 @@ func (g *Abandoned) lastUnfenced() uint64 {
 }
 
 // markFenced records that the first n writes are fenced.
-func (g *Abandoned) markFenced(n uint64) {
-	for old := g.fenced.Load(); old < n && !g.fenced.CompareAndSwap(old, n); old = g.fenced.Load() {
+func (a *Abandoned) markFenced(n uint64) {
+	for old := a.fenced.Load(); old < n && !a.fenced.CompareAndSwap(old, n); old = a.fenced.Load() {
 	}
 }
 
 // pendingCalls returns the abandoned RPCs that may still be applied.
-func (g *Abandoned) pendingCalls() []masters.Abandoned {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return slices.Clone(g.calls)
+func (a *Abandoned) pendingCalls() []masters.Abandoned {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Clone(a.calls)
 }
 
 // Write records an abandoned chunk write.
-func (g *Abandoned) Write() { g.writes.Add(1) }
+func (a *Abandoned) Write() { a.writes.Add(1) }
 
 // Call records an abandoned RPC to the leader.
-func (g *Abandoned) Call(call masters.Abandoned) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.calls = append(g.calls[max(0, len(g.calls)-dfs.ReplyWindow):], call)
+func (a *Abandoned) Call(call masters.Abandoned) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.calls = append(a.calls[max(0, len(a.calls)-dfs.ReplyWindow):], call)
 }
 
-func (g *Abandoned) remove(call masters.Abandoned) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.calls = slices.DeleteFunc(g.calls, func(c masters.Abandoned) bool { return c == call })
+func (a *Abandoned) remove(call masters.Abandoned) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.calls = slices.DeleteFunc(a.calls, func(c masters.Abandoned) bool { return c == call })
 }
 
 // noopLock returns a lock with a fresh owner, so that unlocking it changes nothing.

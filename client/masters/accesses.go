@@ -36,46 +36,46 @@ func newAccesses(m *Conn) *Accesses {
 }
 
 // Add records that an inode's content was read at the given time.
-func (q *Accesses) Add(inode dfs.InodeID, at time.Time) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.stopped || len(q.times) >= maxAccesses {
+func (a *Accesses) Add(inode dfs.InodeID, at time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.stopped || len(a.times) >= maxAccesses {
 		return
 	}
-	q.times[inode] = max(q.times[inode], at.UnixNano())
-	if !q.running {
-		q.running = true
-		q.m.wg.Go(q.work)
+	a.times[inode] = max(a.times[inode], at.UnixNano())
+	if !a.running {
+		a.running = true
+		a.m.wg.Go(a.work)
 	}
 }
 
 // At returns the inode's unreported access time, or the zero time if there is none.
-func (q *Accesses) At(inode dfs.InodeID) time.Time {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if ns, ok := q.times[inode]; ok {
+func (a *Accesses) At(inode dfs.InodeID) time.Time {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if ns, ok := a.times[inode]; ok {
 		return time.Unix(0, ns)
 	}
 	return time.Time{}
 }
 
 // work reports access times until none are left.
-func (q *Accesses) work() {
+func (a *Accesses) work() {
 	for {
 		timer := time.NewTimer(accessDelay)
 		select {
 		case <-timer.C:
-		case <-q.m.ctx.Done():
+		case <-a.m.ctx.Done():
 			timer.Stop()
 			return
 		}
-		if err := q.report(q.m.ctx); err != nil {
-			q.m.cfg.Logger.Debug("cannot report access times to the master", "error", err)
+		if err := a.report(a.m.ctx); err != nil {
+			a.m.cfg.Logger.Debug("cannot report access times to the master", "error", err)
 		}
-		q.mu.Lock()
-		q.running = len(q.times) > 0
-		running := q.running
-		q.mu.Unlock()
+		a.mu.Lock()
+		a.running = len(a.times) > 0
+		running := a.running
+		a.mu.Unlock()
 		if !running {
 			return
 		}
@@ -83,16 +83,16 @@ func (q *Accesses) work() {
 }
 
 // report sends all buffered access times to the leader.
-func (q *Accesses) report(ctx context.Context) error {
+func (a *Accesses) report(ctx context.Context) error {
 	select {
-	case q.reporting <- struct{}{}:
-		defer func() { <-q.reporting }()
+	case a.reporting <- struct{}{}:
+		defer func() { <-a.reporting }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	q.mu.Lock()
-	times := maps.Clone(q.times)
-	q.mu.Unlock()
+	a.mu.Lock()
+	times := maps.Clone(a.times)
+	a.mu.Unlock()
 	for len(times) > 0 {
 		req := &dfsv1.AccessedRequest{}
 		for inode, ns := range times {
@@ -102,27 +102,27 @@ func (q *Accesses) report(ctx context.Context) error {
 			req.Accesses = append(req.Accesses, &dfsv1.Access{Inode: uint64(inode), AtNs: ns})
 			delete(times, inode)
 		}
-		if err := q.reportBatch(ctx, req); err != nil {
+		if err := a.reportBatch(ctx, req); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (q *Accesses) reportBatch(ctx context.Context, req *dfsv1.AccessedRequest) error {
-	req.Session = q.m.SessionID()
-	_, err := Ask(ctx, q.m, Committed, dfsv1.MasterClient.Accessed, req) // the leader may not know the files yet
+func (a *Accesses) reportBatch(ctx context.Context, req *dfsv1.AccessedRequest) error {
+	req.Session = a.m.SessionID()
+	_, err := Ask(ctx, a.m, Committed, dfsv1.MasterClient.Accessed, req) // the leader may not know the files yet
 	if err != nil && (!Refused(err) || errors.Is(err, dfserr.ErrClosed)) {
 		return err // the next report retries these
 	}
-	if q.m.cache != nil {
-		q.m.cache.Accessed(req.GetAccesses()) // keep cached attributes current
+	if a.m.cache != nil {
+		a.m.cache.Accessed(req.GetAccesses()) // keep cached attributes current
 	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for _, a := range req.GetAccesses() {
-		if inode := dfs.InodeID(a.GetInode()); q.times[inode] == a.GetAtNs() {
-			delete(q.times, inode)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, access := range req.GetAccesses() {
+		if inode := dfs.InodeID(access.GetInode()); a.times[inode] == access.GetAtNs() {
+			delete(a.times, inode)
 		}
 	}
 	return nil
@@ -130,17 +130,17 @@ func (q *Accesses) reportBatch(ctx context.Context, req *dfsv1.AccessedRequest) 
 
 // Drop discards the buffered access time of an inode whose atime is about to be set, and waits for
 // any report in progress that may contain it.
-func (q *Accesses) Drop(ctx context.Context, inode dfs.InodeID) error {
-	q.mu.Lock()
-	_, ok := q.times[inode]
-	delete(q.times, inode)
-	q.mu.Unlock()
+func (a *Accesses) Drop(ctx context.Context, inode dfs.InodeID) error {
+	a.mu.Lock()
+	_, ok := a.times[inode]
+	delete(a.times, inode)
+	a.mu.Unlock()
 	if !ok {
 		return nil
 	}
 	select {
-	case q.reporting <- struct{}{}:
-		<-q.reporting
+	case a.reporting <- struct{}{}:
+		<-a.reporting
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -148,15 +148,15 @@ func (q *Accesses) Drop(ctx context.Context, inode dfs.InodeID) error {
 }
 
 // Stop rejects further access times, and reports the buffered ones before ctx ends.
-func (q *Accesses) Stop(ctx context.Context) {
-	q.mu.Lock()
-	q.stopped = true
-	none := len(q.times) == 0
-	q.mu.Unlock()
+func (a *Accesses) Stop(ctx context.Context) {
+	a.mu.Lock()
+	a.stopped = true
+	none := len(a.times) == 0
+	a.mu.Unlock()
 	if none {
 		return
 	}
-	if err := q.report(ctx); err != nil {
-		q.m.cfg.Logger.Debug("cannot report access times to the master", "error", err)
+	if err := a.report(ctx); err != nil {
+		a.m.cfg.Logger.Debug("cannot report access times to the master", "error", err)
 	}
 }

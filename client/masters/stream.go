@@ -106,7 +106,7 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error
 		m.markFailed(chosen, err)
 		return err
 	}
-	k := &stream{
+	st := &stream{
 		m: m, s: s, conn: conn, cancel: cancel, sent: map[uint64]boottime.Instant{},
 		wake: make(chan struct{}, 1), recalls: make(chan recall, recallsWaiting),
 		late: m.leader.Watch(ctx, chosen, cancel, func() bool { return m.Silence() > 0 }),
@@ -115,19 +115,19 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error
 			m.leader.Answered(chosen)
 		},
 	}
-	defer k.late.Stop()
+	defer st.late.Stop()
 	if m.cache != nil {
-		m.Snapshots.Doubt()                 // the leader may have announced a change on no stream
-		k.inUse = m.cache.Begin(k.giveBack) // first, because the leader assumes that a new stream has nothing cached
-		k.names.kept = m.cache.Named()
-		k.id = m.begin(cancel)
-		defer m.end(k.id)
+		m.Snapshots.Doubt()                   // the leader may have announced a change on no stream
+		st.inUse = m.cache.Begin(st.giveBack) // first, because the leader assumes that a new stream has nothing cached
+		st.names.kept = m.cache.Named()
+		st.id = m.begin(cancel)
+		defer m.end(st.id)
 	}
-	k.open = m.Handles.announce(k.id)
+	st.open = m.Handles.announce(st.id)
 	done := make(chan error, 1)
-	m.wg.Go(func() { done <- k.receive(ctx) })
-	m.wg.Go(func() { k.processRecalls() })
-	sendErr := k.send(ctx)
+	m.wg.Go(func() { done <- st.receive(ctx) })
+	m.wg.Go(func() { st.processRecalls() })
+	sendErr := st.send(ctx)
 	cancel()
 	if err = <-done; err == nil {
 		err = sendErr
@@ -220,68 +220,68 @@ const recallsWaiting = 64
 const idleAfter = 5 * time.Minute
 
 // giveBack returns a delegation to the leader.
-func (k *stream) giveBack(r *dfsv1.BehindRight) {
-	k.mu.Lock()
-	k.ended = append(k.ended, r)
-	k.mu.Unlock()
-	async.Wake(k.wake)
+func (st *stream) giveBack(r *dfsv1.BehindRight) {
+	st.mu.Lock()
+	st.ended = append(st.ended, r)
+	st.mu.Unlock()
+	async.Wake(st.wake)
 }
 
 // send sends keep-alive messages until one fails or is unanswered for a third of the TTL.
-func (k *stream) send(ctx context.Context) error {
-	every := k.s.TTL / 3
-	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, OpenInodes: k.open, Cache: k.id, Dirty: k.inUse, SettlesLocks: true, KnowsAcls: true, Flushes: k.id != 0}
+func (st *stream) send(ctx context.Context) error {
+	every := st.s.TTL / 3
+	req := &dfsv1.KeepAliveRequest{Session: st.s.ID, OpenInodes: st.open, Cache: st.id, Dirty: st.inUse, SettlesLocks: true, KnowsAcls: true, Flushes: st.id != 0}
 	for {
-		sentAt := k.m.cfg.Boot.Now()
-		k.mu.Lock()
-		k.number++
-		req.Number, req.Recalled = k.number, k.recalled
-		k.sent[k.number], k.confirmed = sentAt, k.recalled
-		k.names.moveTo(req)
-		k.mu.Unlock()
-		if k.m.markWaiting() {
-			k.late.Reset(resolver.Silence)
+		sentAt := st.m.cfg.Boot.Now()
+		st.mu.Lock()
+		st.number++
+		req.Number, req.Recalled = st.number, st.recalled
+		st.sent[st.number], st.confirmed = sentAt, st.recalled
+		st.names.moveTo(req)
+		st.mu.Unlock()
+		if st.m.markWaiting() {
+			st.late.Reset(resolver.Silence)
 		}
 		var err error
-		if req.Opened, err = k.m.Handles.toReport(k.id, req.GetNumber()); err != nil { // after k.recalled: no more opens under the leases that it gives up
+		if req.Opened, err = st.m.Handles.toReport(st.id, req.GetNumber()); err != nil { // after st.recalled: no more opens under the leases that it gives up
 			return err
 		}
-		req.Closes = k.m.Handles.toClose(k.id, req.GetNumber())
-		if err := k.sendMsg(req); err != nil {
+		req.Closes = st.m.Handles.toClose(st.id, req.GetNumber())
+		if err := st.sendMsg(req); err != nil {
 			return err
 		}
-		req = &dfsv1.KeepAliveRequest{Session: k.s.ID}
-		if err := k.waitNext(ctx, every); err != nil {
+		req = &dfsv1.KeepAliveRequest{Session: st.s.ID}
+		if err := st.waitNext(ctx, every); err != nil {
 			return err
 		}
-		if k.overdue(every) {
+		if st.overdue(every) {
 			return dfserr.Errorf(dfserr.ErrUnavailable, "the master is not responding to keep-alive messages")
 		}
 	}
 }
 
 // waitNext waits until the next keep-alive message is due. Meanwhile it sends urgent updates.
-func (k *stream) waitNext(ctx context.Context, every time.Duration) error {
-	since := k.m.cfg.Boot.Now()
+func (st *stream) waitNext(ctx context.Context, every time.Duration) error {
+	since := st.m.cfg.Boot.Now()
 	for {
-		k.m.idle.Store(k.id != 0) // must precede the check for cache use
+		st.m.idle.Store(st.id != 0) // must precede the check for cache use
 		wait, renew := every, dfs.CacheRenew
-		if k.slowly.Load() {
+		if st.slowly.Load() {
 			renew = dfs.SlowCacheRenew
 		}
-		if k.id != 0 && (k.m.Handles.closing() || k.m.cache.UsedSince(since.Add(-idleAfter))) {
+		if st.id != 0 && (st.m.Handles.closing() || st.m.cache.UsedSince(since.Add(-idleAfter))) {
 			wait = min(wait, renew)
 		}
-		k.m.idle.Store(k.id != 0 && wait > renew)
-		timer := time.NewTimer(k.m.cfg.Boot.Until(since.Add(wait)))
+		st.m.idle.Store(st.id != 0 && wait > renew)
+		timer := time.NewTimer(st.m.cfg.Boot.Until(since.Add(wait)))
 		due, err := false, error(nil)
 		select {
 		case <-timer.C:
 			due = true
-		case <-k.m.busy:
-			due = k.m.cfg.Boot.Since(since) >= renew
-		case <-k.wake:
-			err = k.sendUpdates()
+		case <-st.m.busy:
+			due = st.m.cfg.Boot.Since(since) >= renew
+		case <-st.wake:
+			err = st.sendUpdates()
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
@@ -294,35 +294,35 @@ func (k *stream) waitNext(ctx context.Context, every time.Duration) error {
 
 // sendUpdates confirms processed recalls, returns delegations, and answers the leader's questions
 // about names, locks and flushes.
-func (k *stream) sendUpdates() error {
-	k.mu.Lock()
-	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, Recalled: k.recalled, EndedBehind: k.ended, SettledLocks: k.unlocked, Flushed: k.flushed}
-	k.names.moveTo(req)
-	changed := k.recalled > k.confirmed || k.flushed > 0 || len(k.ended)+len(k.unlocked)+len(req.GetUnnamed()) > 0
-	k.confirmed, k.ended, k.unlocked, k.flushed = k.recalled, nil, nil, 0
-	next := k.number + 1
-	k.mu.Unlock()
+func (st *stream) sendUpdates() error {
+	st.mu.Lock()
+	req := &dfsv1.KeepAliveRequest{Session: st.s.ID, Recalled: st.recalled, EndedBehind: st.ended, SettledLocks: st.unlocked, Flushed: st.flushed}
+	st.names.moveTo(req)
+	changed := st.recalled > st.confirmed || st.flushed > 0 || len(st.ended)+len(st.unlocked)+len(req.GetUnnamed()) > 0
+	st.confirmed, st.ended, st.unlocked, st.flushed = st.recalled, nil, nil, 0
+	next := st.number + 1
+	st.mu.Unlock()
 	if !changed {
 		return nil
 	}
 	var err error
-	if req.Opened, err = k.m.Handles.toReport(k.id, next); err != nil {
+	if req.Opened, err = st.m.Handles.toReport(st.id, next); err != nil {
 		return err
 	}
-	return k.sendMsg(req)
+	return st.sendMsg(req)
 }
 
 // sendMsg sends a message, the first one in parts. A later one that is too large ends the stream,
 // and the next stream's first message has its handles. sendMsg ignores io.EOF, because receive
 // reports why the stream ended.
-func (k *stream) sendMsg(r *dfsv1.KeepAliveRequest) error {
-	k.m.Permits.attachOpen(r)
+func (st *stream) sendMsg(r *dfsv1.KeepAliveRequest) error {
+	st.m.Permits.attachOpen(r)
 	parts := []*dfsv1.KeepAliveRequest{r}
 	if r.GetNumber() == 1 {
 		parts = splitAnnouncement(r)
 	}
 	for _, part := range parts {
-		if err := k.conn.Send(part); err != nil && !errors.Is(err, io.EOF) {
+		if err := st.conn.Send(part); err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
 	}
@@ -330,11 +330,11 @@ func (k *stream) sendMsg(r *dfsv1.KeepAliveRequest) error {
 }
 
 // overdue reports whether a message has been unanswered for at least limit.
-func (k *stream) overdue(limit time.Duration) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, at := range k.sent {
-		if k.m.cfg.Boot.Since(at) >= limit {
+func (st *stream) overdue(limit time.Duration) bool {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	for _, at := range st.sent {
+		if st.m.cfg.Boot.Since(at) >= limit {
 			return true
 		}
 	}
@@ -342,40 +342,40 @@ func (k *stream) overdue(limit time.Duration) bool {
 }
 
 // receive handles replies and the leader's own requests until the stream ends.
-func (k *stream) receive(ctx context.Context) error {
-	defer k.cancel()
-	defer close(k.recalls)
+func (st *stream) receive(ctx context.Context) error {
+	defer st.cancel()
+	defer close(st.recalls)
 	for {
-		r, err := k.conn.Recv()
+		r, err := st.conn.Recv()
 		if err != nil {
 			return err
 		}
-		switch cache := k.m.cache; {
+		switch cache := st.m.cache; {
 		case r.GetRecallNumber() != 0 && cache != nil:
 			inodes := dfs.Recast[dfs.InodeID](r.GetRecall())
 			forget := cache.Recall(inodes)
 			select {
-			case k.recalls <- recall{r.GetRecallNumber(), inodes, forget}:
+			case st.recalls <- recall{r.GetRecallNumber(), inodes, forget}:
 			case <-ctx.Done():
 				return ctx.Err()
 			}
 		case len(r.GetForgetNames()) > 0 && cache != nil:
 			for _, dir := range r.GetForgetNames() {
-				k.m.wg.Go(func() { k.forgetName(dfs.InodeID(dir)) })
+				st.m.wg.Go(func() { st.forgetName(dfs.InodeID(dir)) })
 			}
 		case len(r.GetEndBehind()) > 0 && cache != nil:
 			cache.RecallDelegations(r.GetEndBehind())
 		case len(r.GetAccesses()) > 0 && cache != nil:
 			cache.Accessed(r.GetAccesses())
 		case r.GetFlush() != 0:
-			k.m.Snapshots.Doubt() // the leader also asks after it has renamed or deleted a snapshot
-			k.m.wg.Go(func() { k.flush(ctx, r.GetFlush()) })
+			st.m.Snapshots.Doubt() // the leader also asks after it has renamed or deleted a snapshot
+			st.m.wg.Go(func() { st.flush(ctx, r.GetFlush()) })
 		case len(r.GetLockQuestions()) > 0:
 			for _, q := range r.GetLockQuestions() {
-				k.m.wg.Go(func() { k.answerLocks(ctx, q) })
+				st.m.wg.Go(func() { st.answerLocks(ctx, q) })
 			}
 		default:
-			if err := k.answer(r); err != nil {
+			if err := st.answer(r); err != nil {
 				return err
 			}
 		}
@@ -383,104 +383,104 @@ func (k *stream) receive(ctx context.Context) error {
 }
 
 // answer handles the reply to a message, which also acknowledges all earlier messages.
-func (k *stream) answer(r *dfsv1.KeepAliveReply) error {
-	k.late.Stop()
-	k.m.silentSince.Store(nil)
-	k.answered()
-	k.m.learn(r)
+func (st *stream) answer(r *dfsv1.KeepAliveReply) error {
+	st.late.Stop()
+	st.m.silentSince.Store(nil)
+	st.answered()
+	st.m.learn(r)
 	if near := r.GetNearQuota(); len(near) > 0 {
-		k.m.holder.NearQuota(dfs.Recast[dfs.InodeID](near))
+		st.m.holder.NearQuota(dfs.Recast[dfs.InodeID](near))
 	}
-	k.slowly.Store(r.GetRenewSlowly())
-	k.m.asksNames.Store(r.GetAsksNames())
+	st.slowly.Store(r.GetRenewSlowly())
+	st.m.asksNames.Store(r.GetAsksNames())
 	number := r.GetNumber()
-	k.mu.Lock()
-	sentAt, ok := k.sent[number]
-	for n := range k.sent {
+	st.mu.Lock()
+	sentAt, ok := st.sent[number]
+	for n := range st.sent {
 		if n <= number {
-			delete(k.sent, n)
+			delete(st.sent, n)
 		}
 	}
-	k.mu.Unlock()
-	k.m.Handles.acknowledged(number)
+	st.mu.Unlock()
+	st.m.Handles.acknowledged(number)
 	if !ok {
 		return nil
 	}
 	if ns := r.GetTimeNs(); ns != 0 {
-		k.m.Clock.learn(time.Unix(0, ns), k.m.cfg.Boot.Since(sentAt))
+		st.m.Clock.learn(time.Unix(0, ns), st.m.cfg.Boot.Since(sentAt))
 	}
-	k.s.renewed(livesUntil(sentAt, r.GetTtlMs()))
-	if k.id == 0 {
+	st.s.renewed(livesUntil(sentAt, r.GetTtlMs()))
+	if st.id == 0 {
 		return nil
 	}
-	return k.trust(sentAt, r)
+	return st.trust(sentAt, r)
 }
 
 // trust extends trust in the cache, unless the stream has been dropped.
-func (k *stream) trust(sentAt boottime.Instant, r *dfsv1.KeepAliveReply) error {
-	k.m.mu.Lock()
-	defer k.m.mu.Unlock()
+func (st *stream) trust(sentAt boottime.Instant, r *dfsv1.KeepAliveReply) error {
+	st.m.mu.Lock()
+	defer st.m.mu.Unlock()
 	switch {
-	case k.m.Stream() != k.id:
-	case !k.heard && r.GetNumber() != 1:
+	case st.m.Stream() != st.id:
+	case !st.heard && r.GetNumber() != 1:
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master did not reply to the first keep-alive message")
-	case !k.heard:
-		k.heard = true
-		k.m.cache.Resumed(sentAt, k.inUse, r.GetRefused())
-	case !k.m.cache.Trusted(sentAt):
+	case !st.heard:
+		st.heard = true
+		st.m.cache.Resumed(sentAt, st.inUse, r.GetRefused())
+	case !st.m.cache.Trusted(sentAt):
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master's keep-alive reply arrived too late")
 	}
 	return nil
 }
 
 // answerLocks answers a lock question once the client has released the locks of departed owners.
-func (k *stream) answerLocks(ctx context.Context, q *dfsv1.LockQuestion) {
-	if err := k.m.holder.AwaitUnlocks(ctx, dfs.InodeID(q.GetInode())); ctx.Err() != nil {
+func (st *stream) answerLocks(ctx context.Context, q *dfsv1.LockQuestion) {
+	if err := st.m.holder.AwaitUnlocks(ctx, dfs.InodeID(q.GetInode())); ctx.Err() != nil {
 		return // the leader asks again on the next stream
 	} else if err != nil {
-		k.m.cfg.Logger.Warn("cannot confirm the release of locks; the file may still appear locked", "inode", q.GetInode(), "error", err)
+		st.m.cfg.Logger.Warn("cannot confirm the release of locks; the file may still appear locked", "inode", q.GetInode(), "error", err)
 	}
-	k.mu.Lock()
-	k.unlocked = append(k.unlocked, q.GetNumber())
-	k.mu.Unlock()
-	async.Wake(k.wake)
+	st.mu.Lock()
+	st.unlocked = append(st.unlocked, q.GetNumber())
+	st.mu.Unlock()
+	async.Wake(st.wake)
 }
 
 // flush answers the leader, which is about to take a snapshot or has changed one, once the cluster
 // has all earlier write-back and no kernel relies on earlier replies about snapshots.
-func (k *stream) flush(ctx context.Context, number uint64) {
-	if k.m.Snapshots.Used() {
-		k.m.holder.ForgetCopies()
+func (st *stream) flush(ctx context.Context, number uint64) {
+	if st.m.Snapshots.Used() {
+		st.m.holder.ForgetCopies()
 	}
-	if k.m.holder.Await(ctx, Flushed) != nil {
+	if st.m.holder.Await(ctx, Flushed) != nil {
 		return // the leader goes on without an answer
 	}
-	k.mu.Lock()
-	k.flushed = max(k.flushed, number)
-	k.mu.Unlock()
-	async.Wake(k.wake)
+	st.mu.Lock()
+	st.flushed = max(st.flushed, number)
+	st.mu.Unlock()
+	async.Wake(st.wake)
 }
 
 // forgetName makes the kernel forget a directory's name, and reports success to the leader. It does
 // not queue with recalls, because it may wait for a program that waits for a recall.
-func (k *stream) forgetName(dir dfs.InodeID) {
-	k.m.cache.ForgetName(dir)
-	k.mu.Lock()
-	if len(k.m.cache.Named(dir)) == 0 { // under mu, so that a name cached from now on is reported after this
-		k.names.forgotten = append(k.names.forgotten, dir)
+func (st *stream) forgetName(dir dfs.InodeID) {
+	st.m.cache.ForgetName(dir)
+	st.mu.Lock()
+	if len(st.m.cache.Named(dir)) == 0 { // under mu, so that a name cached from now on is reported after this
+		st.names.forgotten = append(st.names.forgotten, dir)
 	}
-	k.mu.Unlock()
-	async.Wake(k.wake)
+	st.mu.Unlock()
+	async.Wake(st.wake)
 }
 
 // processRecalls drops the external copies of recalled inodes and confirms the recalls, in order.
-func (k *stream) processRecalls() {
-	for r := range k.recalls {
+func (st *stream) processRecalls() {
+	for r := range st.recalls {
 		r.forget()
-		named := k.m.cache.Named(r.inodes...)
-		k.mu.Lock()
-		k.recalled, k.names.kept = r.number, append(k.names.kept, named...)
-		k.mu.Unlock()
-		async.Wake(k.wake)
+		named := st.m.cache.Named(r.inodes...)
+		st.mu.Lock()
+		st.recalled, st.names.kept = r.number, append(st.names.kept, named...)
+		st.mu.Unlock()
+		async.Wake(st.wake)
 	}
 }

@@ -12,9 +12,9 @@ const stallTimeout = 10 * time.Minute
 
 // continueTransfer waits until the transfer may move another piece, and extends the deadlines of
 // its connection.
-func (v *Principal) continueTransfer(ctx context.Context, w http.ResponseWriter, reads bool) error {
-	if v.Confirmed != nil {
-		if err := v.Confirmed(ctx); err != nil {
+func (p *Principal) continueTransfer(ctx context.Context, w http.ResponseWriter, reads bool) error {
+	if p.Confirmed != nil {
+		if err := p.Confirmed(ctx); err != nil {
 			return err
 		}
 	}

@@ -15,15 +15,15 @@ import (
 // Read passes n bytes of a file, starting at off, to each in order. It runs as a transfer of the
 // request that w answers. It splits the bytes only at multiples of 32 KiB in the file, and each
 // must not retain them. It returns ErrOverloaded if the transfer gets no slot.
-func (v *Principal) Read(ctx context.Context, w http.ResponseWriter, f *client.File, off, n int64, each func([]byte) error) error {
-	l, err := v.Scheduler.enter(ctx, v.User.UID, n)
+func (p *Principal) Read(ctx context.Context, w http.ResponseWriter, f *client.File, off, n int64, each func([]byte) error) error {
+	tr, err := p.Scheduler.enter(ctx, p.User.UID, n)
 	if err != nil {
 		return err
 	}
-	defer l.leave()
+	defer tr.leave()
 	d := &download{
-		transfer: l, off: off, end: off + n, proceed: func(ctx context.Context) error { return v.continueTransfer(ctx, w, false) },
-		read: func(ctx context.Context, p []byte, at int64) error { return readPiece(ctx, f, p, at, at == off) },
+		transfer: tr, off: off, end: off + n, proceed: func(ctx context.Context) error { return p.continueTransfer(ctx, w, false) },
+		read: func(ctx context.Context, buf []byte, at int64) error { return readPiece(ctx, f, buf, at, at == off) },
 	}
 	return d.run(ctx, each)
 }

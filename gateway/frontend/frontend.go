@@ -62,7 +62,7 @@ type Tokens interface {
 // Handler is a front end. It serves authenticated requests. The gateway cancels a request's context
 // when its key is revoked or expires.
 type Handler interface {
-	Serve(w http.ResponseWriter, r *http.Request, v *Principal)
+	Serve(w http.ResponseWriter, r *http.Request, p *Principal)
 	// Refuse answers a rejected request in the front end's own format. status is 400 for a
 	// malformed request, 401 for a missing or invalid proof, 403 for a forbidden origin, and 503
 	// while the masters are unavailable.

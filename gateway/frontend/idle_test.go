@@ -45,15 +45,15 @@ func occupy(t *testing.T, scheduler *Scheduler, n int) (leave func()) {
 	t.Helper()
 	var all []*transfer
 	for range n {
-		l, err := scheduler.enter(t.Context(), 1, -1)
+		tr, err := scheduler.enter(t.Context(), 1, -1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		all = append(all, l)
+		all = append(all, tr)
 	}
 	return func() {
-		for _, l := range all {
-			l.leave()
+		for _, tr := range all {
+			tr.leave()
 		}
 	}
 }
@@ -98,11 +98,11 @@ func content(n int) []byte {
 
 // newDownload returns a download by user 1 that adds the bytes that it fetches to a counter.
 func newDownload(t *testing.T, scheduler *Scheduler, file []byte, off int64, fetched *atomic.Int64) *download {
-	l, err := scheduler.enter(t.Context(), 1, -1)
+	tr, err := scheduler.enter(t.Context(), 1, -1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &download{transfer: l, off: off, end: int64(len(file)), proceed: context.Cause, read: func(_ context.Context, p []byte, off int64) error {
+	return &download{transfer: tr, off: off, end: int64(len(file)), proceed: context.Cause, read: func(_ context.Context, p []byte, off int64) error {
 		fetched.Add(int64(copy(p, file[off:])))
 		return nil
 	}}
@@ -227,14 +227,14 @@ func (f *flushed) has(want []byte) bool {
 func TestIdleUpload(t *testing.T) {
 	body := content(3*pieceBytes + 5)
 	eachMode(t, func(t *testing.T, scheduler *Scheduler, direct bool) {
-		l, _ := scheduler.enter(t.Context(), 1, -1)
+		tr, _ := scheduler.enter(t.Context(), 1, -1)
 		var file flushed
-		u := &upload{transfer: l, detached: t.Context(), out: &file}
+		u := &upload{transfer: tr, detached: t.Context(), out: &file}
 		from, to := io.Pipe()
 		done := make(chan error)
 		go func() {
 			_, err := u.run(t.Context(), from, func() error { return nil })
-			l.leave()
+			tr.leave()
 			done <- err
 		}()
 		sent := 0

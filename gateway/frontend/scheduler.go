@@ -96,26 +96,26 @@ type transfer struct {
 
 // enter waits for a slot for a new transfer of size bytes, or -1 if the size is unknown. It returns
 // ErrOverloaded if no slot becomes free in time.
-func (l *Scheduler) enter(ctx context.Context, uid uint32, size int64) (*transfer, error) {
-	c := &l.streams
+func (s *Scheduler) enter(ctx context.Context, uid uint32, size int64) (*transfer, error) {
+	c := &s.streams
 	if 0 <= size && size <= pieceBytes {
-		c = &l.small
+		c = &s.small
 	}
-	l.mu.Lock()
-	s := c.users[uid]
-	if s == nil {
-		s = &share{inFlight: make(chan struct{}, maxPiecesPerUser)}
-		c.users[uid] = s
+	s.mu.Lock()
+	user := c.users[uid]
+	if user == nil {
+		user = &share{inFlight: make(chan struct{}, maxPiecesPerUser)}
+		c.users[uid] = user
 	}
-	if s.open >= maxOpenPerUser {
-		l.mu.Unlock()
+	if user.open >= maxOpenPerUser {
+		s.mu.Unlock()
 		return nil, fmt.Errorf("%w: user %d already has %d transfers open", ErrOverloaded, uid, maxOpenPerUser)
 	}
-	s.open++
+	user.open++
 	c.open++
-	t := &transfer{Scheduler: l, uid: uid, class: c, share: s}
+	t := &transfer{Scheduler: s, uid: uid, class: c, share: user}
 	t.queueLocked(&c.arriving)
-	l.mu.Unlock()
+	s.mu.Unlock()
 	if err := t.await(ctx, &c.arriving, masterTimeout); err != nil {
 		t.leave()
 		return nil, err
@@ -125,54 +125,54 @@ func (l *Scheduler) enter(ctx context.Context, uid uint32, size int64) (*transfe
 
 // ensureSlot waits until the transfer has a slot for its next piece. If other transfers are waiting
 // to resume, it queues behind them, so that all started transfers make progress.
-func (l *transfer) ensureSlot(ctx context.Context) error {
-	l.serialFor = max(0, l.serialFor-1)
-	l.mu.Lock()
-	if !l.hasSlot || len(l.class.resuming) > 0 {
-		l.releaseLocked()
-		l.queueLocked(&l.class.resuming)
+func (tr *transfer) ensureSlot(ctx context.Context) error {
+	tr.serialFor = max(0, tr.serialFor-1)
+	tr.mu.Lock()
+	if !tr.hasSlot || len(tr.class.resuming) > 0 {
+		tr.releaseLocked()
+		tr.queueLocked(&tr.class.resuming)
 	}
-	l.mu.Unlock()
-	return l.await(ctx, &l.class.resuming, resumeWait)
+	tr.mu.Unlock()
+	return tr.await(ctx, &tr.class.resuming, resumeWait)
 }
 
-func (l *transfer) queueLocked(queue *[]*transfer) {
-	l.granted = make(chan struct{})
-	*queue = append(*queue, l)
-	l.dispatchLocked()
+func (tr *transfer) queueLocked(queue *[]*transfer) {
+	tr.granted = make(chan struct{})
+	*queue = append(*queue, tr)
+	tr.dispatchLocked()
 }
 
 // await waits until the transfer has a slot. After an error the transfer is no longer queued.
-func (l *transfer) await(ctx context.Context, queue *[]*transfer, limit time.Duration) error {
+func (tr *transfer) await(ctx context.Context, queue *[]*transfer, limit time.Duration) error {
 	select {
-	case <-l.granted:
+	case <-tr.granted:
 	default:
 		select {
-		case <-l.granted:
+		case <-tr.granted:
 		case <-time.After(limit):
 		case <-ctx.Done():
 		}
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.hasSlot {
-		if !l.isDirect && l.class.direct < maxDirect {
-			l.isDirect = true
-			l.class.direct++
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	if tr.hasSlot {
+		if !tr.isDirect && tr.class.direct < maxDirect {
+			tr.isDirect = true
+			tr.class.direct++
 		}
 		return nil
 	}
-	*queue = slices.DeleteFunc(*queue, func(t *transfer) bool { return t == l })
+	*queue = slices.DeleteFunc(*queue, func(t *transfer) bool { return t == tr })
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	return fmt.Errorf("%w: the request has waited %v behind %d active transfers, of which %d are those of user %d",
-		ErrOverloaded, limit, l.class.slots, l.share.slots, l.uid)
+		ErrOverloaded, limit, tr.class.slots, tr.share.slots, tr.uid)
 }
 
 // dispatchLocked grants the free slots of the class to waiting transfers.
-func (l *transfer) dispatchLocked() {
-	c := l.class
+func (tr *transfer) dispatchLocked() {
+	c := tr.class
 	for _, queue := range []*[]*transfer{&c.resuming, &c.arriving} {
 		for _, t := range *queue {
 			if s := t.share; s.slots < guaranteedSlots || s.slots < c.userSlots && c.slots < c.totalSlots {
@@ -184,40 +184,40 @@ func (l *transfer) dispatchLocked() {
 		}
 		*queue = slices.DeleteFunc(*queue, func(t *transfer) bool { return t.hasSlot })
 	}
-	l.changed.Notify()
+	tr.changed.Notify()
 }
 
-func (l *transfer) releaseLocked() {
-	l.setPipelinedLocked(false)
-	if l.hasSlot {
-		l.hasSlot = false
-		l.share.slots--
-		l.class.slots--
+func (tr *transfer) releaseLocked() {
+	tr.setPipelinedLocked(false)
+	if tr.hasSlot {
+		tr.hasSlot = false
+		tr.share.slots--
+		tr.class.slots--
 	}
 }
 
 // idle releases the slot until the next ensureSlot. The caller must have dropped its pieces.
-func (l *transfer) idle() {
-	l.serialFor = maxPiecesPerUser
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.releaseLocked()
-	l.dispatchLocked()
+func (tr *transfer) idle() {
+	tr.serialFor = maxPiecesPerUser
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.releaseLocked()
+	tr.dispatchLocked()
 }
 
 // leave ends the transfer.
-func (l *transfer) leave() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.releaseLocked()
-	if l.isDirect {
-		l.class.direct--
+func (tr *transfer) leave() {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.releaseLocked()
+	if tr.isDirect {
+		tr.class.direct--
 	}
-	l.class.open--
-	if l.share.open--; l.share.open == 0 {
-		delete(l.class.users, l.uid)
+	tr.class.open--
+	if tr.share.open--; tr.share.open == 0 {
+		delete(tr.class.users, tr.uid)
 	}
-	l.dispatchLocked()
+	tr.dispatchLocked()
 }
 
 // TransferCounts counts the transfers of a gateway by their state.
@@ -228,51 +228,51 @@ type TransferCounts struct {
 }
 
 // Counts returns the numbers of transfers.
-func (l *Scheduler) Counts() TransferCounts {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	active := l.small.slots + l.streams.slots
-	waiting := len(l.small.resuming) + len(l.small.arriving) + len(l.streams.resuming) + len(l.streams.arriving)
-	return TransferCounts{Active: active, Waiting: waiting, Idle: l.small.open + l.streams.open - active - waiting}
+func (s *Scheduler) Counts() TransferCounts {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	active := s.small.slots + s.streams.slots
+	waiting := len(s.small.resuming) + len(s.small.arriving) + len(s.streams.resuming) + len(s.streams.arriving)
+	return TransferCounts{Active: active, Waiting: waiting, Idle: s.small.open + s.streams.open - active - waiting}
 }
 
 // Transfers returns the number of transfers in progress, and a channel that is closed when that
 // number may have changed.
-func (l *Scheduler) Transfers() (n int, changed <-chan struct{}) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.small.open - len(l.small.arriving) + l.streams.open - len(l.streams.arriving), l.changed.Next()
+func (s *Scheduler) Transfers() (n int, changed <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.small.open - len(s.small.arriving) + s.streams.open - len(s.streams.arriving), s.changed.Next()
 }
 
 // tryPipeline reevaluates whether the transfer may have many pieces in flight, and reports the
 // result.
-func (l *transfer) tryPipeline() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.setPipelinedLocked(l.serialFor == 0 && l.share.slots <= guaranteedSlots && (l.isPipelined || l.class.pipelined < maxPipelined))
-	return l.isPipelined
+func (tr *transfer) tryPipeline() bool {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.setPipelinedLocked(tr.serialFor == 0 && tr.share.slots <= guaranteedSlots && (tr.isPipelined || tr.class.pipelined < maxPipelined))
+	return tr.isPipelined
 }
 
-func (l *transfer) setPipelinedLocked(pipelined bool) {
+func (tr *transfer) setPipelinedLocked(pipelined bool) {
 	switch {
-	case pipelined && !l.isPipelined:
-		l.class.pipelined++
-	case !pipelined && l.isPipelined:
-		l.class.pipelined--
+	case pipelined && !tr.isPipelined:
+		tr.class.pipelined++
+	case !pipelined && tr.isPipelined:
+		tr.class.pipelined--
 	}
-	l.isPipelined = pipelined
+	tr.isPipelined = pipelined
 }
 
 // doIO runs a call that reads or writes one piece in the cluster, within the user's limit on
 // concurrent I/O. A transfer that waits for its user's slow connection does not count against the
 // limit. One that waits for unavailable chunkservers counts for at most maxPieceHold.
-func (l *transfer) doIO(ctx context.Context, move func() error) error {
+func (tr *transfer) doIO(ctx context.Context, move func() error) error {
 	select {
-	case l.share.inFlight <- struct{}{}:
+	case tr.share.inFlight <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	release := sync.OnceFunc(func() { <-l.share.inFlight })
+	release := sync.OnceFunc(func() { <-tr.share.inFlight })
 	defer release()
 	defer time.AfterFunc(maxPieceHold, release).Stop()
 	return move()

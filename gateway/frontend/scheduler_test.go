@@ -20,13 +20,13 @@ func TestSchedulerFairness(t *testing.T) {
 		for uid := range uint32(3) {
 			for range userStreamSlots + 10 {
 				go func() {
-					l, err := scheduler.enter(ctx, uid, -1)
+					tr, err := scheduler.enter(ctx, uid, -1)
 					if err != nil {
 						return
 					}
-					defer l.leave()
+					defer tr.leave()
 					entered[uid].Add(1)
-					_ = l.doIO(ctx, func() error { // ends with ctx
+					_ = tr.doIO(ctx, func() error { // ends with ctx
 						moving[uid].Add(1)
 						<-ctx.Done()
 						return nil
@@ -47,24 +47,24 @@ func TestSchedulerFairness(t *testing.T) {
 		}
 		var late []*transfer
 		for uid := range uint32(maxPipelined + 1) {
-			l, err := scheduler.enter(ctx, 100+uid, -1)
-			if err != nil || l.doIO(ctx, func() error { return nil }) != nil || l.tryPipeline() != (uid < maxPipelined) {
-				t.Fatalf("latecomer %d: %v, wide: %v", uid, err, l.isPipelined)
+			tr, err := scheduler.enter(ctx, 100+uid, -1)
+			if err != nil || tr.doIO(ctx, func() error { return nil }) != nil || tr.tryPipeline() != (uid < maxPipelined) {
+				t.Fatalf("latecomer %d: %v, wide: %v", uid, err, tr.isPipelined)
 			}
-			late = append(late, l)
+			late = append(late, tr)
 		}
 		for range guaranteedSlots - 1 {
-			l, _ := scheduler.enter(ctx, 100, -1)
-			late = append(late, l)
+			tr, _ := scheduler.enter(ctx, 100, -1)
+			late = append(late, tr)
 		}
 		cancel()
 		synctest.Wait()
-		l, _ := scheduler.enter(t.Context(), 100, -1)
+		tr, _ := scheduler.enter(t.Context(), 100, -1)
 		if late[0].tryPipeline() || !late[maxPipelined].tryPipeline() {
 			t.Error("a user with many transfers keeps a wide lane")
 		}
-		for _, l := range append(late, l) {
-			l.leave()
+		for _, tr := range append(late, tr) {
+			tr.leave()
 		}
 		wantEmpty(t, scheduler)
 	})

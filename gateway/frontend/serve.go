@@ -23,8 +23,8 @@ type Content struct {
 }
 
 // Describe returns a whole open file as Content, and its attributes.
-func (v *Principal) Describe(ctx context.Context, f *client.File) (Content, *client.Attr, error) {
-	a, otherWriters, err := v.FS.Inodes().GetAttrShared(ctx, f.Inode())
+func (p *Principal) Describe(ctx context.Context, f *client.File) (Content, *client.Attr, error) {
+	a, otherWriters, err := p.FS.Inodes().GetAttrShared(ctx, f.Inode())
 	c := Content{File: f, Size: a.Size, Validators: ValidatorsOf(&a), Disposition: "attachment"}
 	c.Validators.Weak = otherWriters
 	return c, &a, err
@@ -34,7 +34,7 @@ func (v *Principal) Describe(ctx context.Context, f *client.File) (Content, *cli
 // an error, it has sent nothing and the caller must answer. If a read fails later, it aborts the
 // connection by a panic with http.ErrAbortHandler, so that the client cannot mistake a partial body
 // for a complete one.
-func (v *Principal) ServeFile(w http.ResponseWriter, r *http.Request, h Headers, c Content) error {
+func (p *Principal) ServeFile(w http.ResponseWriter, r *http.Request, h Headers, c Content) error {
 	current, err := h.Conditions.evaluate(&c.Validators)
 	if err != nil {
 		return err
@@ -72,11 +72,11 @@ func (v *Principal) ServeFile(w http.ResponseWriter, r *http.Request, h Headers,
 		begin()
 		return nil
 	}
-	err = v.Read(r.Context(), w, c.File, c.Off+off, n, func(p []byte) error {
+	err = p.Read(r.Context(), w, c.File, c.Off+off, n, func(piece []byte) error {
 		if !begun {
 			begin()
 		}
-		_, err := w.Write(p)
+		_, err := w.Write(piece)
 		return err
 	})
 	if err != nil && begun {

@@ -20,19 +20,19 @@ var ErrBody = errors.New("the request body is incomplete")
 // unchanged. Received bytes are written within a second or two, however slowly the rest arrives. An
 // error in the body is ErrDigest or wraps ErrBody; the file then holds the bytes before it. Receive
 // returns ErrOverloaded if the transfer gets no slot.
-func (v *Principal) Receive(w http.ResponseWriter, r *http.Request, f *client.File, body io.Reader) (n int64, _ error) {
+func (p *Principal) Receive(w http.ResponseWriter, r *http.Request, f *client.File, body io.Reader) (n int64, _ error) {
 	ctx := r.Context()
-	l, err := v.Scheduler.enter(ctx, v.User.UID, r.ContentLength)
+	tr, err := p.Scheduler.enter(ctx, p.User.UID, r.ContentLength)
 	if err != nil {
 		return 0, err
 	}
-	defer l.leave()
+	defer tr.leave()
 	defer func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(stallTimeout)) }() // for the response
 	// Writes are never cancelled: an abandoned write could be applied after those of the file's
 	// next writer.
 	detached := context.WithoutCancel(ctx)
-	u := &upload{transfer: l, detached: detached, out: f.WithContext(detached).Buffered()}
-	return u.run(ctx, body, func() error { return v.continueTransfer(ctx, w, true) })
+	u := &upload{transfer: tr, detached: detached, out: f.WithContext(detached).Buffered()}
+	return u.run(ctx, body, func() error { return p.continueTransfer(ctx, w, true) })
 }
 
 // flushDelay is how long a partial piece may wait before it is written. An upload that receives

@@ -119,32 +119,32 @@ func sampleOf(r *client.ClusterReport, at time.Time) sample {
 }
 
 func newMonitor(cluster reporter, log hclog.Logger) *monitor {
-	w := &monitor{cluster: cluster, log: log, began: time.Now(), firstPoll: make(chan struct{})}
-	w.events = newEventLog(w.began)
-	w.last.Store(&snapshot{Verdict: health.Unanswered(noAnswer, nil), Events: w.events.events})
-	return w
+	m := &monitor{cluster: cluster, log: log, began: time.Now(), firstPoll: make(chan struct{})}
+	m.events = newEventLog(m.began)
+	m.last.Store(&snapshot{Verdict: health.Unanswered(noAnswer, nil), Events: m.events.events})
+	return m
 }
 
 const noAnswer = "no master is responding"
 
-func (w *monitor) run(ctx context.Context) {
+func (m *monitor) run(ctx context.Context) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
-	w.poll(ctx)
-	close(w.firstPoll)
+	m.poll(ctx)
+	close(m.firstPoll)
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			w.poll(ctx)
+			m.poll(ctx)
 		}
 	}
 }
 
 // poll asks for one report. While it is overdue, poll probes the masters, so that the pages need
 // not wait for the timeout to say which are down.
-func (w *monitor) poll(ctx context.Context) {
+func (m *monitor) poll(ctx context.Context) {
 	var report *client.ClusterReport
 	var masters []client.MasterInfo
 	answered := make(chan error, 1)
@@ -152,8 +152,8 @@ func (w *monitor) poll(ctx context.Context) {
 		quick, cancel := frontend.WithMasterTimeout(ctx)
 		defer cancel()
 		var err error
-		if report, err = w.cluster.ClusterReport(quick); err == nil {
-			masters, err = w.cluster.Masters(quick)
+		if report, err = m.cluster.ClusterReport(quick); err == nil {
+			masters, err = m.cluster.Masters(quick)
 		}
 		answered <- err
 	}()
@@ -161,45 +161,45 @@ func (w *monitor) poll(ctx context.Context) {
 		select {
 		case <-time.After(probeEvery):
 			// A slow leader is no outage, and neither is one that was elected during the probes.
-			if probes := w.probeMasters(ctx); ctx.Err() == nil && !anyLeads(probes) && len(answered) == 0 {
-				w.publishOutage(probes, diagnose(probes))
+			if probes := m.probeMasters(ctx); ctx.Err() == nil && !anyLeads(probes) && len(answered) == 0 {
+				m.publishOutage(probes, diagnose(probes))
 			}
 		case err := <-answered:
 			switch {
 			case ctx.Err() != nil:
 			case err == nil || report != nil && errors.Is(err, client.ErrUnsupported): // an earlier release has one master and no ListMasters
-				w.publishReport(report, masters)
+				m.publishReport(report, masters)
 			case frontend.IsUnavailable(err):
-				probes := w.probeMasters(ctx)
-				w.publishOutage(probes, diagnose(probes))
+				probes := m.probeMasters(ctx)
+				m.publishOutage(probes, diagnose(probes))
 			default:
-				w.publishOutage(nil, health.Unanswered("cannot get a cluster report: "+err.Error(), w.cluster.MasterAddrs()))
+				m.publishOutage(nil, health.Unanswered("cannot get a cluster report: "+err.Error(), m.cluster.MasterAddrs()))
 			}
 			return
 		}
 	}
 }
 
-func (w *monitor) publishReport(report *client.ClusterReport, masters []client.MasterInfo) {
+func (m *monitor) publishReport(report *client.ClusterReport, masters []client.MasterInfo) {
 	now := time.Now()
 	report, fullest := withoutDirs(*report)
-	w.events.recordReport(now, report, masters)
-	w.last.Store(&snapshot{
-		At: now, Report: report, Masters: masters, Verdict: health.Judge(report, masters, now), Events: w.events.events, fullest: fullest,
+	m.events.recordReport(now, report, masters)
+	m.last.Store(&snapshot{
+		At: now, Report: report, Masters: masters, Verdict: health.Judge(report, masters, now), Events: m.events.events, fullest: fullest,
 		// Older snapshots share the array, but never read beyond their own length.
-		history: append(since(w.last.Load().history, now.Add(-historyLength)), sampleOf(report, now)),
+		history: append(since(m.last.Load().history, now.Add(-historyLength)), sampleOf(report, now)),
 	})
 }
 
 // publishOutage keeps the last report, and says why there is no newer one.
-func (w *monitor) publishOutage(probes []probe, verdict health.Verdict) {
-	s, why := *w.last.Load(), verdict.Problems[0].What
+func (m *monitor) publishOutage(probes []probe, verdict health.Verdict) {
+	s, why := *m.last.Load(), verdict.Problems[0].What
 	if !s.Stale() {
-		w.log.Warn("cannot get a cluster report", "reason", why)
+		m.log.Warn("cannot get a cluster report", "reason", why)
 	}
-	w.events.recordProbes(time.Now(), probes, why)
-	s.Verdict, s.Probes, s.Events = verdict, probes, w.events.events
-	w.last.Store(&s)
+	m.events.recordProbes(time.Now(), probes, why)
+	s.Verdict, s.Probes, s.Events = verdict, probes, m.events.events
+	m.last.Store(&s)
 }
 
 // since returns the samples taken at or after from.
@@ -211,15 +211,15 @@ func since(history []sample, from time.Time) []sample {
 }
 
 // latest returns the current snapshot. It blocks only in the gateway's first seconds.
-func (w *monitor) latest(ctx context.Context) *snapshot {
+func (m *monitor) latest(ctx context.Context) *snapshot {
 	select {
-	case <-w.firstPoll:
+	case <-m.firstPoll:
 	case <-ctx.Done():
-	case <-time.After(time.Until(w.began.Add(pollLate))):
+	case <-time.After(time.Until(m.began.Add(pollLate))):
 	}
-	s := *w.last.Load()
+	s := *m.last.Load()
 	if !s.Stale() && s.Age() > pollEvery+pollLate {
-		s.Verdict = health.Unanswered(noAnswer, w.cluster.MasterAddrs())
+		s.Verdict = health.Unanswered(noAnswer, m.cluster.MasterAddrs())
 	}
 	return &s
 }

@@ -35,13 +35,13 @@ func (p probe) Tag() tag {
 }
 
 // probeMasters probes the masters of the last report in parallel, or else the configured addresses.
-func (w *monitor) probeMasters(ctx context.Context) []probe {
+func (m *monitor) probeMasters(ctx context.Context) []probe {
 	var probes []probe
-	for _, m := range w.last.Load().Masters {
-		probes = append(probes, probe{Master: m})
+	for _, master := range m.last.Load().Masters {
+		probes = append(probes, probe{Master: master})
 	}
 	if len(probes) == 0 {
-		for _, addr := range w.cluster.MasterAddrs() {
+		for _, addr := range m.cluster.MasterAddrs() {
 			probes = append(probes, probe{Master: client.MasterInfo{Addr: addr, Votes: true}})
 		}
 	}
@@ -50,7 +50,7 @@ func (w *monitor) probeMasters(ctx context.Context) []probe {
 	var wg sync.WaitGroup
 	for i := range probes {
 		wg.Go(func() {
-			leads, err := w.cluster.ProbeMaster(ctx, probes[i].Master.Addr)
+			leads, err := m.cluster.ProbeMaster(ctx, probes[i].Master.Addr)
 			probes[i].Answers, probes[i].Leads = err == nil, leads
 		})
 	}

@@ -103,7 +103,7 @@ const perName = 96
 
 func (l listing) bytes() int { return perName + len(l.dir.name) + len(l.after) }
 
-func (t *usageWalk) push(l listing) { t.pending, t.held = append(t.pending, l), t.held+l.bytes() }
+func (w *usageWalk) push(l listing) { w.pending, w.held = append(w.pending, l), w.held+l.bytes() }
 
 // share is the usage of one directory entry and its subtree.
 type share struct {
@@ -128,7 +128,7 @@ func (c *usageCache) get(key usageKey) *usageWalk {
 
 // keep caches a walk for another walkTTL. If the user or the cache has too many walks, it evicts
 // the least recently used one.
-func (c *usageCache) keep(key usageKey, t *usageWalk) {
+func (c *usageCache) keep(key usageKey, w *usageWalk) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.dropLocked(key)
@@ -138,11 +138,11 @@ func (c *usageCache) keep(key usageKey, t *usageWalk) {
 	} else if len(all) >= maxCachedWalks {
 		c.dropLocked(all[0])
 	}
-	c.all[key], t.used = t, time.Now()
-	t.expiry = time.AfterFunc(walkTTL, func() {
+	c.all[key], w.used = w, time.Now()
+	w.expiry = time.AfterFunc(walkTTL, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.all[key] == t {
+		if c.all[key] == w {
 			c.dropLocked(key)
 		}
 	})
@@ -155,17 +155,17 @@ func (c *usageCache) drop(key usageKey) {
 }
 
 func (c *usageCache) dropLocked(key usageKey) {
-	if t := c.all[key]; t != nil {
-		t.expiry.Stop()
+	if w := c.all[key]; w != nil {
+		w.expiry.Stop()
 		delete(c.all, key)
 	}
 }
 
 // step counts the next listing, as far as its names fit into half of the remaining memory budget.
 // The other half is left for subdirectories. After an error, none of the listing is counted.
-func (t *usageWalk) step(ctx context.Context, tree *client.Client, page, bytes int) error {
-	last := len(t.pending) - 1
-	l, budget, more := t.pending[last], (bytes-t.held)/2, false
+func (w *usageWalk) step(ctx context.Context, tree *client.Client, page, bytes int) error {
+	last := len(w.pending) - 1
+	l, budget, more := w.pending[last], (bytes-w.held)/2, false
 	var found []*client.FileInfo
 	collect := func(info *client.FileInfo) error {
 		found = append(found, info)
@@ -187,7 +187,7 @@ func (t *usageWalk) step(ctx context.Context, tree *client.Client, page, bytes i
 	if exact {
 		l.share.add(shareOf(sums))
 	} else if err == nil {
-		t.descended = t.descended || l.share != nil
+		w.descended = w.descended || l.share != nil
 		err = tree.ReadDirFunc(ctx, l.dir.path(), l.after, collect)
 	}
 	switch {
@@ -195,27 +195,27 @@ func (t *usageWalk) step(ctx context.Context, tree *client.Client, page, bytes i
 	case l.share == nil:
 		return err
 	case errors.Is(err, client.ErrPermission), errors.Is(err, client.ErrNameTooLong):
-		t.denied++
+		w.denied++
 	case !errors.Is(err, client.ErrNotExist) && !errors.Is(err, client.ErrNotDir) && !errors.Is(err, client.ErrStaleInode): // else it was removed meanwhile
 		return err
 	}
-	t.pending, t.held, t.stepped = slices.Delete(t.pending, last, last+1), t.held-l.bytes(), time.Now()
+	w.pending, w.held, w.stepped = slices.Delete(w.pending, last, last+1), w.held-l.bytes(), time.Now()
 	if more {
-		t.push(listing{dir: l.dir, after: strings.Clone(found[len(found)-1].Name()), share: l.share})
+		w.push(listing{dir: l.dir, after: strings.Clone(found[len(found)-1].Name()), share: l.share})
 	}
 	if l.share == nil { // the subtrees of all earlier entries are complete
-		t.shares, t.rest = t.largest()
+		w.shares, w.rest = w.largest()
 	}
 	for _, info := range found {
 		s, a := l.share, &info.Attr
 		if s == nil {
 			s = &share{Name: strings.Clone(info.Name()), IsDir: info.IsDir()}
-			t.shares = append(t.shares, s)
+			w.shares = append(w.shares, s)
 		}
 		switch {
 		case info.IsDir():
-			t.push(listing{dir: &walkedDir{l.dir, strings.Clone(info.Name())}, share: s, maySum: !client.InSnapshot(a.Inode)})
-		case !t.seenBefore(a):
+			w.push(listing{dir: &walkedDir{l.dir, strings.Clone(info.Name())}, share: s, maySum: !client.InSnapshot(a.Inode)})
+		case !w.seenBefore(a):
 			s.add(shareOf(client.SummaryOfFile(a)))
 		}
 	}
@@ -223,29 +223,29 @@ func (t *usageWalk) step(ctx context.Context, tree *client.Client, page, bytes i
 }
 
 // seenBefore reports whether the walk has met a file under another name, and remembers the file.
-func (t *usageWalk) seenBefore(a *client.Attr) bool {
-	switch unmet := t.linked[a.Inode]; {
+func (w *usageWalk) seenBefore(a *client.Attr) bool {
+	switch unmet := w.linked[a.Inode]; {
 	case unmet == 1:
-		delete(t.linked, a.Inode)
-		t.doubtful -= client.SummaryOfFile(a).Space
+		delete(w.linked, a.Inode)
+		w.doubtful -= client.SummaryOfFile(a).Space
 		return true
 	case unmet > 1:
-		t.linked[a.Inode]--
+		w.linked[a.Inode]--
 		return true
 	case a.Nlink > 1:
-		if t.doubtful += client.SummaryOfFile(a).Space; t.linked == nil {
-			t.linked = map[client.InodeID]uint32{}
+		if w.doubtful += client.SummaryOfFile(a).Space; w.linked == nil {
+			w.linked = map[client.InodeID]uint32{}
 		}
-		if len(t.linked) < walkLinks {
-			t.linked[a.Inode] = a.Nlink - 1
+		if len(w.linked) < walkLinks {
+			w.linked[a.Inode] = a.Nlink - 1
 		}
 	}
 	return false
 }
 
 // largest returns the shares to list, and the sum of the others.
-func (t *usageWalk) largest() (listed []*share, rest share) {
-	listed, rest = slices.Clone(t.shares), t.rest
+func (w *usageWalk) largest() (listed []*share, rest share) {
+	listed, rest = slices.Clone(w.shares), w.rest
 	slices.SortFunc(listed, func(a, b *share) int {
 		return cmp.Or(cmp.Compare(b.Space, a.Space), cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Name, b.Name))
 	})
@@ -258,7 +258,7 @@ func (t *usageWalk) largest() (listed []*share, rest share) {
 
 // advance continues a walk for walkTime. It does nothing if other walks hold all slots for that
 // long.
-func (c *usageCache) advance(ctx context.Context, t *usageWalk, tree *client.Client) error {
+func (c *usageCache) advance(ctx context.Context, w *usageWalk, tree *client.Client) error {
 	until := time.Now().Add(walkTime)
 	select {
 	case c.slots <- struct{}{}:
@@ -267,7 +267,7 @@ func (c *usageCache) advance(ctx context.Context, t *usageWalk, tree *client.Cli
 		return nil
 	}
 	for {
-		if err := t.step(ctx, tree, c.page, walkBytes); err != nil || len(t.pending) == 0 || time.Now().After(until) {
+		if err := w.step(ctx, tree, c.page, walkBytes); err != nil || len(w.pending) == 0 || time.Now().After(until) {
 			return err
 		}
 	}
@@ -316,36 +316,36 @@ func (q *request) usage(p string) {
 // count advances the user's walk of a directory and returns the totals so far.
 func (q *request) count(ctx context.Context, p string) (usagePage, error) {
 	key := usageKey{q.User.UID, q.Scope, p}
-	t := q.d.usage.get(key)
+	w := q.d.usage.get(key)
 	select {
-	case t.lock <- struct{}{}:
-		defer func() { <-t.lock }()
+	case w.lock <- struct{}{}:
+		defer func() { <-w.lock }()
 	case <-ctx.Done():
 		return usagePage{}, ctx.Err()
 	}
-	if time.Since(t.stepped) > walkTTL || q.r.URL.Query().Has("anew") {
-		t.pending, t.held, t.shares, t.rest, t.denied = nil, 0, nil, share{}, 0
-		t.descended, t.linked, t.doubtful = false, nil, 0
-		t.push(listing{dir: &walkedDir{name: p}})
+	if time.Since(w.stepped) > walkTTL || q.r.URL.Query().Has("anew") {
+		w.pending, w.held, w.shares, w.rest, w.denied = nil, 0, nil, share{}, 0
+		w.descended, w.linked, w.doubtful = false, nil, 0
+		w.push(listing{dir: &walkedDir{name: p}})
 	}
-	begins := len(t.pending) == 1 && t.pending[0].share == nil && t.pending[0].after == ""
+	begins := len(w.pending) == 1 && w.pending[0].share == nil && w.pending[0].after == ""
 	var err error
-	if len(t.pending) > 0 {
-		err = q.d.usage.advance(ctx, t, q.FS)
+	if len(w.pending) > 0 {
+		err = q.d.usage.advance(ctx, w, q.FS)
 	}
-	cheap := begins && len(t.pending) == 0 && !t.descended
+	cheap := begins && len(w.pending) == 0 && !w.descended
 	if cheap { // the next request can afford current totals
 		q.d.usage.drop(key)
-	} else if !t.stepped.IsZero() { // the directory exists, and the user may list it
-		q.d.usage.keep(key, t)
+	} else if !w.stepped.IsZero() { // the directory exists, and the user may list it
+		q.d.usage.keep(key, w)
 	}
 	if err != nil {
 		return usagePage{}, err
 	}
-	listed, rest := t.largest()
+	listed, rest := w.largest()
 	page := usagePage{
-		Crumbs: q.crumbs("/usage", p), Rest: rest, Total: rest, Done: len(t.pending) == 0, Age: time.Since(t.stepped), Closed: t.denied,
-		Scanned: !cheap, Doubtful: max(0, t.doubtful), Self: q.link("/usage", p), Files: q.link("/files", p), Command: "dfs du -h " + wording.QuoteOperand(p),
+		Crumbs: q.crumbs("/usage", p), Rest: rest, Total: rest, Done: len(w.pending) == 0, Age: time.Since(w.stepped), Closed: w.denied,
+		Scanned: !cheap, Doubtful: max(0, w.doubtful), Self: q.link("/usage", p), Files: q.link("/files", p), Command: "dfs du -h " + wording.QuoteOperand(p),
 	}
 	for _, s := range listed {
 		page.Total.add(*s)

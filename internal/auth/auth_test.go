@@ -212,8 +212,8 @@ func TestHandshakes(t *testing.T) {
 				}
 				return
 			}
-			v := NewGuard(master, false).Greet(&state, nil).(*Peer)
-			peer, err := v.Identity, v.known(now)
+			p := NewGuard(master, false).Greet(&state, nil).(*Peer)
+			peer, err := p.Identity, p.known(now)
 			if peer != c.peer || (err != nil) != (c.says != "") ||
 				err != nil && (!errors.Is(err, dfserr.ErrNoAccess) || !strings.Contains(err.Error(), c.says)) {
 				t.Errorf("peer %v, %v", peer, err)

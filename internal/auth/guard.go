@@ -32,23 +32,23 @@ type Peer struct {
 // Limited reports whether the peer is restricted to some users, to reading, or to a subtree. Such a
 // peer needs a permit to name an inode or chunk by number. A nil Peer, as in a cluster without
 // certificates, is not limited.
-func (v *Peer) Limited() bool { return v != nil && v.Users.Limited() }
+func (p *Peer) Limited() bool { return p != nil && p.Users.Limited() }
 
 // Path returns the subtree to which the peer is confined (Users.Path).
-func (v *Peer) Path() string {
-	if v == nil {
+func (p *Peer) Path() string {
+	if p == nil {
 		return ""
 	}
-	return v.Users.Path
+	return p.Users.Path
 }
 
 // Holder returns the owner name of the peer's sessions and inode permits: Member, followed by the
 // peer's subtree. Sessions and permits are therefore not valid under a different subtree limit.
-func (v *Peer) Holder() string {
-	if v.Users.Path == "" {
-		return v.Member
+func (p *Peer) Holder() string {
+	if p.Users.Path == "" {
+		return p.Member
 	}
-	return v.Member + "#" + url.PathEscape(v.Users.Path)
+	return p.Member + "#" + url.PathEscape(p.Users.Path)
 }
 
 // Guard authorizes calls by the table of methods. It is the rpc.Guard of a server that has a
@@ -83,8 +83,8 @@ func (g *Guard) Expel(least map[Admission]uint64) {
 	g.least.Store(&least)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for v, end := range g.conns {
-		if g.admitted(v) != nil {
+	for p, end := range g.conns {
+		if g.admitted(p) != nil {
 			end()
 		}
 	}
@@ -92,13 +92,13 @@ func (g *Guard) Expel(least map[Admission]uint64) {
 
 // Greet identifies the peer of a new connection. It returns a *Peer.
 func (g *Guard) Greet(state *tls.ConnectionState, end func()) any {
-	v := g.identify(state)
+	p := g.identify(state)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.admitted(v) == nil { // an expelled peer has no call to abort, and must read the error
-		g.conns[v] = end
+	if g.admitted(p) == nil { // an expelled peer has no call to abort, and must read the error
+		g.conns[p] = end
 	}
-	return v
+	return p
 }
 
 // Left forgets the connection of a Peer.
@@ -109,42 +109,42 @@ func (g *Guard) Left(who any) {
 }
 
 func (g *Guard) identify(state *tls.ConnectionState) *Peer {
-	v := &Peer{}
+	p := &Peer{}
 	switch {
 	case state == nil:
-		v.Plain = true
-		v.refusal = dfserr.Errorf(dfserr.ErrNoAccess,
+		p.Plain = true
+		p.refusal = dfserr.Errorf(dfserr.ErrNoAccess,
 			"cluster %s accepts only encrypted connections: run 'dfs login' as this user, and upgrade dfs if it has no such command",
 			g.holder.Identity().Cluster)
 	case len(state.PeerCertificates) == 0:
-		v.refusal = dfserr.Errorf(dfserr.ErrNoAccess,
+		p.refusal = dfserr.Errorf(dfserr.ErrNoAccess,
 			"cluster %s requires a certificate: run 'dfs login' with a token from 'dfs admin token client NAME'",
 			g.holder.Identity().Cluster)
 	default:
 		cert := state.PeerCertificates[0]
-		if v.refusal = checkIssued(g.holder.current.Load().ca, cert, x509.ExtKeyUsageClientAuth); v.refusal == nil {
-			v.Identity, v.refusal = IdentityOf(cert)
+		if p.refusal = checkIssued(g.holder.current.Load().ca, cert, x509.ExtKeyUsageClientAuth); p.refusal == nil {
+			p.Identity, p.refusal = IdentityOf(cert)
 		}
-		if v.refusal == nil {
-			v.Member = v.Identity.String()
-			v.Users, v.refusal = ParseUsers(v.Identity.Users)
-			v.Admitted = admittedBy(cert, v.Identity)
-			v.machineUser = v.Users.Groups != nil && cert.NotAfter.Sub(cert.NotBefore) <= backdated+userLife
+		if p.refusal == nil {
+			p.Member = p.Identity.String()
+			p.Users, p.refusal = ParseUsers(p.Identity.Users)
+			p.Admitted = admittedBy(cert, p.Identity)
+			p.machineUser = p.Users.Groups != nil && cert.NotAfter.Sub(cert.NotBefore) <= backdated+userLife
 		}
-		v.from, v.until = cert.NotBefore, cert.NotAfter
+		p.from, p.until = cert.NotBefore, cert.NotAfter
 	}
-	return v
+	return p
 }
 
 // Master returns nil when a connection comes from another master of the cluster. Errors wrap
 // ErrNoAccess.
 func (g *Guard) Master(state *tls.ConnectionState) error {
-	v := g.identify(state)
-	if err := cmp.Or(v.known(time.Now()), g.admitted(v)); err != nil {
+	p := g.identify(state)
+	if err := cmp.Or(p.known(time.Now()), g.admitted(p)); err != nil {
 		return err
 	}
-	if v.Identity.Role != Master {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "%s is not a master", v.Identity)
+	if p.Identity.Role != Master {
+		return dfserr.Errorf(dfserr.ErrNoAccess, "%s is not a master", p.Identity)
 	}
 	return nil
 }
@@ -152,35 +152,35 @@ func (g *Guard) Master(state *tls.ConnectionState) error {
 // Admit returns nil if the peer may call a method ("/package.Service/Method") now. Errors wrap
 // ErrNoAccess and say what to do.
 func (g *Guard) Admit(who any, method string) error {
-	v, _ := who.(*Peer)
-	if v == nil {
+	p, _ := who.(*Peer)
+	if p == nil {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "an unauthenticated peer is not allowed to call %s", method)
 	}
 	roles := methods()[method]
-	if v.Plain && g.plain || slices.Contains(roles, Anybody) || !v.Plain && slices.Contains(roles, Newcomers) {
+	if p.Plain && g.plain || slices.Contains(roles, Anybody) || !p.Plain && slices.Contains(roles, Newcomers) {
 		return nil
 	}
-	if err := v.known(time.Now()); err != nil {
+	if err := p.known(time.Now()); err != nil {
 		return err
 	}
-	if err := g.admitted(v); err != nil {
+	if err := g.admitted(p); err != nil {
 		return err
 	}
-	if !slices.Contains(roles, v.Identity.Role) {
+	if !slices.Contains(roles, p.Identity.Role) {
 		if slices.Equal(roles, []Role{Admin}) {
 			return dfserr.Errorf(dfserr.ErrNoAccess,
 				"%s %s is not allowed to do this: log in as an administrator, with a token from 'dfs admin token admin NAME'",
-				v.Identity.Role, v.Identity.ID)
+				p.Identity.Role, p.Identity.ID)
 		}
-		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s is not allowed to call %s", v.Identity.Role, v.Identity.ID, method)
+		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s is not allowed to call %s", p.Identity.Role, p.Identity.ID, method)
 	}
 	return nil
 }
 
 // Knows reports whether the peer is a member now, or may call every method without being one.
 func (g *Guard) Knows(who any) bool {
-	v := who.(*Peer)
-	return v.Plain && g.plain || v.known(time.Now()) == nil && g.admitted(v) == nil
+	p := who.(*Peer)
+	return p.Plain && g.plain || p.known(time.Now()) == nil && g.admitted(p) == nil
 }
 
 // Open reports whether an unauthenticated peer may call a method.
@@ -190,10 +190,10 @@ func (g *Guard) Open(method string) bool {
 }
 
 // admitted returns an error if the certificate's admission was revoked or superseded.
-func (g *Guard) admitted(v *Peer) error {
-	if least := g.least.Load(); least != nil && v.Identity.Admission < (*least)[v.Admitted] {
+func (g *Guard) admitted(p *Peer) error {
+	if least := g.least.Load(); least != nil && p.Identity.Admission < (*least)[p.Admitted] {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s was expelled, or has joined again with another certificate: %s",
-			v.Admitted.Role, v.Admitted.Name, v.Admitted.newToken())
+			p.Admitted.Role, p.Admitted.Name, p.Admitted.newToken())
 	}
 	return nil
 }
@@ -208,20 +208,20 @@ func (a Admission) newToken() string {
 }
 
 // known returns an error unless the peer has shown a certificate that is valid at now.
-func (v *Peer) known(now time.Time) error {
-	switch i := v.Identity; {
-	case v.refusal != nil:
-		return v.refusal
-	case now.After(v.until) && v.machineUser:
+func (p *Peer) known(now time.Time) error {
+	switch i := p.Identity; {
+	case p.refusal != nil:
+		return p.refusal
+	case now.After(p.until) && p.machineUser:
 		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of a user of %s %s expired on %s: %s",
-			v.Admitted.Role, v.Admitted.Name, v.until.Format(time.DateTime), askMachine)
-	case now.After(v.until):
+			p.Admitted.Role, p.Admitted.Name, p.until.Format(time.DateTime), askMachine)
+	case now.After(p.until):
 		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of %s %s expired on %s: %s",
-			i.Role, i.ID, v.until.Format(time.DateOnly), v.Admitted.newToken())
-	case now.Before(v.from):
+			i.Role, i.ID, p.until.Format(time.DateOnly), p.Admitted.newToken())
+	case now.Before(p.from):
 		return dfserr.Errorf(dfserr.ErrNoAccess,
 			"the certificate of %s %s is not valid before %s, and the server's time is %s: one of the two clocks is wrong",
-			i.Role, i.ID, v.from.Format(time.DateTime), now.Format(time.DateTime))
+			i.Role, i.ID, p.from.Format(time.DateTime), now.Format(time.DateTime))
 	}
 	return nil
 }
@@ -249,17 +249,17 @@ const renewalGrace = 90 * 24 * time.Hour
 // works for a while after expiry, and for a certificate that is not yet valid because a clock was
 // wrong. A machine's user cannot renew and must ask the machine.
 func (g *Guard) Renews(who any) (Identity, error) {
-	v, _ := who.(*Peer)
+	p, _ := who.(*Peer)
 	switch now := time.Now(); {
-	case v == nil || v.Plain:
+	case p == nil || p.Plain:
 		return Identity{}, dfserr.Errorf(dfserr.ErrNoAccess, "only a caller that has a certificate can renew it")
-	case v.refusal != nil:
-		return Identity{}, v.refusal
-	case v.machineUser:
+	case p.refusal != nil:
+		return Identity{}, p.refusal
+	case p.machineUser:
 		return Identity{}, dfserr.Errorf(dfserr.ErrNoAccess, "a user of %s %s cannot renew a certificate: %s",
-			v.Admitted.Role, v.Admitted.Name, askMachine)
-	case v.Identity.Role != Chunkserver && now.After(v.until.Add(renewalGrace)):
-		return Identity{}, v.known(now)
+			p.Admitted.Role, p.Admitted.Name, askMachine)
+	case p.Identity.Role != Chunkserver && now.After(p.until.Add(renewalGrace)):
+		return Identity{}, p.known(now)
 	}
-	return v.Identity, g.admitted(v)
+	return p.Identity, g.admitted(p)
 }

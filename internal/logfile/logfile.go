@@ -48,106 +48,106 @@ func openToAppend(path string) (file, error) {
 
 // Open opens or creates the file, with mode 0600. what names the log in messages to log.
 func Open(what, path string, log hclog.Logger) (*File, error) {
-	o := &File{what: what, path: path, log: log, openFile: openToAppend}
-	return o, o.open()
+	f := &File{what: what, path: path, log: log, openFile: openToAppend}
+	return f, f.open()
 }
 
 // open opens the file at path and records its identity.
-func (o *File) open() error {
-	f, err := o.openFile(o.path)
+func (f *File) open() error {
+	file, err := f.openFile(f.path)
 	if err != nil {
 		return err
 	}
-	o.file = f
-	if o.info, err = f.Stat(); err != nil {
-		return errors.Join(err, o.Close())
+	f.file = file
+	if f.info, err = file.Stat(); err != nil {
+		return errors.Join(err, f.Close())
 	}
 	return nil
 }
 
 // Close closes the file.
-func (o *File) Close() error {
-	if o.file == nil {
+func (f *File) Close() error {
+	if f.file == nil {
 		return nil
 	}
-	f := o.file
-	o.file = nil
-	return f.Close()
+	file := f.file
+	f.file = nil
+	return file.Close()
 }
 
 // reopenIfRotated opens the file if it is closed, or if path now names another file, as it does
 // after logrotate.
-func (o *File) reopenIfRotated() error {
-	if o.file != nil {
-		now, err := os.Stat(o.path)
-		if err == nil && os.SameFile(now, o.info) {
+func (f *File) reopenIfRotated() error {
+	if f.file != nil {
+		now, err := os.Stat(f.path)
+		if err == nil && os.SameFile(now, f.info) {
 			return nil
 		}
-		if err := o.Close(); err != nil {
-			o.log.Warn("cannot close the rotated "+o.what, "file", o.path, "error", err)
+		if err := f.Close(); err != nil {
+			f.log.Warn("cannot close the rotated "+f.what, "file", f.path, "error", err)
 		}
 	}
-	return o.open()
+	return f.open()
 }
 
 // Lost counts lines that the caller has dropped, and writes the number of missing lines to the file
 // if there are any.
-func (o *File) Lost(count int64) {
-	if o.missing += count; o.missing > 0 {
-		o.Write(nil, 0)
+func (f *File) Lost(count int64) {
+	if f.missing += count; f.missing > 0 {
+		f.Write(nil, 0)
 	}
 }
 
 // Write appends count whole lines. If earlier lines are missing, it first writes a line with their
 // number. It counts the lines that it cannot write as missing.
-func (o *File) Write(lines []byte, count int64) {
-	hasNotice := o.missing > 0
+func (f *File) Write(lines []byte, count int64) {
+	hasNotice := f.missing > 0
 	if hasNotice {
-		first := strconv.AppendInt(append(AppendTime(nil, time.Now()), "\tmissing="...), o.missing, 10)
+		first := strconv.AppendInt(append(AppendTime(nil, time.Now()), "\tmissing="...), f.missing, 10)
 		lines = append(append(first, '\n'), lines...)
 	}
-	written, err := 0, o.reopenIfRotated()
+	written, err := 0, f.reopenIfRotated()
 	if err == nil {
-		written, err = o.file.Write(lines)
+		written, err = f.file.Write(lines)
 	}
 	whole := bytes.LastIndexByte(lines[:written], '\n') + 1
 	stored := int64(bytes.Count(lines[:whole], []byte{'\n'}))
 	if hasNotice && stored > 0 {
-		o.missing, stored = 0, stored-1
+		f.missing, stored = 0, stored-1
 	}
-	o.missing += count - stored
+	f.missing += count - stored
 	if err != nil {
 		if written > whole {
-			o.dropPartialLine(int64(written - whole))
+			f.dropPartialLine(int64(written - whole))
 		}
-		o.failed(err)
+		f.failed(err)
 	}
 }
 
 // failed records a write failure, and logs the first one of a series.
-func (o *File) failed(err error) {
-	if o.failedAt.IsZero() {
-		o.log.Error("cannot write the "+o.what+"; lines are dropped and counted until writing succeeds", "file", o.path, "error", err)
+func (f *File) failed(err error) {
+	if f.failedAt.IsZero() {
+		f.log.Error("cannot write the "+f.what+"; lines are dropped and counted until writing succeeds", "file", f.path, "error", err)
 	}
-	o.failedAt = time.Now()
+	f.failedAt = time.Now()
 }
 
 // LogRecovery logs the recovery from write failures, once no lines are unreported and
 // recoveredAfter has passed.
-func (o *File) LogRecovery(now time.Time) {
-	if !o.failedAt.IsZero() && o.missing == 0 && now.Sub(o.failedAt) >= recoveredAfter {
-		o.log.Info("the "+o.what+" is writable again, and records the number of dropped lines", "file", o.path)
-		o.failedAt = time.Time{}
+func (f *File) LogRecovery(now time.Time) {
+	if !f.failedAt.IsZero() && f.missing == 0 && now.Sub(f.failedAt) >= recoveredAfter {
+		f.log.Info("the "+f.what+" is writable again, and records the number of dropped lines", "file", f.path)
+		f.failedAt = time.Time{}
 	}
 }
 
 // dropPartialLine truncates a partly written line, so that the next line is not appended to it.
-func (o *File) dropPartialLine(size int64) {
-	info, err := o.file.Stat()
+func (f *File) dropPartialLine(size int64) {
+	info, err := f.file.Stat()
 	if err == nil {
-		err = o.file.Truncate(info.Size() - size)
+		err = f.file.Truncate(info.Size() - size)
 	}
 	if err != nil {
-		o.log.Debug("cannot remove a partial line from the "+o.what, "file", o.path, "error", err)
+		f.log.Debug("cannot remove a partial line from the "+f.what, "file", f.path, "error", err)
 	}
 }

@@ -48,24 +48,24 @@ func lines(n int) []byte {
 
 func start(t *testing.T, name string, said *bytes.Buffer) *File {
 	t.Helper()
-	o, err := Open("audit log", name, hclog.New(&hclog.LoggerOptions{Output: said, Level: hclog.Info}))
+	f, err := Open("audit log", name, hclog.New(&hclog.LoggerOptions{Output: said, Level: hclog.Info}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = o.Close() })
-	return o
+	t.Cleanup(func() { _ = f.Close() })
+	return f
 }
 
 func TestRotation(t *testing.T) {
 	var said bytes.Buffer
 	name := filepath.Join(t.TempDir(), "audit.log")
-	o := start(t, name, &said)
-	o.Write(lines(1), 1)
+	f := start(t, name, &said)
+	f.Write(lines(1), 1)
 	if err := os.Rename(name, name+".1"); err != nil {
 		t.Fatal(err)
 	}
-	o.Write(lines(2), 2)
-	o.Write(lines(2), 2)
+	f.Write(lines(2), 2)
+	f.Write(lines(2), 2)
 	if is, err := os.Stat(name); err != nil || is.Mode() != 0o600 {
 		t.Errorf("the new file: %v, %v", is.Mode(), err)
 	}
@@ -76,7 +76,7 @@ func TestRotation(t *testing.T) {
 	if err := os.Remove(name); err != nil {
 		t.Fatal(err)
 	}
-	o.Write(lines(3), 3)
+	f.Write(lines(3), 3)
 	if now, missing := count(t, name); now != 3 || missing != 0 {
 		t.Errorf("%d lines after the file was removed, %d missing", now, missing)
 	}
@@ -84,7 +84,7 @@ func TestRotation(t *testing.T) {
 	if err := os.Truncate(name, 0); err != nil {
 		t.Fatal(err)
 	}
-	o.Write(lines(1), 1)
+	f.Write(lines(1), 1)
 	if now, missing := count(t, name); now != 1 || missing != 0 {
 		t.Errorf("%d lines after the file was emptied, %d missing", now, missing)
 	}
@@ -105,10 +105,10 @@ func TestFullDisk(t *testing.T) {
 	if err := os.Symlink("/dev/full", name); err != nil {
 		t.Fatal(err)
 	}
-	o := start(t, name, &said)
-	o.Write(lines(3), 3)
-	o.Write(lines(4), 4)
-	o.Lost(10)
+	f := start(t, name, &said)
+	f.Write(lines(3), 3)
+	f.Write(lines(4), 4)
+	f.Lost(10)
 	if got := said.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "no space left") {
 		t.Errorf("not said once: %q", got)
 	}
@@ -116,15 +116,15 @@ func TestFullDisk(t *testing.T) {
 	if err := errors.Join(os.Remove(name), os.Symlink(real, name)); err != nil {
 		t.Fatal(err)
 	}
-	o.Write(lines(2), 2)
+	f.Write(lines(2), 2)
 	if there, missing := count(t, name); there != 2 || missing != 17 {
 		t.Errorf("%d lines, %d missing", there, missing)
 	}
-	if o.LogRecovery(time.Now()); said.Len() > 0 {
+	if f.LogRecovery(time.Now()); said.Len() > 0 {
 		t.Errorf("said to be over at once: %q", said.String())
 	}
 	for range 2 {
-		o.LogRecovery(time.Now().Add(recoveredAfter))
+		f.LogRecovery(time.Now().Add(recoveredAfter))
 	}
 	if got := said.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "writable again") {
 		t.Errorf("not said once that it is over: %q", got)
@@ -152,18 +152,18 @@ func TestFullAtEveryOffset(t *testing.T) {
 	three := lines(3)
 	for room := range 2*len(three) + 2 {
 		name := filepath.Join(t.TempDir(), "audit.log")
-		o := start(t, name, &bytes.Buffer{})
+		f := start(t, name, &bytes.Buffer{})
 		left := room
-		o.file = smallDisk{o.file, &left}
+		f.file = smallDisk{f.file, &left}
 		for range 3 {
-			o.Write(three, 3)
+			f.Write(three, 3)
 		}
 		before, _ := count(t, name)
 		if want := int64(min(room*3/len(three), 6)); before > want || before < want-1 {
 			t.Errorf("with room for %d bytes: %d lines", room, before)
 		}
 		left = 1 << 20
-		o.Lost(0)
+		f.Lost(0)
 		if there, missing := count(t, name); there != before || there+missing != 9 {
 			t.Errorf("with room for %d bytes: %d lines, %d missing", room, there, missing)
 		}

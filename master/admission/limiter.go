@@ -45,9 +45,9 @@ func NewLimiter() *Limiter {
 }
 
 // Acquire waits for a slot. over releases it.
-func (t *Limiter) Acquire(ctx context.Context, name string) (over func(), err error) {
+func (l *Limiter) Acquire(ctx context.Context, name string) (over func(), err error) {
 	if v := pki.PeerOf(ctx); needsSlot(v, name) {
-		return t.acquireAs(ctx, v.Member)
+		return l.acquireAs(ctx, v.Member)
 	}
 	return func() {}, nil
 }
@@ -63,20 +63,20 @@ func needsSlot(v *auth.Peer, name string) bool {
 	return slot == method.TakesSlot || slot == method.GatewayPoll && !v.Users.Gateway
 }
 
-func (t *Limiter) acquireAs(ctx context.Context, member string) (over func(), err error) {
-	m, more := t.join(member)
+func (l *Limiter) acquireAs(ctx context.Context, member string) (over func(), err error) {
+	m, more := l.join(member)
 	taken := m.taken
 	select {
 	case m.taken <- struct{}{}:
 	case more <- struct{}{}:
 		taken = more
 	case <-ctx.Done():
-		t.leave(member, m)
+		l.leave(member, m)
 		return nil, dfserr.Errorf(ctx.Err(), "wait for an admission slot")
 	}
 	end := sync.OnceFunc(func() {
 		<-taken
-		t.leave(member, m)
+		l.leave(member, m)
 	})
 	late := time.AfterFunc(maxSlotTime, end)
 	return func() {
@@ -86,28 +86,28 @@ func (t *Limiter) acquireAs(ctx context.Context, member string) (over func(), er
 }
 
 // join returns a member's slots, and the burst slots if it may use them.
-func (t *Limiter) join(member string) (m *memberSlots, more chan struct{}) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if m = t.members[member]; m == nil {
+func (l *Limiter) join(member string) (m *memberSlots, more chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if m = l.members[member]; m == nil {
 		m = &memberSlots{taken: make(chan struct{}, slotsPerMember)}
-		t.members[member] = m
+		l.members[member] = m
 	}
 	m.calls++
-	if t.latest != member {
-		t.latest, t.others = member, t.called
+	if l.latest != member {
+		l.latest, l.others = member, l.called
 	}
-	t.called = time.Now()
-	if t.called.Sub(t.others) > burstAfter {
-		more = t.burst
+	l.called = time.Now()
+	if l.called.Sub(l.others) > burstAfter {
+		more = l.burst
 	}
 	return m, more
 }
 
-func (t *Limiter) leave(member string, m *memberSlots) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (l *Limiter) leave(member string, m *memberSlots) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if m.calls--; m.calls == 0 {
-		delete(t.members, member)
+		delete(l.members, member)
 	}
 }

@@ -518,35 +518,35 @@ type entry struct{ key, sealed []byte }
 const maxJournalBytes = 32 << 20
 
 // add records a change.
-func (t *journal) add(key, sealed []byte) {
-	if t != nil && !t.overflowed {
-		t.entries = append(t.entries, entry{key, sealed})
-		t.bytes += weight(key, sealed)
+func (j *journal) add(key, sealed []byte) {
+	if j != nil && !j.overflowed {
+		j.entries = append(j.entries, entry{key, sealed})
+		j.bytes += weight(key, sealed)
 	}
 }
 
 // end records that the changes since the last call were committed with rec.
-func (t *journal) end(rec appliedRecord) {
-	if t == nil || t.overflowed {
+func (j *journal) end(rec appliedRecord) {
+	if j == nil || j.overflowed {
 		return
 	}
-	t.entries = append(t.entries, entry{appliedKey, seal(appliedKey, rec.encode())})
-	t.commits = append(t.commits, commit{rec, t.entries})
-	t.entries = nil
-	if t.bytes += appliedWeight; t.bytes > maxJournalBytes {
-		t.commits, t.overflowed = nil, true
+	j.entries = append(j.entries, entry{appliedKey, seal(appliedKey, rec.encode())})
+	j.commits = append(j.commits, commit{rec, j.entries})
+	j.entries = nil
+	if j.bytes += appliedWeight; j.bytes > maxJournalBytes {
+		j.commits, j.overflowed = nil, true
 	}
 }
 
 // startsAt reports whether the journal starts right after index.
-func (t *journal) startsAt(index dfs.Index) bool { return t != nil && t.after == index }
+func (j *journal) startsAt(index dfs.Index) bool { return j != nil && j.after == index }
 
 // take returns the commits since the last call, and whether none was dropped.
-func (t *journal) take() (commits []commit, whole bool) {
-	if t == nil || t.overflowed {
+func (j *journal) take() (commits []commit, whole bool) {
+	if j == nil || j.overflowed {
 		return nil, false
 	}
-	commits = t.commits
-	t.commits, t.bytes = nil, 0
+	commits = j.commits
+	j.commits, j.bytes = nil, 0
 	return commits, true
 }

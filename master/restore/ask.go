@@ -28,7 +28,7 @@ type question struct {
 
 // ask returns the states of all usable replicas of some chunks. It waits for servers that do not
 // answer.
-func (s *Inventory) ask(ctx context.Context, round []chunkHolders) ([][]*dfsv1.ReplicaState, error) {
+func (inv *Inventory) ask(ctx context.Context, round []chunkHolders) ([][]*dfsv1.ReplicaState, error) {
 	states := make([][]*dfsv1.ReplicaState, len(round))
 	questions := map[dfs.ServerID][]question{}
 	for i, h := range round {
@@ -42,7 +42,7 @@ func (s *Inventory) ask(ctx context.Context, round []chunkHolders) ([][]*dfsv1.R
 	for len(questions) > 0 { // one batch of each server in turn, so that all their disks work
 		for server, list := range questions {
 			n := min(len(list), statBatch)
-			g.Go(func() error { return s.askServer(ctx, server, list[:n]) })
+			g.Go(func() error { return inv.askServer(ctx, server, list[:n]) })
 			if questions[server] = list[n:]; n == len(list) {
 				delete(questions, server)
 			}
@@ -59,11 +59,11 @@ func (s *Inventory) ask(ctx context.Context, round []chunkHolders) ([][]*dfsv1.R
 }
 
 // askServer calls a server until it has answered all questions.
-func (s *Inventory) askServer(ctx context.Context, id dfs.ServerID, questions []question) error {
+func (inv *Inventory) askServer(ctx context.Context, id dfs.ServerID, questions []question) error {
 	pause := rpc.Backoff{First: 50 * time.Millisecond, Last: time.Second}
 	tellAt := time.Now().Add(remindEvery)
 	for len(questions) > 0 {
-		answers, err := s.stat(ctx, id, questions)
+		answers, err := inv.stat(ctx, id, questions)
 		if err == nil {
 			for i, state := range answers {
 				*questions[i].answer = state
@@ -76,7 +76,7 @@ func (s *Inventory) askServer(ctx context.Context, id dfs.ServerID, questions []
 		}
 		if time.Now().After(tellAt) {
 			tellAt = time.Now().Add(remindEvery)
-			s.cfg.Log.Warn("restore is waiting for a chunkserver that has a replica",
+			inv.cfg.Log.Warn("restore is waiting for a chunkserver that has a replica",
 				"server", id.String(), "chunk", questions[0].chunk.String(), "error", err)
 		}
 		if err := pause.Wait(ctx); err != nil {
@@ -88,12 +88,12 @@ func (s *Inventory) askServer(ctx context.Context, id dfs.ServerID, questions []
 
 // stat returns the answers to the first questions, at least one. If the server does not answer a
 // batch, for whatever reason, stat asks about one replica with the call that every release has.
-func (s *Inventory) stat(ctx context.Context, id dfs.ServerID, questions []question) ([]*dfsv1.ReplicaState, error) {
-	s.mu.Lock()
-	sv := s.servers[id]
+func (inv *Inventory) stat(ctx context.Context, id dfs.ServerID, questions []question) ([]*dfsv1.ReplicaState, error) {
+	inv.mu.Lock()
+	sv := inv.servers[id]
 	addr, noBatches := sv.Addr, sv.noBatches
-	s.mu.Unlock()
-	conn, err := s.cfg.Pool.GetCalls(addr, id)
+	inv.mu.Unlock()
+	conn, err := inv.cfg.Pool.GetCalls(addr, id)
 	if err != nil {
 		return nil, err
 	}
@@ -104,9 +104,9 @@ func (s *Inventory) stat(ctx context.Context, id dfs.ServerID, questions []quest
 			return answers, nil
 		}
 		if errors.Is(err, dfserr.ErrUnsupported) {
-			s.mu.Lock()
+			inv.mu.Lock()
 			sv.noBatches = true
-			s.mu.Unlock()
+			inv.mu.Unlock()
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, statTimeout)

@@ -80,7 +80,7 @@ type server struct {
 // New reads from the backup which chunkservers to wait for. Errors wrap ErrFormat for a backup of a
 // newer release, and ErrCorrupt for a damaged one.
 func New(cfg Config) (*Inventory, error) {
-	s := &Inventory{
+	inv := &Inventory{
 		cfg: cfg, inBackup: map[dfs.ServerID]bool{}, diskIndex: map[dfs.ServerID]dfs.Index{},
 		servers: map[dfs.ServerID]*server{},
 	}
@@ -88,49 +88,49 @@ func New(cfg Config) (*Inventory, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.nextInode, s.nextChunk = nextInode, nextChunk
+	inv.nextInode, inv.nextChunk = nextInode, nextChunk
 	for _, known := range servers {
-		s.inBackup[known.ID], s.diskIndex[known.ID] = true, known.PersistedIndex
+		inv.inBackup[known.ID], inv.diskIndex[known.ID] = true, known.PersistedIndex
 		if known.Addr != "" && !slices.Contains(cfg.Without, known.ID) { // a forgotten server has no address
-			s.servers[known.ID] = &server{Server: known}
+			inv.servers[known.ID] = &server{Server: known}
 		}
 	}
-	return s, nil
+	return inv, nil
 }
 
 // notifyLocked wakes the goroutines that wait on changed.
-func (s *Inventory) notifyLocked() {
-	s.changed.Notify()
+func (inv *Inventory) notifyLocked() {
+	inv.changed.Notify()
 }
 
 // Heartbeat counts a chunkserver as present while the stream is open, and requests its chunk
 // report.
-func (s *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]) error {
+func (inv *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]) error {
 	req, err := stream.Recv()
 	if err != nil {
 		return err
 	}
-	if err := s.cfg.CheckIdentity(stream.Context(), dfs.ServerID(req.GetServer())); err != nil {
+	if err := inv.cfg.CheckIdentity(stream.Context(), dfs.ServerID(req.GetServer())); err != nil {
 		return err
 	}
-	sv, err := s.register(req)
+	sv, err := inv.register(req)
 	if err != nil {
 		return err
 	}
-	noted := s.diskIndex[dfs.ServerID(req.GetServer())]
+	noted := inv.diskIndex[dfs.ServerID(req.GetServer())]
 	defer func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
+		inv.mu.Lock()
+		defer inv.mu.Unlock()
 		sv.streams--
-		s.notifyLocked()
+		inv.notifyLocked()
 	}()
 	for {
-		s.mu.Lock()
+		inv.mu.Lock()
 		reported := sv.reported
-		s.mu.Unlock()
+		inv.mu.Unlock()
 		reply := &dfsv1.HeartbeatReply{
-			ClusterId: uint64(s.cfg.Cluster), Number: req.GetNumber(),
-			ReportChunks: !reported, IntervalMs: heartbeatInterval.Milliseconds(), Admissions: s.cfg.Admissions,
+			ClusterId: uint64(inv.cfg.Cluster), Number: req.GetNumber(),
+			ReportChunks: !reported, IntervalMs: heartbeatInterval.Milliseconds(), Admissions: inv.cfg.Admissions,
 		}
 		// Replicas stay unsynced: only a running master can verify them after a power loss.
 		reply.Noted, reply.Short = uint64(noted), true
@@ -146,42 +146,42 @@ func (s *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 }
 
 // register records a chunkserver, and the other chunkservers that it knows from its last master.
-func (s *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
+func (inv *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 	id := dfs.ServerID(req.GetServer())
-	if c := dfs.ClusterID(req.GetClusterId()); c != 0 && c != s.cfg.Cluster {
+	if c := dfs.ClusterID(req.GetClusterId()); c != 0 && c != inv.cfg.Cluster {
 		return nil, dfserr.Errorf(dfserr.ErrWrongCluster,
-			"chunkserver %s at %s belongs to cluster %s, but the backup belongs to cluster %s", id, req.GetAddr(), c, s.cfg.Cluster)
+			"chunkserver %s at %s belongs to cluster %s, but the backup belongs to cluster %s", id, req.GetAddr(), c, inv.cfg.Cluster)
 	}
 	if id == 0 || req.GetIncarnation() == 0 || req.GetAddr() == "" || len(req.GetAddr())+len(req.GetRack()) > maxText || len(req.GetMembers()) > 1<<16 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %.100q", id, req.GetAddr())
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	defer s.notifyLocked()
+	inv.mu.Lock()
+	defer inv.mu.Unlock()
+	defer inv.notifyLocked()
 	for _, m := range req.GetMembers() {
 		other := dfs.ServerID(m.GetServer())
-		if s.servers[other] == nil && !slices.Contains(s.cfg.Without, other) {
-			s.servers[other] = &server{Server: rebuild.Server{ID: other, Addr: m.GetAddr(), Rack: m.GetRack()}}
+		if inv.servers[other] == nil && !slices.Contains(inv.cfg.Without, other) {
+			inv.servers[other] = &server{Server: rebuild.Server{ID: other, Addr: m.GetAddr(), Rack: m.GetRack()}}
 		}
 	}
-	sv := s.servers[id]
+	sv := inv.servers[id]
 	if sv == nil { // even one that Without lists as lost
 		sv = &server{}
-		s.servers[id] = sv
+		inv.servers[id] = sv
 	}
 	if sv.incarnation != req.GetIncarnation() {
-		s.cfg.Log.Info("chunkserver registered for the inventory",
-			"server", id.String(), "addr", req.GetAddr(), "in_backup", s.inBackup[id])
+		inv.cfg.Log.Info("chunkserver registered for the inventory",
+			"server", id.String(), "addr", req.GetAddr(), "in_backup", inv.inBackup[id])
 		sv.reported, sv.chunks = false, chunkList{}
 	}
 	sv.Server, sv.incarnation = rebuild.Server{ID: id, Addr: req.GetAddr(), Rack: req.GetRack()}, req.GetIncarnation()
 	sv.streams++
-	s.highestIndex = max(s.highestIndex, dfs.Index(req.GetObeyed()))
+	inv.highestIndex = max(inv.highestIndex, dfs.Index(req.GetObeyed()))
 	return sv, nil
 }
 
 // ReportChunks receives a chunk report.
-func (s *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]) error {
+func (inv *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]) error {
 	var list chunkList
 	var id dfs.ServerID
 	var incarnation uint64
@@ -194,23 +194,23 @@ func (s *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 			return err
 		}
 		id, incarnation = dfs.ServerID(msg.GetServer()), msg.GetIncarnation()
-		if err := s.cfg.CheckIdentity(stream.Context(), id); err != nil {
+		if err := inv.cfg.CheckIdentity(stream.Context(), id); err != nil {
 			return err
 		}
-		if err := list.add(s.cfg.Scratch, msg.GetChunks()); err != nil {
-			s.cfg.Log.Warn("cannot store a chunk report; the chunkserver will send it again", "server", id.String(), "error", err)
+		if err := list.add(inv.cfg.Scratch, msg.GetChunks()); err != nil {
+			inv.cfg.Log.Warn("cannot store a chunk report; the chunkserver will send it again", "server", id.String(), "error", err)
 			return dfserr.Errorf(err, "chunk report of server %s", id)
 		}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	sv := s.servers[id]
+	inv.mu.Lock()
+	defer inv.mu.Unlock()
+	sv := inv.servers[id]
 	if sv == nil || sv.incarnation != incarnation {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "chunk report of server %s without a heartbeat stream", id)
 	}
 	sv.reported, sv.chunks = true, list
-	s.cfg.Log.Info("chunkserver listed its replicas", "server", id.String(), "chunks", list.count)
-	s.notifyLocked()
+	inv.cfg.Log.Info("chunkserver listed its replicas", "server", id.String(), "chunks", list.count)
+	inv.notifyLocked()
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
 }
 
@@ -220,25 +220,25 @@ func errRestoring() error {
 }
 
 // AcquireLease always fails with ErrSafeMode.
-func (s *Inventory) AcquireLease(context.Context, *dfsv1.AcquireLeaseRequest) (*dfsv1.AcquireLeaseReply, error) {
+func (inv *Inventory) AcquireLease(context.Context, *dfsv1.AcquireLeaseRequest) (*dfsv1.AcquireLeaseReply, error) {
 	return nil, errRestoring()
 }
 
 // ReplicaCopied always fails with ErrSafeMode.
-func (s *Inventory) ReplicaCopied(context.Context, *dfsv1.ReplicaCopiedRequest) (*dfsv1.ReplicaCopiedReply, error) {
+func (inv *Inventory) ReplicaCopied(context.Context, *dfsv1.ReplicaCopiedRequest) (*dfsv1.ReplicaCopiedReply, error) {
 	return nil, errRestoring()
 }
 
 // Missing lists the chunkservers that have yet to report, or returns "" if there are none.
-func (s *Inventory) Missing() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.missingLocked()
+func (inv *Inventory) Missing() string {
+	inv.mu.Lock()
+	defer inv.mu.Unlock()
+	return inv.missingLocked()
 }
 
-func (s *Inventory) missingLocked() string {
+func (inv *Inventory) missingLocked() string {
 	var names []string
-	for _, sv := range s.servers {
+	for _, sv := range inv.servers {
 		if sv.streams == 0 || !sv.reported {
 			names = append(names, fmt.Sprintf("%s at %s", sv.ID, sv.Addr))
 		}
@@ -248,43 +248,43 @@ func (s *Inventory) missingLocked() string {
 }
 
 // remind logs which chunkservers the restore waits for, and what to do if they do not return.
-func (s *Inventory) remind(ctx context.Context, missing string) {
-	if s.cfg.OtherMasters != nil {
-		if others := s.cfg.OtherMasters(ctx); len(others) > 0 {
-			s.cfg.Log.Warn("restore is waiting for chunkservers, which may be connected to another running master; "+
+func (inv *Inventory) remind(ctx context.Context, missing string) {
+	if inv.cfg.OtherMasters != nil {
+		if others := inv.cfg.OtherMasters(ctx); len(others) > 0 {
+			inv.cfg.Log.Warn("restore is waiting for chunkservers, which may be connected to another running master; "+
 				"restore only one master: stop the others and join them again later", "missing", missing, "others", others)
 			return
 		}
 	}
-	s.cfg.Log.Warn("restore is waiting for chunkservers, whose replicas may be newer than the backup; "+
+	inv.cfg.Log.Warn("restore is waiting for chunkservers, whose replicas may be newer than the backup; "+
 		"if one is permanently lost, stop this master and run 'dfs admin restore' again with --without and its id", "missing", missing)
 }
 
 // await waits until all chunkservers have reported, and returns their reports and the highest
 // master index that any of them has seen.
-func (s *Inventory) await(ctx context.Context) (lists map[dfs.ServerID]chunkList, highestIndex dfs.Index, err error) {
+func (inv *Inventory) await(ctx context.Context) (lists map[dfs.ServerID]chunkList, highestIndex dfs.Index, err error) {
 	settled := time.NewTimer(reconnectTime)
 	defer settled.Stop()
 	tell := time.NewTicker(remindEvery)
 	defer tell.Stop()
 	for early := true; ; {
-		s.mu.Lock()
-		changed, missing := s.changed.Next(), s.missingLocked()
+		inv.mu.Lock()
+		changed, missing := inv.changed.Next(), inv.missingLocked()
 		if missing == "" && !early {
-			lists, highestIndex = map[dfs.ServerID]chunkList{}, s.highestIndex
-			for id, sv := range s.servers {
+			lists, highestIndex = map[dfs.ServerID]chunkList{}, inv.highestIndex
+			for id, sv := range inv.servers {
 				lists[id] = sv.chunks
 			}
-			s.mu.Unlock()
+			inv.mu.Unlock()
 			return lists, highestIndex, nil
 		}
-		s.mu.Unlock()
+		inv.mu.Unlock()
 		select {
 		case <-changed:
 		case <-settled.C:
 			early = false
 		case <-tell.C:
-			s.remind(ctx, missing)
+			inv.remind(ctx, missing)
 		case <-ctx.Done():
 			return nil, 0, ctx.Err()
 		}

@@ -16,30 +16,30 @@ const roundChunks = 1 << 16
 
 // Take waits for all chunkservers, queries each replica, and returns the plan for the new state.
 // The plan reads from the Scratch.
-func (s *Inventory) Take(ctx context.Context) (*rebuild.Restoration, error) {
-	lists, highestIndex, err := s.await(ctx)
+func (inv *Inventory) Take(ctx context.Context) (*rebuild.Restoration, error) {
+	lists, highestIndex, err := inv.await(ctx)
 	if err != nil {
 		return nil, err
 	}
-	reported, err := newMerge(s.cfg.Scratch, lists)
+	reported, err := newMerge(inv.cfg.Scratch, lists)
 	if err != nil {
 		return nil, err
 	}
-	r := &rebuild.Restoration{Backup: s.cfg.Index}
-	r.ChooseNumbers(max(s.cfg.Index, highestIndex), s.nextInode, max(s.nextChunk, reported.last+1), time.Now())
-	c := &comparison{inventory: s, found: newTable(s.cfg.Scratch), loggedAt: time.Now()}
+	r := &rebuild.Restoration{Backup: inv.cfg.Index}
+	r.ChooseNumbers(max(inv.cfg.Index, highestIndex), inv.nextInode, max(inv.nextChunk, reported.last+1), time.Now())
+	c := &comparison{inventory: inv, found: newTable(inv.cfg.Scratch), loggedAt: time.Now()}
 	if err := c.run(ctx, reported); err != nil {
 		return nil, err
 	}
 	r.Find, r.Unknown = c.found.find, c.unknown
-	s.mu.Lock()
-	for id, sv := range s.servers {
-		if !s.inBackup[id] {
+	inv.mu.Lock()
+	for id, sv := range inv.servers {
+		if !inv.inBackup[id] {
 			r.Servers = append(r.Servers, sv.Server)
 		}
 	}
-	s.mu.Unlock()
-	s.cfg.Log.Info("chunkserver inventory finished", "chunks_in_backup", c.known,
+	inv.mu.Unlock()
+	inv.cfg.Log.Info("chunkserver inventory finished", "chunks_in_backup", c.known,
 		"without_replicas", c.known-c.found.count, "not_in_backup", len(r.Unknown))
 	return r, nil
 }
@@ -55,12 +55,12 @@ type comparison struct {
 }
 
 func (c *comparison) run(ctx context.Context, reported *merge) error {
-	s := c.inventory
+	inv := c.inventory
 	// advance queues the reported chunks up to id. It leaves out those that were deleted before the
 	// backup was made.
 	advance := func(id dfs.ChunkID, inBackup bool) error {
 		return reported.upTo(id, func(h chunkHolders) error {
-			if h.chunk >= s.nextChunk || inBackup && h.chunk == id {
+			if h.chunk >= inv.nextChunk || inBackup && h.chunk == id {
 				c.round = append(c.round, h)
 			}
 			if len(c.round) < roundChunks {
@@ -69,7 +69,7 @@ func (c *comparison) run(ctx context.Context, reported *merge) error {
 			return c.query(ctx)
 		})
 	}
-	err := rebuild.BackupChunks(s.cfg.Backup, func(id dfs.ChunkID) error {
+	err := rebuild.BackupChunks(inv.cfg.Backup, func(id dfs.ChunkID) error {
 		c.known++
 		return advance(id, true)
 	})
@@ -87,15 +87,15 @@ func (c *comparison) run(ctx context.Context, reported *merge) error {
 
 // query asks about the replicas of the queued chunks, and records the result.
 func (c *comparison) query(ctx context.Context) error {
-	s := c.inventory
-	states, err := s.ask(ctx, c.round)
+	inv := c.inventory
+	states, err := inv.ask(ctx, c.round)
 	if err != nil {
 		return err
 	}
 	for i, h := range c.round {
 		switch {
 		case len(states[i]) == 0:
-		case h.chunk < s.nextChunk:
+		case h.chunk < inv.nextChunk:
 			if err := c.found.add(h.chunk, rebuild.Newest(states[i])); err != nil {
 				return err
 			}
@@ -106,7 +106,7 @@ func (c *comparison) query(ctx context.Context) error {
 	c.round = c.round[:0]
 	if time.Since(c.loggedAt) > remindEvery {
 		c.loggedAt = time.Now()
-		s.cfg.Log.Info("comparing replicas with the backup", "chunks", c.known)
+		inv.cfg.Log.Info("comparing replicas with the backup", "chunks", c.known)
 	}
 	return nil
 }

@@ -222,11 +222,11 @@ func (r *Restoration) State(backup Pairs, preserve Preserve) (Pairs, error) {
 		for _, c := range truncated {
 			c.chunks = 0
 		}
-		p := &restorer{Restoration: r, truncated: truncated, kept: kept, extra: extra, emit: emit}
-		if err := backup(p.pair); err != nil {
+		pass := &restorer{Restoration: r, truncated: truncated, kept: kept, extra: extra, emit: emit}
+		if err := backup(pass.pair); err != nil {
 			return err
 		}
-		return p.flush(nil)
+		return pass.flush(nil)
 	}, nil
 }
 
@@ -358,11 +358,11 @@ func (r *Restoration) confirm(rec *chunks.Record, f Found) {
 }
 
 // flush emits the queued pairs that sort before a key, or all of them if it is nil.
-func (p *restorer) flush(before []byte) error {
-	for len(p.extra)+len(p.moved) > 0 {
-		queue := &p.extra
-		if len(p.extra) == 0 || len(p.moved) > 0 && bytes.Compare(p.moved[0].key, p.extra[0].key) < 0 {
-			queue = &p.moved
+func (r *restorer) flush(before []byte) error {
+	for len(r.extra)+len(r.moved) > 0 {
+		queue := &r.extra
+		if len(r.extra) == 0 || len(r.moved) > 0 && bytes.Compare(r.moved[0].key, r.extra[0].key) < 0 {
+			queue = &r.moved
 		}
 		next := (*queue)[0]
 		if bytes.Equal(next.key, before) {
@@ -371,7 +371,7 @@ func (p *restorer) flush(before []byte) error {
 		if before != nil && bytes.Compare(next.key, before) > 0 {
 			return nil
 		}
-		if err := p.emit(next.key, next.value); err != nil {
+		if err := r.emit(next.key, next.value); err != nil {
 			return err
 		}
 		*queue = (*queue)[1:]
@@ -380,8 +380,8 @@ func (p *restorer) flush(before []byte) error {
 }
 
 // pair copies one pair of the backup, and adjusts it where necessary.
-func (p *restorer) pair(key, value []byte) error {
-	if err := p.flush(key); err != nil {
+func (r *restorer) pair(key, value []byte) error {
+	if err := r.flush(key); err != nil {
 		return err
 	}
 	if key[0] == schema.KindReplica || bytes.Equal(key, schema.KeyServerIndex) {
@@ -391,12 +391,12 @@ func (p *restorer) pair(key, value []byte) error {
 	if recount && (key[0] == schema.KindDirName || key[0] == schema.KindFurther || bytes.Equal(key, schema.KeyCount)) {
 		return nil // it also changes lengths and names, so the leader counts them again
 	}
-	changed := p.kept[string(key)]
+	changed := r.kept[string(key)]
 	switch key[0] {
 	case schema.KindSession, schema.KindNonce, schema.KindReply, schema.KindLocks, schema.KindMark:
 		return nil // clients see their sessions as ended
 	case schema.KindFile:
-		if keep, err := p.fileChunk(key); err != nil || !keep {
+		if keep, err := r.fileChunk(key); err != nil || !keep {
 			return err
 		}
 	case schema.KindInode, schema.KindChunk, schema.KindSetting, schema.KindSums:
@@ -411,7 +411,7 @@ func (p *restorer) pair(key, value []byte) error {
 			if err != nil {
 				return err
 			}
-			if p.inode(dfs.InodeID(id), v); recount {
+			if r.inode(dfs.InodeID(id), v); recount {
 				v.Home = 0
 			}
 		case schema.DirSums:
@@ -426,11 +426,11 @@ func (p *restorer) pair(key, value []byte) error {
 			if pinned, ok := changed.(*chunks.Record); ok {
 				v.Pins, v.PinReplication, changed = pinned.Pins, pinned.PinReplication, nil
 			}
-			keep, err = p.chunk(dfs.ChunkID(id), v)
+			keep, err = r.chunk(dfs.ChunkID(id), v)
 		case *dfsv1.ExpiryRecord: // a file may have been written since the backup
 			v.Pause = dfsv1.ExpiryPause_EXPIRY_PAUSE_RESTORE
 		case schema.Counters:
-			v = p.counters(v)
+			v = r.counters(v)
 			changed = v
 		}
 		if err != nil || !keep {
@@ -441,44 +441,44 @@ func (p *restorer) pair(key, value []byte) error {
 		}
 	}
 	if changed == nil {
-		return p.put(key, value)
+		return r.put(key, value)
 	}
-	b, err := schema.EncodeSince(changed, p.since)
+	b, err := schema.EncodeSince(changed, r.since)
 	if err != nil {
 		return err
 	}
-	return p.put(key, b)
+	return r.put(key, b)
 }
 
 // inode adjusts an inode. It removes its delegation and opens a file's tail, because only the
 // primary of the last chunk knows the length.
-func (p *restorer) inode(id dfs.InodeID, n *namespace.Inode) {
+func (r *restorer) inode(id dfs.InodeID, n *namespace.Inode) {
 	n.DelegatedTo, n.DelegationIndex = 0, 0
 	n.TailOpen = n.Chunks > 0
-	if _, ok := p.uploads[id]; ok {
-		p.linkUpload(n)
+	if _, ok := r.uploads[id]; ok {
+		r.linkUpload(n)
 	}
-	if id == dfs.RootInode && p.foundFiles() > 0 {
-		n.Entries, n.Subdirs, n.Nlink, n.Version = n.Entries+1, n.Subdirs+1, n.Nlink+1, p.Index
-		n.Mtime, n.Ctime = p.Now.UnixNano(), p.Now.UnixNano()
+	if id == dfs.RootInode && r.foundFiles() > 0 {
+		n.Entries, n.Subdirs, n.Nlink, n.Version = n.Entries+1, n.Subdirs+1, n.Nlink+1, r.Index
+		n.Mtime, n.Ctime = r.Now.UnixNano(), r.Now.UnixNano()
 	}
-	if p.modified[id] { // its time in the backup belongs to other bytes
-		n.Mtime, n.Ctime, n.Version = p.Now.UnixNano(), p.Now.UnixNano(), max(n.Version, p.since)
+	if r.modified[id] { // its time in the backup belongs to other bytes
+		n.Mtime, n.Ctime, n.Version = r.Now.UnixNano(), r.Now.UnixNano(), max(n.Version, r.since)
 	}
-	if c := p.truncated[id]; c != nil {
-		p.shrunk += n.Length - c.length
+	if c := r.truncated[id]; c != nil {
+		r.shrunk += n.Length - c.length
 		n.Length, n.Chunks, n.Holes = c.length, c.last+1, (c.last+1-c.chunks)<<n.ChunkSizeLog2
 	}
 }
 
 // fileChunk reports whether a chunk still belongs to its file after the truncations.
-func (p *restorer) fileChunk(key []byte) (bool, error) {
+func (r *restorer) fileChunk(key []byte) (bool, error) {
 	inode, err := schema.IDAt(key, schema.PrefixLen)
 	if err != nil {
 		return false, err
 	}
 	index, err := schema.IDAt(key, schema.PrefixLen+8)
-	c := p.truncated[dfs.InodeID(inode)]
+	c := r.truncated[dfs.InodeID(inode)]
 	if err != nil || c == nil {
 		return true, err
 	}
@@ -491,42 +491,42 @@ func (p *restorer) fileChunk(key []byte) (bool, error) {
 
 // chunk adjusts a chunk's record, and reports whether a file or a snapshot still needs the chunk. A
 // chunk with no replicas found keeps its servers; their chunk reports will show that it is missing.
-func (p *restorer) chunk(id dfs.ChunkID, rec *chunks.Record) (bool, error) {
-	if c := p.truncated[rec.Inode]; c != nil {
+func (r *restorer) chunk(id dfs.ChunkID, rec *chunks.Record) (bool, error) {
+	if c := r.truncated[rec.Inode]; c != nil {
 		if rec.Index > c.last {
 			if len(rec.Pins) == 0 {
-				p.dropped++
+				r.dropped++
 				return false, nil
 			}
 			rec.Disown()
 		}
 		rec.Holes = 0
 	}
-	if u, ok := p.uploads[rec.Inode]; ok {
+	if u, ok := r.uploads[rec.Inode]; ok {
 		rec.Inode = u.inode
 	}
-	found, ok, err := p.Find(id)
+	found, ok, err := r.Find(id)
 	if !ok || !found.endsBefore(rec.Adoptable) {
 		rec.Adoptable = 0 // a file may have adopted and overwritten it after the backup
 	}
 	if ok {
-		p.confirm(rec, found)
+		r.confirm(rec, found)
 	} else {
-		rec.Version = dfs.Version(p.Index)
+		rec.Version = dfs.Version(r.Index)
 	}
 	return true, err
 }
 
-func (p *restorer) counters(c schema.Counters) schema.Counters {
-	c.NextInode, c.Chunk.NextChunk = p.NextInode, p.NextChunk
-	c.Chunk.Chunks -= p.dropped
-	c.Bytes -= p.shrunk
-	if n := p.foundFiles(); n > 0 {
-		unknown := int64(len(p.Unknown))
+func (r *restorer) counters(c schema.Counters) schema.Counters {
+	c.NextInode, c.Chunk.NextChunk = r.NextInode, r.NextChunk
+	c.Chunk.Chunks -= r.dropped
+	c.Bytes -= r.shrunk
+	if n := r.foundFiles(); n > 0 {
+		unknown := int64(len(r.Unknown))
 		c.NextInode += dfs.InodeID(n) + 1
 		c.Inodes += unknown + 1
 		c.Directories++
-		c.Orphans -= int64(len(p.uploads))
+		c.Orphans -= int64(len(r.uploads))
 		c.Chunk.Chunks += unknown
 	}
 	return c

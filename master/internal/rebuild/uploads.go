@@ -99,24 +99,24 @@ func (r *Restoration) linkUpload(n *namespace.Inode) {
 
 // put emits a pair of the backup, unless its key belongs to an upload. It drops an upload's orphan
 // record, and queues the other pairs under the new inode number, which sorts later.
-func (p *restorer) put(key, value []byte) error {
+func (r *restorer) put(key, value []byte) error {
 	switch key[0] {
 	case schema.KindFile, schema.KindInode, schema.KindOrphan, schema.KindXattr:
 	default:
-		return p.emit(key, value)
+		return r.emit(key, value)
 	}
 	id, err := schema.IDAt(key, schema.PrefixLen)
 	if err != nil {
 		return err
 	}
-	u, ok := p.uploads[dfs.InodeID(id)]
+	u, ok := r.uploads[dfs.InodeID(id)]
 	if !ok {
-		return p.emit(key, value)
+		return r.emit(key, value)
 	}
 	if key[0] != schema.KindOrphan {
 		moved := pair{bytes.Clone(key), bytes.Clone(value)}
 		binary.BigEndian.PutUint64(moved.key[schema.PrefixLen:], uint64(u.inode))
-		p.moved = append(p.moved, moved)
+		r.moved = append(r.moved, moved)
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ const (
 
 // InitCommand returns `dfs init`.
 func InitCommand(env *cli.Env) *cobra.Command {
-	s, f := InstallDirs{}, Initializer{env: env}
+	s, i := InstallDirs{}, Initializer{env: env}
 	var asJSON bool
 	c := &cobra.Command{
 		Use: "init", Short: "Create a multi-machine cluster with this machine as its first master", Args: cobra.NoArgs,
@@ -47,8 +47,8 @@ The command writes the servers' configuration files, creates the cluster's certi
 Example:
   dfs init --advertise store1.example.com`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			f.InstallDirs = s
-			made, err := f.CreateCluster(cmd.Context())
+			i.InstallDirs = s
+			made, err := i.CreateCluster(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -61,8 +61,8 @@ Example:
 		},
 	}
 	s.AddFlags(c)
-	c.Flags().StringVar(&f.Advertise, "advertise", "", "address or host name at which other machines reach this one")
-	c.Flags().BoolVar(&f.masterOnly, "no-chunkserver", false, "run only a master on this machine")
+	c.Flags().StringVar(&i.Advertise, "advertise", "", "address or host name at which other machines reach this one")
+	c.Flags().BoolVar(&i.masterOnly, "no-chunkserver", false, "run only a master on this machine")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -88,43 +88,43 @@ type InitResult struct {
 }
 
 // CreateCluster creates the master's data and writes the daemons' configuration.
-func (f *Initializer) CreateCluster(ctx context.Context) (*InitResult, error) {
-	if err := f.checkNoCluster(); err != nil {
+func (i *Initializer) CreateCluster(ctx context.Context) (*InitResult, error) {
+	if err := i.checkNoCluster(); err != nil {
 		return nil, err
 	}
-	host, err := f.host()
+	host, err := i.host()
 	if err == nil {
-		err = f.Prepare()
+		err = i.Prepare()
 	}
 	if err != nil {
 		return nil, err
 	}
 	address := net.JoinHostPort(host, cli.DefaultMasterPort)
 	settings := config.DefaultMaster()
-	settings.Dir, settings.Listen, settings.TLSDir = filepath.Join(f.Data, "master"), anyAddress(host, cli.DefaultMasterPort), f.tlsDir("master")
-	settings.BackupDir = filepath.Join(f.Data, "backups")
+	settings.Dir, settings.Listen, settings.TLSDir = filepath.Join(i.Data, "master"), anyAddress(host, cli.DefaultMasterPort), i.tlsDir("master")
+	settings.BackupDir = filepath.Join(i.Data, "backups")
 	if err := daemon.PortFree(ctx, settings.Listen); err != nil {
 		return nil, fmt.Errorf("cannot listen on %s: %w", settings.Listen, err)
 	}
-	made := &InitResult{Address: address, Commands: []string{f.command("master")}, Backups: settings.BackupDir}
+	made := &InitResult{Address: address, Commands: []string{i.command("master")}, Backups: settings.BackupDir}
 	if daemon.HasMaster(settings.Dir) {
 		made.ExistingDir = settings.Dir
 	}
-	m, err := daemon.NewMaster(f.env, settings, hclog.NewNullLogger())
+	m, err := daemon.NewMaster(i.env, settings, hclog.NewNullLogger())
 	if err != nil {
 		return nil, err
 	}
 	err = errors.Join(os.MkdirAll(settings.BackupDir, 0o700), m.Start(ctx))
 	made.OneDisk = vfs.Device(settings.Dir) == vfs.Device(settings.BackupDir)
 	if err == nil {
-		err = f.admit(ctx, m.(daemon.MasterServer), made)
+		err = i.admit(ctx, m.(daemon.MasterServer), made)
 	}
 	if err = errors.Join(err, m.Close()); err != nil {
 		return nil, err
 	}
-	err = f.chownTo("dfs-master", settings.Dir, settings.TLSDir, settings.BackupDir)
+	err = i.chownTo("dfs-master", settings.Dir, settings.TLSDir, settings.BackupDir)
 	if err == nil { // last, because this file makes a rerun after a failure refuse to start
-		err = WriteConfig(f.File("master"), [][2]any{
+		err = WriteConfig(i.File("master"), [][2]any{
 			{"dir", settings.Dir},
 			{"cluster", made.Cluster},
 			{"listen", settings.Listen},
@@ -138,24 +138,24 @@ func (f *Initializer) CreateCluster(ctx context.Context) (*InitResult, error) {
 
 // checkNoCluster returns an error if this machine already has a cluster or a part of one. It runs
 // before anything is created.
-func (f *Initializer) checkNoCluster() error {
-	if _, err := os.Stat(f.File("master")); !errors.Is(err, fs.ErrNotExist) {
+func (i *Initializer) checkNoCluster() error {
+	if _, err := os.Stat(i.File("master")); !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s exists: this machine is already configured as a master. To discard all its data and start over, remove %s and %s, and empty %s",
-			f.File("master"), f.File("master"), f.File("chunkserver"), f.Data)
+			i.File("master"), i.File("master"), i.File("chunkserver"), i.Data)
 	}
-	if f.masterOnly {
+	if i.masterOnly {
 		return nil
 	}
-	if _, err := os.Stat(f.File("chunkserver")); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(i.File("chunkserver")); !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s exists: this machine is already a chunkserver, or an earlier 'dfs init' was interrupted. "+
-			"If it was interrupted, remove the file and run the command again", f.File("chunkserver"))
+			"If it was interrupted, remove the file and run the command again", i.File("chunkserver"))
 	}
-	return daemon.CheckNoOrphanedData(filepath.Join(f.Data, "master"), filepath.Join(f.Data, "backups"), []string{filepath.Join(f.Data, "chunks")})
+	return daemon.CheckNoOrphanedData(filepath.Join(i.Data, "master"), filepath.Join(i.Data, "backups"), []string{filepath.Join(i.Data, "chunks")})
 }
 
 // admit makes this machine's administrator and chunkserver members of the cluster, and creates the
 // tokens for other machines.
-func (f *Initializer) admit(ctx context.Context, m daemon.MasterServer, made *InitResult) error {
+func (i *Initializer) admit(ctx context.Context, m daemon.MasterServer, made *InitResult) error {
 	masters := []string{made.Address}
 	token, err := m.MakeToken(ctx, master.TokenOptions{Role: auth.Admin, Name: "init", Life: time.Hour, Joins: 1})
 	if err != nil {
@@ -166,10 +166,10 @@ func (f *Initializer) admit(ctx context.Context, m daemon.MasterServer, made *In
 		return fmt.Errorf("this machine cannot reach itself at %s (use --advertise to choose another address): %w", made.Address, err)
 	}
 	made.Cluster = admin.Holder.Identity().Cluster.String()
-	if err := f.env.SaveLogin(admin); err != nil {
+	if err := i.env.SaveLogin(admin); err != nil {
 		return err
 	}
-	fsys, err := f.env.Dial(ctx, cli.Target{Masters: masters, Source: "dfs init"})
+	fsys, err := i.env.Dial(ctx, cli.Target{Masters: masters, Source: "dfs init"})
 	if err != nil {
 		return err
 	}
@@ -177,11 +177,11 @@ func (f *Initializer) admit(ctx context.Context, m daemon.MasterServer, made *In
 	if err = errors.Join(err, fsys.Close()); err != nil {
 		return err
 	}
-	if !f.masterOnly {
+	if !i.masterOnly {
 		if token, err = m.MakeToken(ctx, master.TokenOptions{Role: auth.Chunkserver, Life: time.Hour, Joins: 1}); err != nil {
 			return err
 		}
-		j := joiner{InstallDirs: f.InstallDirs, env: f.env, advertise: f.Advertise}
+		j := joiner{InstallDirs: i.InstallDirs, env: i.env, advertise: i.Advertise}
 		command, err := j.chunkserver(ctx, masters, token)
 		if err != nil {
 			return err
@@ -230,12 +230,12 @@ func (m *InitResult) Print(env *cli.Env) {
 }
 
 // host returns the host name or address by which other machines reach this one.
-func (f *Initializer) host() (string, error) {
-	if f.Advertise != "" {
-		if _, _, err := net.SplitHostPort(f.Advertise); err == nil {
-			return "", &cli.UsageError{Text: fmt.Sprintf("--advertise %s: expected a host without a port", f.Advertise)}
+func (i *Initializer) host() (string, error) {
+	if i.Advertise != "" {
+		if _, _, err := net.SplitHostPort(i.Advertise); err == nil {
+			return "", &cli.UsageError{Text: fmt.Sprintf("--advertise %s: expected a host without a port", i.Advertise)}
 		}
-		return strings.Trim(f.Advertise, "[]"), nil
+		return strings.Trim(i.Advertise, "[]"), nil
 	}
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {

@@ -28,11 +28,11 @@ func runCp(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	c, work, err := Start(ctx, sh, keep, true)
+	j, work, err := Start(ctx, sh, keep, true)
 	if err != nil {
 		return err
 	}
-	defer c.showProgress(work, c.remoteSources(sources))()
+	defer j.showProgress(work, j.remoteSources(sources))()
 	err = sh.EachItem(work, sources, nil, func(src shell.Operand) error {
 		target, err := TargetIn(work, sh, dst, src.Base())
 		if err != nil {
@@ -43,15 +43,15 @@ func runCp(ctx context.Context, sh *shell.Shell, args []string) error {
 			return &cli.OperandError{Path: src.Shown, To: target.Shown, Text: "are identical", Err: dfserr.ErrInvalid}
 		case strings.HasPrefix(target.Path, strings.TrimRight(src.Path, "/")+"/"):
 			return IntoItselfError(src.Shown, target.Shown)
-		case target.Exists() && !src.IsDir() && !c.Force:
+		case target.Exists() && !src.IsDir() && !j.Force:
 			return cli.Failure(target.Shown, fs.ErrExist)
 		}
 		if src.IsDir() {
-			if nested, err := c.isInside(work, uint64(src.Info.Inode), target); err != nil || nested {
+			if nested, err := j.isInside(work, uint64(src.Info.Inode), target); err != nil || nested {
 				return cmp.Or(err, IntoItselfError(src.Shown, target.Shown))
 			}
 		}
-		return c.upload(work, RemoteSource{Shell: sh, Operand: src}, target, false)
+		return j.upload(work, RemoteSource{Shell: sh, Operand: src}, target, false)
 	})
-	return cmp.Or(c.Wait(ctx), err)
+	return cmp.Or(j.Wait(ctx), err)
 }

@@ -81,17 +81,17 @@ func Ancestors(ctx context.Context, sh *shell.Shell, p string) (map[uint64]bool,
 }
 
 // isInside reports whether target is, or will be, at or below the directory with this inode.
-func (c *Job) isInside(ctx context.Context, inode uint64, target shell.Operand) (bool, error) {
+func (j *Job) isInside(ctx context.Context, inode uint64, target shell.Operand) (bool, error) {
 	at := target.Path
 	if !target.Exists() {
 		at = shell.ParentOf(at) // many targets share a parent, so the cached result applies
 	}
-	if c.lastAncestors.path != at {
-		inodes, err := Ancestors(ctx, c.sh, at)
+	if j.lastAncestors.path != at {
+		inodes, err := Ancestors(ctx, j.sh, at)
 		if err != nil {
 			return false, cli.WithPath(target.Shown, err)
 		}
-		c.lastAncestors.path, c.lastAncestors.inodes = at, inodes
+		j.lastAncestors.path, j.lastAncestors.inodes = at, inodes
 	}
-	return c.lastAncestors.inodes[inode], nil
+	return j.lastAncestors.inodes[inode], nil
 }

@@ -42,11 +42,11 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 		defer inside.done() // without an end function, done cannot fail
 	}
 	keep := sh.Opts.On("p")
-	c, work, err := Start(ctx, sh, Preserved{Times: keep, Owner: keep, Mode: keep}, false)
+	j, work, err := Start(ctx, sh, Preserved{Times: keep, Owner: keep, Mode: keep}, false)
 	if err != nil {
 		return err
 	}
-	defer c.showProgress(work, c.remoteSources(sources))()
+	defer j.showProgress(work, j.remoteSources(sources))()
 	err = sh.EachItem(work, sources, nil, func(src shell.Operand) error {
 		to, base := EntryForPath(dst), src.Base()
 		switch {
@@ -56,16 +56,16 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 		default:
 			to = inside.within(base)
 		}
-		if src.IsDir() && c.Guard.Local(work, to.shown).Lineage[guard.ClusterInode(src.Info.Inode)] { // the target is on a mount
+		if src.IsDir() && j.Guard.Local(work, to.shown).Lineage[guard.ClusterInode(src.Info.Inode)] { // the target is on a mount
 			return IntoItselfError(src.Shown, to.shown)
 		}
-		return c.download(work, RemoteSource{Shell: sh, Operand: src}, to)
+		return j.download(work, RemoteSource{Shell: sh, Operand: src}, to)
 	})
-	err = cmp.Or(c.Wait(ctx), err)
+	err = cmp.Or(j.Wait(ctx), err)
 	switch {
-	case c.tree:
+	case j.tree:
 		return cmp.Or(err, FlushTree(dst))
-	case c.Progress.Files.Load() > 0:
+	case j.Progress.Files.Load() > 0:
 		return cmp.Or(err, flushNames(dst))
 	}
 	return err
@@ -99,19 +99,19 @@ func localDestination(dst string, sources int, overwrite, asDir bool) (into bool
 }
 
 // download copies src recursively to a local entry.
-func (c *Job) download(ctx context.Context, src Source, to localEntry) error {
+func (j *Job) download(ctx context.Context, src Source, to localEntry) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	info := src.Info()
 	switch {
 	case info.Mode.IsDir():
-		return c.downloadDir(ctx, src, to)
+		return j.downloadDir(ctx, src, to)
 	case info.Mode&fs.ModeSymlink != 0:
-		c.spawnInto(to.dir, func() error { return c.downloadLink(ctx, src, to) })
+		j.spawnInto(to.dir, func() error { return j.downloadLink(ctx, src, to) })
 	case info.Mode.IsRegular():
-		t := localTarget{perm: 0o666 &^ c.sh.Env.Umask, replace: c.Force, syncsLater: c.tree}
-		c.spawnInto(to.dir, func() error { return c.downloadFile(ctx, src, to, t) })
+		t := localTarget{perm: 0o666 &^ j.sh.Env.Umask, replace: j.Force, syncsLater: j.tree}
+		j.spawnInto(to.dir, func() error { return j.downloadFile(ctx, src, to, t) })
 	default:
 		return KindError(src)
 	}
@@ -119,68 +119,68 @@ func (c *Job) download(ctx context.Context, src Source, to localEntry) error {
 }
 
 // spawnInto is like spawn, and keeps dir open until the copy into it has finished.
-func (c *Job) spawnInto(dir *localDir, one func() error) {
+func (j *Job) spawnInto(dir *localDir, one func() error) {
 	dir.use()
-	c.Spawn(func() error {
+	j.Spawn(func() error {
 		err := one()
-		c.sh.Fail(dir.done())
+		j.sh.Fail(dir.done())
 		return err
 	})
 }
 
-func (c *Job) downloadDir(ctx context.Context, src Source, to localEntry) error {
-	if err := c.checkNotTargetDir(src); err != nil {
+func (j *Job) downloadDir(ctx context.Context, src Source, to localEntry) error {
+	if err := j.checkNotTargetDir(src); err != nil {
 		return err
 	}
-	c.tree = true
-	dir, err := to.makeDir(0o777&^c.sh.Env.Umask|0o700, c.Force)
+	j.tree = true
+	dir, err := to.makeDir(0o777&^j.sh.Env.Umask|0o700, j.Force)
 	if err != nil {
 		return cli.WithPath(to.shown, err)
 	}
-	defer func() { c.sh.Fail(dir.done()) }()
+	defer func() { j.sh.Fail(dir.done()) }()
 	if info, err := dir.file.Stat(); err == nil {
-		c.recordTargetDir(c.Guard.LocalID(info).Inode())
+		j.recordTargetDir(j.Guard.LocalID(info).Inode())
 	}
-	items, err := src.List(ctx, c.sh.Fail)
+	items, err := src.List(ctx, j.sh.Fail)
 	if err != nil {
 		return cli.WithPath(src.Shown(), err)
 	}
 	for _, item := range items {
-		err := c.download(ctx, item, dir.within(item.Base()))
+		err := j.download(ctx, item, dir.within(item.Base()))
 		if err != nil && (Fatal(err) || ctx.Err() != nil) {
 			return err
 		}
-		c.sh.Fail(err)
+		j.sh.Fail(err)
 	}
 	dir.end = func() error {
 		if ctx.Err() != nil {
 			return nil // the directory is incomplete
 		}
-		return cli.WithPath(to.shown, c.preserveLocal(ctx, src, dir.within("."), dir.chmod))
+		return cli.WithPath(to.shown, j.preserveLocal(ctx, src, dir.within("."), dir.chmod))
 	}
 	return nil
 }
 
-func (c *Job) downloadLink(ctx context.Context, src Source, to localEntry) error {
+func (j *Job) downloadLink(ctx context.Context, src Source, to localEntry) error {
 	target, err := src.Target()
 	if err != nil {
 		return cli.WithPath(src.Shown(), err)
 	}
 	if err = to.symlink(target); errors.Is(err, fs.ErrExist) {
-		err = c.replaceByLink(target, to)
+		err = j.replaceByLink(target, to)
 	}
 	if err != nil {
 		return cli.WithPath(to.shown, err)
 	}
-	c.Progress.finished()
-	return cli.WithPath(to.shown, c.preserveLocal(ctx, src, to, nil))
+	j.Progress.finished()
+	return cli.WithPath(to.shown, j.preserveLocal(ctx, src, to, nil))
 }
 
 // replaceByLink creates a symbolic link under a temporary name and renames it over to.
-func (c *Job) replaceByLink(target string, to localEntry) error {
+func (j *Job) replaceByLink(target string, to localEntry) error {
 	info, err := to.lstat()
 	if err == nil {
-		err = to.mayReplace(info.Mode(), c.Force)
+		err = to.mayReplace(info.Mode(), j.Force)
 	}
 	if err != nil {
 		return err
@@ -195,21 +195,21 @@ func (c *Job) replaceByLink(target string, to localEntry) error {
 	return nil
 }
 
-func (c *Job) downloadFile(ctx context.Context, src Source, to localEntry, t localTarget) error {
-	if c.Keep != (Preserved{}) {
-		t.finish = func(temp localEntry, f *os.File) error { return c.preserveLocal(ctx, src, temp, f.Chmod) }
+func (j *Job) downloadFile(ctx context.Context, src Source, to localEntry, t localTarget) error {
+	if j.Keep != (Preserved{}) {
+		t.finish = func(temp localEntry, f *os.File) error { return j.preserveLocal(ctx, src, temp, f.Chmod) }
 	}
-	err := storeLocal(ctx, c.sh, to, t, func(w io.Writer) error {
+	err := storeLocal(ctx, j.sh, to, t, func(w io.Writer) error {
 		f, err := src.Open(ctx)
 		if err != nil {
 			return err
 		}
 		defer f.Close()
-		_, err = transfer(ctx, progressWriter{ctx, w, &c.Progress}, f, src.Shown())
+		_, err = transfer(ctx, progressWriter{ctx, w, &j.Progress}, f, src.Shown())
 		return err
 	})
 	if err == nil {
-		c.Progress.finished()
+		j.Progress.finished()
 	}
 	return cli.WithPath(to.shown, err)
 }
@@ -229,9 +229,9 @@ func (n *namedReader) Read(p []byte) (int, error) {
 
 // preserveLocal copies the attributes that the options select from src to a local entry. chmod sets
 // the entry's mode; it is nil for a symbolic link, which has none.
-func (c *Job) preserveLocal(ctx context.Context, src Source, at localEntry, chmod func(fs.FileMode) error) error {
+func (j *Job) preserveLocal(ctx context.Context, src Source, at localEntry, chmod func(fs.FileMode) error) error {
 	info := src.Info()
-	if c.Keep.Owner {
+	if j.Keep.Owner {
 		now, err := at.lstat()
 		if err != nil {
 			return err
@@ -241,19 +241,19 @@ func (c *Job) preserveLocal(ctx context.Context, src Source, at localEntry, chmo
 				return fmt.Errorf("cannot preserve the owner %d:%d: %w", info.UID, info.GID, err)
 			}
 		}
-		if c.Keep.Xattrs { // after the owner, because a change of owner drops file capabilities
-			if err := c.copyXattrs(ctx, src, LocalDest{at, now, c}); err != nil {
+		if j.Keep.Xattrs { // after the owner, because a change of owner drops file capabilities
+			if err := j.copyXattrs(ctx, src, LocalDest{at, now, j}); err != nil {
 				return err
 			}
 		}
 	}
-	if c.Keep.Times {
+	if j.Keep.Times {
 		if err := at.setTimes(info.atime, info.Mtime); err != nil {
 			return err
 		}
 	}
-	if c.Keep.Mode && chmod != nil { // last, because the mode may lock this user out of a directory
-		return chmod(c.Keep.ModeOf(info))
+	if j.Keep.Mode && chmod != nil { // last, because the mode may lock this user out of a directory
+		return chmod(j.Keep.ModeOf(info))
 	}
 	return nil
 }

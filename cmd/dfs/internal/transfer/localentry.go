@@ -67,35 +67,35 @@ func (d *localDir) chmod(mode fs.FileMode) error {
 }
 
 // at returns the directory descriptor for the *at system calls.
-func (p localEntry) at() int {
-	if p.dir == nil {
+func (e localEntry) at() int {
+	if e.dir == nil {
 		return unix.AT_FDCWD
 	}
-	return int(p.dir.file.Fd())
+	return int(e.dir.file.Fd())
 }
 
-func (p localEntry) open(flags int, perm fs.FileMode) (*os.File, error) {
+func (e localEntry) open(flags int, perm fs.FileMode) (*os.File, error) {
 	var fd int
 	err := vfs.RetryInterrupted(func() (err error) {
-		fd, err = unix.Openat(p.at(), p.name, flags|unix.O_CLOEXEC, uint32(perm.Perm()))
+		fd, err = unix.Openat(e.at(), e.name, flags|unix.O_CLOEXEC, uint32(perm.Perm()))
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return os.NewFile(uintptr(fd), p.shown), nil
+	return os.NewFile(uintptr(fd), e.shown), nil
 }
 
 // stat describes the entry. It follows a symbolic link only for a path from the command line.
-func (p localEntry) stat() (fs.FileInfo, error) {
-	if p.dir == nil {
-		return os.Stat(p.name)
+func (e localEntry) stat() (fs.FileInfo, error) {
+	if e.dir == nil {
+		return os.Stat(e.name)
 	}
-	return p.lstat()
+	return e.lstat()
 }
 
-func (p localEntry) lstat() (fs.FileInfo, error) {
-	f, err := p.open(unix.O_PATH|unix.O_NOFOLLOW, 0)
+func (e localEntry) lstat() (fs.FileInfo, error) {
+	f, err := e.open(unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -104,36 +104,36 @@ func (p localEntry) lstat() (fs.FileInfo, error) {
 }
 
 // openDir opens an existing directory.
-func (p localEntry) openDir() (*localDir, error) {
+func (e localEntry) openDir() (*localDir, error) {
 	flags := unix.O_PATH | unix.O_DIRECTORY
-	if p.dir != nil {
+	if e.dir != nil {
 		flags |= unix.O_NOFOLLOW
 	}
-	f, err := p.open(flags, 0)
+	f, err := e.open(flags, 0)
 	if err != nil {
-		if info, statErr := p.stat(); statErr == nil && !info.IsDir() {
+		if info, statErr := e.stat(); statErr == nil && !info.IsDir() {
 			err = dfserr.ErrNotDir
 		}
 		return nil, err
 	}
-	return &localDir{file: f, shown: p.shown}, nil
+	return &localDir{file: f, shown: e.shown}, nil
 }
 
 // makeDir creates a directory or opens the existing one. A symbolic link in its place, below the
 // path from the command line, is removed if replace is set and is an error otherwise.
-func (p localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
-	mkdir := func() error { return unix.Mkdirat(p.at(), p.name, uint32(perm.Perm())) }
+func (e localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
+	mkdir := func() error { return unix.Mkdirat(e.at(), e.name, uint32(perm.Perm())) }
 	err := vfs.RetryInterrupted(mkdir)
 	if errors.Is(err, fs.ErrExist) {
-		info, statErr := p.stat()
+		info, statErr := e.stat()
 		switch {
 		case statErr != nil:
 			return nil, statErr
 		case info.Mode()&fs.ModeSymlink == 0:
 		case !replace:
-			return nil, linkInTheWay(p.shown)
+			return nil, linkInTheWay(e.shown)
 		default:
-			if err := p.remove(); err != nil {
+			if err := e.remove(); err != nil {
 				return nil, err
 			}
 			if err := vfs.RetryInterrupted(mkdir); err != nil {
@@ -145,52 +145,52 @@ func (p localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p.openDir()
+	return e.openDir()
 }
 
 // mayReplace returns an error if a file or link must not replace an existing entry of the given
 // mode. A device is never replaced: a user who has one there means the device, not its name.
-func (p localEntry) mayReplace(there fs.FileMode, replace bool) error {
+func (e localEntry) mayReplace(there fs.FileMode, replace bool) error {
 	switch {
 	case there.IsDir():
-		return cli.Failure(p.shown, dfserr.ErrIsDir)
+		return cli.Failure(e.shown, dfserr.ErrIsDir)
 	case there&fs.ModeSymlink == 0 && !there.IsRegular():
-		return cli.Failuref(p.shown, "is a %s; to write to it, specify it as the destination itself", cli.TypeText(there))
+		return cli.Failuref(e.shown, "is a %s; to write to it, specify it as the destination itself", cli.TypeText(there))
 	case there&fs.ModeSymlink != 0 && !replace:
-		return linkInTheWay(p.shown)
+		return linkInTheWay(e.shown)
 	case !replace:
-		return cli.Failure(p.shown, fs.ErrExist)
+		return cli.Failure(e.shown, fs.ErrExist)
 	}
 	return nil
 }
 
 // remove unlinks an entry that is not a directory.
-func (p localEntry) remove() error {
-	return vfs.RetryInterrupted(func() error { return unix.Unlinkat(p.at(), p.name, 0) })
+func (e localEntry) remove() error {
+	return vfs.RetryInterrupted(func() error { return unix.Unlinkat(e.at(), e.name, 0) })
 }
 
-func (p localEntry) symlink(target string) error {
-	return vfs.RetryInterrupted(func() error { return unix.Symlinkat(target, p.at(), p.name) })
+func (e localEntry) symlink(target string) error {
+	return vfs.RetryInterrupted(func() error { return unix.Symlinkat(target, e.at(), e.name) })
 }
 
 // readlink returns the target of a symbolic link.
-func (p localEntry) readlink() (string, error) { return os.Readlink(p.pinnedPath()) }
+func (e localEntry) readlink() (string, error) { return os.Readlink(e.pinnedPath()) }
 
 // pinnedPath returns a path that leads to the entry through its open directory, for the system
 // calls that take no directory descriptor.
-func (p localEntry) pinnedPath() string {
-	if p.dir == nil {
-		return p.name
+func (e localEntry) pinnedPath() string {
+	if e.dir == nil {
+		return e.name
 	}
-	return descriptorPath(p.dir.file) + "/" + p.name
+	return descriptorPath(e.dir.file) + "/" + e.name
 }
 
 func descriptorPath(f *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int(f.Fd())) }
 
 // chmod changes the mode without following a symbolic link, which fchmodat(2) can do only since
 // Linux 6.6.
-func (p localEntry) chmod(mode fs.FileMode) error {
-	f, err := p.open(unix.O_PATH|unix.O_NOFOLLOW, 0)
+func (e localEntry) chmod(mode fs.FileMode) error {
+	f, err := e.open(unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
@@ -202,16 +202,16 @@ func (p localEntry) chmod(mode fs.FileMode) error {
 }
 
 // tempSibling returns an entry with a temporary name in the same directory.
-func (p localEntry) tempSibling() localEntry {
-	name := TemporaryName(filepath.Base(p.name))
-	return localEntry{dir: p.dir, name: filepath.Join(filepath.Dir(p.name), name), shown: filepath.Join(filepath.Dir(p.shown), name)}
+func (e localEntry) tempSibling() localEntry {
+	name := TemporaryName(filepath.Base(e.name))
+	return localEntry{dir: e.dir, name: filepath.Join(filepath.Dir(e.name), name), shown: filepath.Join(filepath.Dir(e.shown), name)}
 }
 
 // rename moves the temporary entry p to to. Without replace it fails if to has appeared in the
 // meantime. On a file system without RENAME_NOREPLACE it checks first and then renames.
-func (p localEntry) rename(to localEntry, replace bool) error {
+func (e localEntry) rename(to localEntry, replace bool) error {
 	move := func(flags uint) error {
-		return vfs.RetryInterrupted(func() error { return unix.Renameat2(p.at(), p.name, to.at(), to.name, flags) })
+		return vfs.RetryInterrupted(func() error { return unix.Renameat2(e.at(), e.name, to.at(), to.name, flags) })
 	}
 	if !replace {
 		err := move(unix.RENAME_NOREPLACE)
@@ -226,12 +226,12 @@ func (p localEntry) rename(to localEntry, replace bool) error {
 }
 
 // chown changes the owner without following a symbolic link.
-func (p localEntry) chown(uid, gid int) error {
-	return vfs.RetryInterrupted(func() error { return unix.Fchownat(p.at(), p.name, uid, gid, unix.AT_SYMLINK_NOFOLLOW) })
+func (e localEntry) chown(uid, gid int) error {
+	return vfs.RetryInterrupted(func() error { return unix.Fchownat(e.at(), e.name, uid, gid, unix.AT_SYMLINK_NOFOLLOW) })
 }
 
 // setTimes sets the times without following a symbolic link.
-func (p localEntry) setTimes(atime, mtime time.Time) error {
+func (e localEntry) setTimes(atime, mtime time.Time) error {
 	times := make([]unix.Timespec, 2)
 	for i, t := range []time.Time{atime, mtime} {
 		var err error
@@ -239,5 +239,5 @@ func (p localEntry) setTimes(atime, mtime time.Time) error {
 			return err
 		}
 	}
-	return vfs.RetryInterrupted(func() error { return unix.UtimesNanoAt(p.at(), p.name, times, unix.AT_SYMLINK_NOFOLLOW) })
+	return vfs.RetryInterrupted(func() error { return unix.UtimesNanoAt(e.at(), e.name, times, unix.AT_SYMLINK_NOFOLLOW) })
 }

@@ -34,8 +34,8 @@ type Progress struct {
 // showProgress shows a progress bar on a terminal until the caller calls stop. Messages appear
 // above the bar. A goroutine sums the sources' sizes during the copy. The bar fills only once that
 // total is known, so that it never moves backwards.
-func (c *Job) showProgress(ctx context.Context, sources []Source) (stop func()) {
-	return c.Progress.Show(ctx, c.sh, func(ctx context.Context) (total int64) {
+func (j *Job) showProgress(ctx context.Context, sources []Source) (stop func()) {
+	return j.Progress.Show(ctx, j.sh, func(ctx context.Context) (total int64) {
 		for _, src := range sources {
 			total += SizeOf(ctx, src, nil, &exclude.List{})
 		}
@@ -116,23 +116,23 @@ func (p *Progress) Stored() string {
 const stallTimeout = 3 * time.Second
 
 // reportStalls prints why an upload is stalled, until ctx ends.
-func (c *Job) reportStalls(ctx context.Context) {
+func (j *Job) reportStalls(ctx context.Context) {
 	specified := ""
 	for pause := stallTimeout; ; {
-		before := c.Progress.steps.Load()
+		before := j.Progress.steps.Load()
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(pause):
 		}
-		if c.Progress.steps.Load() != before {
+		if j.Progress.steps.Load() != before {
 			pause = stallTimeout
 			continue
 		}
 		pause = min(2*pause, time.Minute) // back off, since the source may be the slow part
-		if why := StallReason(ctx, c.sh); why != "" && why != specified && ctx.Err() == nil {
+		if why := StallReason(ctx, j.sh); why != "" && why != specified && ctx.Err() == nil {
 			specified = why
-			c.sh.Notify("%s: waiting: %s", c.sh.As, why)
+			j.sh.Notify("%s: waiting: %s", j.sh.As, why)
 		}
 	}
 }
@@ -174,11 +174,11 @@ func SizeOf(ctx context.Context, src Source, path []string, excluded *exclude.Li
 }
 
 // remoteSources returns a source for each operand that exists.
-func (c *Job) remoteSources(items []shell.Operand) []Source {
+func (j *Job) remoteSources(items []shell.Operand) []Source {
 	var sources []Source
 	for _, o := range items {
 		if o.Exists() {
-			sources = append(sources, RemoteSource{Shell: c.sh, Operand: o})
+			sources = append(sources, RemoteSource{Shell: j.sh, Operand: o})
 		}
 	}
 	return sources

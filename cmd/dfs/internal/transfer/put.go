@@ -45,11 +45,11 @@ func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]Loc
 		return nil, err
 	}
 	keep := sh.Opts.On("p")
-	c, work, err := Start(ctx, sh, Preserved{Times: keep, Owner: keep, Mode: keep}, true)
+	j, work, err := Start(ctx, sh, Preserved{Times: keep, Owner: keep, Mode: keep}, true)
 	if err != nil {
 		return nil, err
 	}
-	c.moves = moves
+	j.moves = moves
 	var sources []Source
 	for _, path := range paths {
 		src, err := OpenLocal(path, !sh.Opts.On("P"))
@@ -60,39 +60,39 @@ func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]Loc
 		}
 		sources = append(sources, src)
 	}
-	defer c.showProgress(work, sources)()
+	defer j.showProgress(work, sources)()
 	var walkErr error
 	for _, src := range sources {
-		err := c.putOne(work, src, dst)
+		err := j.putOne(work, src, dst)
 		if err != nil && (Fatal(err) || work.Err() != nil) {
 			walkErr = err
 			break
 		}
 		sh.Fail(err)
 	}
-	err = cmp.Or(c.Wait(ctx), walkErr)
-	return c.stored, err
+	err = cmp.Or(j.Wait(ctx), walkErr)
+	return j.stored, err
 }
 
-func (c *Job) putOne(ctx context.Context, src Source, dst shell.Operand) error {
-	target, err := TargetIn(ctx, c.sh, dst, src.Base())
+func (j *Job) putOne(ctx context.Context, src Source, dst shell.Operand) error {
+	target, err := TargetIn(ctx, j.sh, dst, src.Base())
 	if err != nil {
 		return err
 	}
 	mode := src.Info().Mode
 	if mode&(fs.ModeNamedPipe|fs.ModeCharDevice) != 0 {
-		c.Spawn(func() error { return c.uploadFile(ctx, src, target, false) })
+		j.Spawn(func() error { return j.uploadFile(ctx, src, target, false) })
 		return nil
 	}
-	if target.Exists() && !mode.IsDir() && !c.Force {
+	if target.Exists() && !mode.IsDir() && !j.Force {
 		return cli.Failure(target.Shown, fs.ErrExist)
 	}
-	if inode := c.InodeOf(src); inode != 0 && mode.IsDir() { // on a mount
-		if nested, err := c.isInside(ctx, inode, target); err != nil || nested {
+	if inode := j.InodeOf(src); inode != 0 && mode.IsDir() { // on a mount
+		if nested, err := j.isInside(ctx, inode, target); err != nil || nested {
 			return cmp.Or(err, IntoItselfError(src.Shown(), target.Shown))
 		}
 	}
-	return c.upload(ctx, src, target, false)
+	return j.upload(ctx, src, target, false)
 }
 
 // putStream stores standard input.
@@ -104,10 +104,10 @@ func putStream(ctx context.Context, sh *shell.Shell, dstArg string) error {
 	if dst.IsDir() {
 		return cli.Failure(dst.Shown, dfserr.ErrIsDir)
 	}
-	c, work, err := Start(ctx, sh, Preserved{}, true)
+	j, work, err := Start(ctx, sh, Preserved{}, true)
 	if err != nil {
 		return err
 	}
-	c.Spawn(func() error { return c.uploadFile(work, streamSource{sh.Env.In}, dst, false) })
-	return c.Wait(ctx)
+	j.Spawn(func() error { return j.uploadFile(work, streamSource{sh.Env.In}, dst, false) })
+	return j.Wait(ctx)
 }

@@ -19,16 +19,16 @@ const quotaCheckSize = dfs.MiB
 // checkQuota returns an error if a large file does not fit into the quotas above target. The master
 // would refuse it only at the first chunk that does not fit. If the quotas cannot be read, the
 // upload goes ahead.
-func (c *Job) checkQuota(ctx context.Context, size int64, target shell.Operand) error {
+func (j *Job) checkQuota(ctx context.Context, size int64, target shell.Operand) error {
 	if size < quotaCheckSize {
 		return nil
 	}
-	layout, _ := c.sh.Properties.Layout() // Start has checked it
+	layout, _ := j.sh.Properties.Layout() // Start has checked it
 	copies := int64(cmp.Or(layout.Replication, dfs.DefaultReplication))
 	dir := shell.ParentOf(target.Path)
-	if q, err := c.sh.FS.QuotaAt(ctx, dir); err == nil && q.SpaceLimit != client.NoLimit && size > (q.SpaceLimit-q.Space)/copies {
+	if q, err := j.sh.FS.QuotaAt(ctx, dir); err == nil && q.SpaceLimit != client.NoLimit && size > (q.SpaceLimit-q.Space)/copies {
 		needed := q.Space + min(size, (math.MaxInt64-q.Space)/copies)*copies
-		text := wording.SpaceQuotaExceeded(c.limitedDir(ctx, dir, q.SpaceLimit), q.SpaceLimit, needed)
+		text := wording.SpaceQuotaExceeded(j.limitedDir(ctx, dir, q.SpaceLimit), q.SpaceLimit, needed)
 		return &cli.Refusal{Text: text, Err: dfserr.ErrSpaceQuota}
 	}
 	return nil
@@ -36,9 +36,9 @@ func (c *Job) checkQuota(ctx context.Context, size int64, target shell.Operand) 
 
 // limitedDir names the directory at or above dir that has a limit on space, as far as the user may
 // see it.
-func (c *Job) limitedDir(ctx context.Context, dir string, limit int64) string {
+func (j *Job) limitedDir(ctx context.Context, dir string, limit int64) string {
 	for at := dir; ; at = shell.ParentOf(at) {
-		if s, _, err := c.sh.FS.Sums(ctx, at); err == nil && s.Quota.SpaceLimit == limit {
+		if s, _, err := j.sh.FS.Sums(ctx, at); err == nil && s.Quota.SpaceLimit == limit {
 			return at
 		}
 		if at == "/" {

@@ -103,32 +103,32 @@ func Start(ctx context.Context, sh *shell.Shell, keep Preserved, upload bool) (*
 	if upload {
 		g.SetLimit(smallFactor * workers)
 	}
-	c := &Job{
+	j := &Job{
 		sh: sh, group: g, Force: sh.Opts.On("f"), Keep: keep, large: make(chan struct{}, workers), smallFiles: newCommitGroups(sh.FS.Commit),
 		targetDirs: map[uint64]bool{}, Guard: guard.New(sh),
 	}
-	sh.Stored = c.Progress.Stored
+	sh.Stored = j.Progress.Stored
 	if upload {
-		c.stallReporter.Go(func() { c.reportStalls(work) })
+		j.stallReporter.Go(func() { j.reportStalls(work) })
 	}
-	return c, work, nil
+	return j, work, nil
 }
 
 // Spawn copies one file in the group. It reports a failure of that file and lets the others
 // continue. A fatal error ends the whole copy.
-func (c *Job) Spawn(one func() error) {
-	c.group.Go(func() error {
+func (j *Job) Spawn(one func() error) {
+	j.group.Go(func() error {
 		err := one()
 		if err != nil && Fatal(err) {
 			return err
 		}
-		c.sh.Fail(err)
+		j.sh.Fail(err)
 		return nil
 	})
 }
 
 // Threads returns how many large files the job copies at a time.
-func (c *Job) Threads() int { return cap(c.large) }
+func (j *Job) Threads() int { return cap(j.large) }
 
 // Fatal reports whether err makes it pointless to continue with other files. A full quota does not,
 // because the other files may be smaller, or below another one.
@@ -156,69 +156,69 @@ func namesSnapshots(err error) bool {
 
 // Wait joins the file copies, and then runs the finalizers, which set the attributes of
 // directories, in reverse order.
-func (c *Job) Wait(ctx context.Context) error {
-	err := c.group.Wait() // this also cancels the copy's context
-	c.stallReporter.Wait()
+func (j *Job) Wait(ctx context.Context) error {
+	err := j.group.Wait() // this also cancels the copy's context
+	j.stallReporter.Wait()
 	if err != nil {
 		return err
 	}
-	for _, finish := range slices.Backward(c.finalizers) {
+	for _, finish := range slices.Backward(j.finalizers) {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		c.sh.Fail(finish(ctx))
+		j.sh.Fail(finish(ctx))
 	}
 	return nil
 }
 
 // addFinalizer registers a function that wait runs after all files are copied.
-func (c *Job) addFinalizer(f func(context.Context) error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.finalizers = append(c.finalizers, f)
+func (j *Job) addFinalizer(f func(context.Context) error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.finalizers = append(j.finalizers, f)
 }
 
 // InodeOf returns a source's inode number in the cluster, or 0 if it is not in the cluster.
-func (c *Job) InodeOf(src Source) uint64 {
+func (j *Job) InodeOf(src Source) uint64 {
 	switch s := src.(type) {
 	case RemoteSource:
 		return uint64(s.Operand.Info.Inode)
 	case LocalSource:
-		return c.Guard.LocalID(s.Stat).Inode()
+		return j.Guard.LocalID(s.Stat).Inode()
 	}
 	return 0
 }
 
 // recordTargetDir records a destination directory. Inode 0 means that it is not in the cluster.
-func (c *Job) recordTargetDir(inode uint64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (j *Job) recordTargetDir(inode uint64) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
 	if inode != 0 {
-		c.targetDirs[inode] = true
+		j.targetDirs[inode] = true
 	}
 }
 
 // checkNotTargetDir returns an error for a source directory that is also a destination, because
 // copying it would never end.
-func (c *Job) checkNotTargetDir(src Source) error {
-	inode := c.InodeOf(src)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.targetDirs[inode] {
+func (j *Job) checkNotTargetDir(src Source) error {
+	inode := j.InodeOf(src)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.targetDirs[inode] {
 		return cli.Failuref(src.Shown(), "skipped because it is the destination of the copy")
 	}
 	return nil
 }
 
 // recordStored records a local source that is now in the cluster, so that a move can remove it.
-func (c *Job) recordStored(src Source) {
+func (j *Job) recordStored(src Source) {
 	s, ok := src.(LocalSource)
-	if !ok || !c.moves || s.throughLink() {
+	if !ok || !j.moves || s.throughLink() {
 		return
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.stored = append(c.stored, s)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.stored = append(j.stored, s)
 }
 
 // TemporaryMark is part of the name of a file that is being written, as in HDFS.
@@ -237,18 +237,18 @@ func TemporaryName(base string) string {
 
 // upload copies src recursively to target in the cluster. fresh means that this copy created the
 // parent directory, so target cannot exist yet.
-func (c *Job) upload(ctx context.Context, src Source, target shell.Operand, fresh bool) error {
+func (j *Job) upload(ctx context.Context, src Source, target shell.Operand, fresh bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	info := src.Info()
 	switch {
 	case info.Mode.IsDir():
-		return c.uploadDir(ctx, src, target, fresh)
+		return j.uploadDir(ctx, src, target, fresh)
 	case info.Mode&fs.ModeSymlink != 0:
-		c.Spawn(func() error { return c.uploadLink(ctx, src, target) })
+		j.Spawn(func() error { return j.uploadLink(ctx, src, target) })
 	case info.Mode.IsRegular():
-		c.Spawn(func() error { return c.uploadFile(ctx, src, target, fresh) })
+		j.Spawn(func() error { return j.uploadFile(ctx, src, target, fresh) })
 	default:
 		return KindError(src)
 	}
@@ -256,13 +256,13 @@ func (c *Job) upload(ctx context.Context, src Source, target shell.Operand, fres
 }
 
 // uploadDir copies a directory.
-func (c *Job) uploadDir(ctx context.Context, src Source, target shell.Operand, fresh bool) error {
-	d := c.makeDir(ctx, target, fresh)
+func (j *Job) uploadDir(ctx context.Context, src Source, target shell.Operand, fresh bool) error {
+	d := j.makeDir(ctx, target, fresh)
 	if d.err != nil {
 		return d.err
 	}
-	c.recordTargetDir(uint64(d.Info.Inode))
-	return c.fillDir(ctx, src, d)
+	j.recordTargetDir(uint64(d.Info.Inode))
+	return j.fillDir(ctx, src, d)
 }
 
 // madeDir is a directory of the cluster that a copy fills.
@@ -274,26 +274,26 @@ type madeDir struct {
 
 // makeDir creates a directory or finds the existing one. It does not follow a symbolic link with
 // that name.
-func (c *Job) makeDir(ctx context.Context, target shell.Operand, fresh bool) madeDir {
-	ctx = c.sh.PinnedContext(ctx, target)
+func (j *Job) makeDir(ctx context.Context, target shell.Operand, fresh bool) madeDir {
+	ctx = j.sh.PinnedContext(ctx, target)
 	// The owner must be able to write into the directory until the copy is complete, whatever its
 	// final mode.
 	const perm = 0o777
-	info, err := c.sh.FS.Mkdir(ctx, target.Path, perm)
+	info, err := j.sh.FS.Mkdir(ctx, target.Path, perm)
 	made := err == nil
 	if errors.Is(err, fs.ErrExist) && !fresh {
-		info, err = c.sh.FS.Lstat(ctx, target.Path)
+		info, err = j.sh.FS.Lstat(ctx, target.Path)
 		switch {
 		case err != nil:
 		case info.Mode.IsDir():
-			c.recordTargetDir(uint64(info.Inode))
+			j.recordTargetDir(uint64(info.Inode))
 		case info.Mode&fs.ModeSymlink == 0:
 			err = dfserr.ErrNotDir
-		case !c.Force:
+		case !j.Force:
 			err = linkInTheWay(target.Shown)
 		default:
-			if err = c.sh.FS.Remove(ctx, target.Path); err == nil {
-				info, err = c.sh.FS.Mkdir(ctx, target.Path, perm)
+			if err = j.sh.FS.Remove(ctx, target.Path); err == nil {
+				info, err = j.sh.FS.Mkdir(ctx, target.Path, perm)
 				made = err == nil
 			}
 		}
@@ -309,17 +309,17 @@ func linkInTheWay(shown string) error {
 }
 
 // makeDirs concurrently creates a directory in target for each directory among items.
-func (c *Job) makeDirs(ctx context.Context, items []Source, target shell.Operand, fresh bool) []madeDir {
+func (j *Job) makeDirs(ctx context.Context, items []Source, target shell.Operand, fresh bool) []madeDir {
 	out := make([]madeDir, len(items))
 	var g errgroup.Group
-	g.SetLimit(cap(c.large))
+	g.SetLimit(cap(j.large))
 	for i, item := range items {
 		if item.Info().Mode.IsDir() {
-			if out[i].err = c.checkNotTargetDir(item); out[i].err != nil {
+			if out[i].err = j.checkNotTargetDir(item); out[i].err != nil {
 				continue
 			}
 			g.Go(func() error {
-				out[i] = c.makeDir(ctx, target.Within(item.Base()), fresh)
+				out[i] = j.makeDir(ctx, target.Within(item.Base()), fresh)
 				return nil
 			})
 		}
@@ -329,67 +329,67 @@ func (c *Job) makeDirs(ctx context.Context, items []Source, target shell.Operand
 }
 
 // fillDir copies the entries of a directory into target.
-func (c *Job) fillDir(ctx context.Context, src Source, target madeDir) error {
-	if err := c.checkNotTargetDir(src); err != nil {
+func (j *Job) fillDir(ctx context.Context, src Source, target madeDir) error {
+	if err := j.checkNotTargetDir(src); err != nil {
 		return err
 	}
-	items, err := src.List(ctx, c.sh.Fail)
+	items, err := src.List(ctx, j.sh.Fail)
 	if err != nil {
 		return cli.WithPath(src.Shown(), err)
 	}
-	dirs := c.makeDirs(ctx, items, target.Operand, target.made)
+	dirs := j.makeDirs(ctx, items, target.Operand, target.made)
 	for i, item := range items {
 		var err error
 		switch {
 		case !item.Info().Mode.IsDir():
-			err = c.upload(ctx, item, target.Within(item.Base()), target.made)
+			err = j.upload(ctx, item, target.Within(item.Base()), target.made)
 		case ctx.Err() != nil:
 			err = ctx.Err()
 		case dirs[i].err != nil:
 			err = dirs[i].err
 		default:
-			err = c.fillDir(ctx, item, dirs[i])
+			err = j.fillDir(ctx, item, dirs[i])
 		}
 		if err != nil && (Fatal(err) || ctx.Err() != nil) {
 			return err
 		}
-		c.sh.Fail(err)
+		j.sh.Fail(err)
 	}
-	c.recordStored(src)
-	if c.Keep != (Preserved{}) {
-		c.addFinalizer(func(ctx context.Context) error { return c.preserveAttributes(ctx, src, target.Operand, target.Path) })
+	j.recordStored(src)
+	if j.Keep != (Preserved{}) {
+		j.addFinalizer(func(ctx context.Context) error { return j.preserveAttributes(ctx, src, target.Operand, target.Path) })
 	}
 	return nil
 }
 
-func (c *Job) uploadLink(ctx context.Context, src Source, target shell.Operand) error {
+func (j *Job) uploadLink(ctx context.Context, src Source, target shell.Operand) error {
 	to, err := src.Target()
 	if err != nil {
 		return cli.WithPath(src.Shown(), err)
 	}
-	into := c.sh.PinnedContext(ctx, target)
-	err = c.sh.FS.Symlink(into, to, target.Path)
-	if errors.Is(err, fs.ErrExist) && c.Force {
+	into := j.sh.PinnedContext(ctx, target)
+	err = j.sh.FS.Symlink(into, to, target.Path)
+	if errors.Is(err, fs.ErrExist) && j.Force {
 		// Create the link under a temporary name and rename it, so that the name always exists.
 		temp := tempSibling(target)
-		if err = c.sh.FS.Symlink(into, to, temp); err == nil {
-			if err = c.sh.FS.Rename(into, temp, target.Path, true); err != nil {
-				c.discard(into, temp)
+		if err = j.sh.FS.Symlink(into, to, temp); err == nil {
+			if err = j.sh.FS.Rename(into, temp, target.Path, true); err != nil {
+				j.discard(into, temp)
 			}
 		}
 	}
 	if err != nil {
 		return cli.WithPath(target.Shown, err)
 	}
-	c.Progress.finished()
-	c.recordStored(src)
-	return c.preserveAttributes(ctx, src, target, target.Path)
+	j.Progress.finished()
+	j.recordStored(src)
+	return j.preserveAttributes(ctx, src, target, target.Path)
 }
 
 // uploadFile copies one regular file. A small one under a new name appears in one atomic operation;
 // any other is written under a temporary name and renamed when it is complete and the source is
 // known not to have changed.
-func (c *Job) uploadFile(ctx context.Context, src Source, target shell.Operand, fresh bool) error {
+func (j *Job) uploadFile(ctx context.Context, src Source, target shell.Operand, fresh bool) error {
 	f, err := src.Open(ctx)
 	if err != nil {
 		return cli.WithPath(src.Shown(), err)
@@ -407,88 +407,88 @@ func (c *Job) uploadFile(ctx context.Context, src Source, target shell.Operand, 
 		}
 	}
 	if ended {
-		err = c.uploadSmall(ctx, src, f, begin, target)
+		err = j.uploadSmall(ctx, src, f, begin, target)
 	}
-	if !ended || c.Force && errors.Is(err, fs.ErrExist) { // replacing always uses a temporary name and a rename, whatever the size
-		err = c.uploadLarge(ctx, src, f, begin, target, fresh)
+	if !ended || j.Force && errors.Is(err, fs.ErrExist) { // replacing always uses a temporary name and a rename, whatever the size
+		err = j.uploadLarge(ctx, src, f, begin, target, fresh)
 	}
 	if err != nil {
 		return err
 	}
-	c.Progress.finished()
+	j.Progress.finished()
 	if opened, ok := f.(*localFile); ok {
 		s := src.(LocalSource)
 		s.Stat = opened.was
-		c.recordStored(s)
+		j.recordStored(s)
 	}
 	return nil
 }
 
 // filePerm returns the mode for a new file.
-func (c *Job) filePerm(src Source) fs.FileMode {
-	if c.Keep.Mode {
+func (j *Job) filePerm(src Source) fs.FileMode {
+	if j.Keep.Mode {
 		return src.Info().Mode.Perm()
 	}
-	return c.sh.NewPerm(0o666)
+	return j.sh.NewPerm(0o666)
 }
 
-func (c *Job) uploadSmall(ctx context.Context, src Source, f sourceFile, data []byte, target shell.Operand) error {
+func (j *Job) uploadSmall(ctx context.Context, src Source, f sourceFile, data []byte, target shell.Operand) error {
 	if err := f.Unchanged(int64(len(data))); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	complete, err := c.writeWithAttributes(ctx, src, data, target)
+	complete, err := j.writeWithAttributes(ctx, src, data, target)
 	if !complete && err == nil {
-		err = c.sh.FS.WriteSmall(c.sh.PinnedContext(ctx, target), target.Path, data, c.filePerm(src))
+		err = j.sh.FS.WriteSmall(j.sh.PinnedContext(ctx, target), target.Path, data, j.filePerm(src))
 	}
 	if err != nil {
 		if ctx.Err() != nil {
-			c.Progress.Uncertain.Add(1) // the master may have received the request
+			j.Progress.Uncertain.Add(1) // the master may have received the request
 		}
 		return cli.WithPath(target.Shown, err)
 	}
-	c.Progress.moved(int64(len(data)))
+	j.Progress.moved(int64(len(data)))
 	if complete {
 		return nil
 	}
-	return c.preserveAttributes(ctx, src, target, target.Path)
+	return j.preserveAttributes(ctx, src, target, target.Path)
 }
 
 // uploadLarge uploads a file of any size under a temporary name. begin holds the bytes that the
 // caller has already read from f.
-func (c *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin []byte, target shell.Operand, fresh bool) (err error) {
+func (j *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin []byte, target shell.Operand, fresh bool) (err error) {
 	select {
-	case c.large <- struct{}{}:
-		defer func() { <-c.large }()
+	case j.large <- struct{}{}:
+		defer func() { <-j.large }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	into := c.sh.PinnedContext(ctx, target)
+	into := j.sh.PinnedContext(ctx, target)
 	if !fresh { // fail before the transfer if possible; the final rename is the real check
 		now := shell.Operand{Shown: target.Shown, Path: target.Path, In: target.In}
-		if err := c.sh.Fill(ctx, &now, false); err != nil {
+		if err := j.sh.Fill(ctx, &now, false); err != nil {
 			return err
 		}
-		if now.Exists() && now.Info.Mode&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 && c.Force {
+		if now.Exists() && now.Info.Mode&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 && j.Force {
 			return cli.Failuref(target.Shown, "is a fifo, socket or device, and cannot be overwritten")
 		}
-		if now.IsDir() && c.Force {
+		if now.IsDir() && j.Force {
 			return cli.Failure(target.Shown, dfserr.ErrIsDir)
 		}
-		if now.Exists() && !c.Force {
+		if now.Exists() && !j.Force {
 			return cli.Failure(target.Shown, fs.ErrExist)
 		}
 	}
-	if err := c.checkQuota(into, src.Info().Size, target); err != nil {
+	if err := j.checkQuota(into, src.Info().Size, target); err != nil {
 		return err
 	}
 	temp := tempSibling(target)
-	w, err := c.sh.FS.Create(into, temp, c.filePerm(src), !src.Info().sparse)
+	w, err := j.sh.FS.Create(into, temp, j.filePerm(src), !src.Info().sparse)
 	if err != nil {
 		if !errors.Is(err, dfserr.ErrReadOnly) { // the removal would be refused too
-			c.discard(into, temp)
+			j.discard(into, temp)
 		}
 		return cli.WithPath(target.Shown, err)
 	}
@@ -496,12 +496,12 @@ func (c *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin [
 	defer func() {
 		if err != nil {
 			w.Abandon()
-			if there := c.discard(into, temp); !there && renaming && ctx.Err() != nil {
-				c.Progress.finished() // the rename succeeded, and only its reply was missed
+			if there := j.discard(into, temp); !there && renaming && ctx.Err() != nil {
+				j.Progress.finished() // the rename succeeded, and only its reply was missed
 			}
 		}
 	}()
-	out := progressWriter{ctx, w, &c.Progress}
+	out := progressWriter{ctx, w, &j.Progress}
 	var total int64
 	if len(begin) > 0 {
 		total, err = CopyFrames(ctx, out, &namedReader{r: io.MultiReader(bytes.NewReader(begin), f), shown: src.Shown()})
@@ -514,75 +514,75 @@ func (c *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin [
 	if err := f.Unchanged(total); err != nil {
 		return err
 	}
-	if c.moves || c.Durable { // the source is about to be removed, or the command promises durability
+	if j.moves || j.Durable { // the source is about to be removed, or the command promises durability
 		if err := w.Sync(); err != nil {
 			return cli.WithPath(target.Shown, err)
 		}
 	}
-	if c.Keep == (Preserved{}) || c.closesWithAttributes(w, src, target) {
+	if j.Keep == (Preserved{}) || j.closesWithAttributes(w, src, target) {
 		renaming = true
-		return cli.WithPath(target.Shown, w.CloseAs(target.Path, c.Force))
+		return cli.WithPath(target.Shown, w.CloseAs(target.Path, j.Force))
 	}
 	if err := w.Close(); err != nil {
 		return cli.WithPath(target.Shown, err)
 	}
-	if err := c.preserveAttributes(ctx, src, target, temp); err != nil {
+	if err := j.preserveAttributes(ctx, src, target, temp); err != nil {
 		return err
 	}
 	renaming = true
-	return cli.WithPath(target.Shown, c.sh.FS.Rename(into, temp, target.Path, c.Force))
+	return cli.WithPath(target.Shown, j.sh.FS.Rename(into, temp, target.Path, j.Force))
 }
 
 // discard removes a temporary file, even after an interrupt. It returns false if the file was
 // already gone.
-func (c *Job) discard(ctx context.Context, temp string) (there bool) {
+func (j *Job) discard(ctx context.Context, temp string) (there bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	err := c.sh.FS.Remove(ctx, temp)
+	err := j.sh.FS.Remove(ctx, temp)
 	if err != nil && !cli.IsGone(err) {
-		c.sh.Notify("%s: `%s': cannot remove this incomplete copy (%s); delete it manually", c.sh.As, temp, cli.Describe(err))
+		j.sh.Notify("%s: `%s': cannot remove this incomplete copy (%s); delete it manually", j.sh.As, temp, cli.Describe(err))
 	}
 	return !cli.IsGone(err)
 }
 
 // preserveAttributes copies the attributes that the options select from src to the path at, which
 // is target or will be renamed to it.
-func (c *Job) preserveAttributes(ctx context.Context, src Source, target shell.Operand, at string) error {
-	ctx, info := c.sh.PinnedContext(ctx, target), src.Info()
-	if done, err := c.commitAttributes(ctx, info, at); done || err != nil {
+func (j *Job) preserveAttributes(ctx context.Context, src Source, target shell.Operand, at string) error {
+	ctx, info := j.sh.PinnedContext(ctx, target), src.Info()
+	if done, err := j.commitAttributes(ctx, info, at); done || err != nil {
 		return cli.WithPath(target.Shown, err)
 	}
-	if c.Keep.Owner || c.Keep.Xattrs || c.Keep.ACL {
-		now, err := c.sh.FS.Lstat(ctx, at)
+	if j.Keep.Owner || j.Keep.Xattrs || j.Keep.ACL {
+		now, err := j.sh.FS.Lstat(ctx, at)
 		if err != nil {
 			return cli.WithPath(target.Shown, err)
 		}
-		if c.Keep.Owner && info.UID >= 0 && (int(now.UID) != info.UID || int(now.GID) != info.GID) {
-			if err := c.sh.FS.Chown(ctx, at, info.UID, info.GID); err != nil {
+		if j.Keep.Owner && info.UID >= 0 && (int(now.UID) != info.UID || int(now.GID) != info.GID) {
+			if err := j.sh.FS.Chown(ctx, at, info.UID, info.GID); err != nil {
 				return &cli.OperandError{Path: target.Shown, Text: fmt.Sprintf("cannot preserve the owner %d:%d: %s", info.UID, info.GID, cli.Describe(err)), Err: err}
 			}
 		}
-		if c.Keep.Xattrs || c.Keep.ACL { // after the owner, because a change of owner drops file capabilities
+		if j.Keep.Xattrs || j.Keep.ACL { // after the owner, because a change of owner drops file capabilities
 			target.Path, target.Info = at, &now
-			if err := c.copyXattrs(ctx, src, RemoteDest{RemoteSource{c.sh, target}, c}); err != nil {
+			if err := j.copyXattrs(ctx, src, RemoteDest{RemoteSource{j.sh, target}, j}); err != nil {
 				return err
 			}
 		}
 	}
 	if info.Mode&fs.ModeSymlink != 0 { // a symbolic link has no mode
-		if c.Keep.Times {
-			return cli.WithPath(target.Shown, c.sh.FS.Lchtimes(ctx, at, info.atime, info.Mtime))
+		if j.Keep.Times {
+			return cli.WithPath(target.Shown, j.sh.FS.Lchtimes(ctx, at, info.atime, info.Mtime))
 		}
 		return nil
 	}
-	mayDiffer := info.Mode.IsDir() || c.Keep.Basic || c.Keep.Xattrs || c.Keep.ACL // sync also updates existing files
-	if c.Keep.Mode && (mayDiffer || info.Mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.At.Umask) != 0) {
-		if err := c.sh.FS.Chmod(ctx, at, c.Keep.ModeOf(info)); err != nil {
+	mayDiffer := info.Mode.IsDir() || j.Keep.Basic || j.Keep.Xattrs || j.Keep.ACL // sync also updates existing files
+	if j.Keep.Mode && (mayDiffer || info.Mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|j.sh.At.Umask) != 0) {
+		if err := j.sh.FS.Chmod(ctx, at, j.Keep.ModeOf(info)); err != nil {
 			return cli.WithPath(target.Shown, err)
 		}
 	}
-	if c.Keep.Times {
-		return cli.WithPath(target.Shown, c.sh.FS.Chtimes(ctx, at, info.atime, info.Mtime))
+	if j.Keep.Times {
+		return cli.WithPath(target.Shown, j.sh.FS.Chtimes(ctx, at, info.atime, info.Mtime))
 	}
 	return nil
 }

@@ -26,32 +26,32 @@ const RecordXattr = "user.dfs.sync"
 
 // keepsXattr reports whether a copy keeps an attribute. Only root can set those of the namespaces
 // trusted and security. An SELinux label belongs to the machine's policy.
-func (c *Job) keepsXattr(name string) bool {
+func (j *Job) keepsXattr(name string) bool {
 	if namespace.IsACLName(name) {
-		return c.Keep.ACL
+		return j.Keep.ACL
 	}
 	if name == RecordXattr { // it describes only the tree that has it
 		return false
 	}
 	space, _, _ := strings.Cut(name, ".")
 	privileged := space == "trusted" || space == "security" && name != "security.selinux"
-	return c.Keep.Xattrs && (space == "user" || privileged && c.sh.FS.IDs.UID == 0)
+	return j.Keep.Xattrs && (space == "user" || privileged && j.sh.FS.IDs.UID == 0)
 }
 
 // XattrsOf returns the attributes that a copy keeps. It keeps none of a symbolic link.
-func (c *Job) XattrsOf(ctx context.Context, of Inspected) (map[string]string, error) {
+func (j *Job) XattrsOf(ctx context.Context, of Inspected) (map[string]string, error) {
 	if of.Info().Mode&fs.ModeSymlink != 0 {
 		return nil, nil
 	}
-	all, err := of.Xattrs(ctx, c.keepsXattr)
+	all, err := of.Xattrs(ctx, j.keepsXattr)
 	return all, cli.WithPath(of.Shown(), err)
 }
 
 // copyXattrs makes the attributes of dst equal to those of src. The caller must set the mode of dst
 // afterwards.
-func (c *Job) copyXattrs(ctx context.Context, src Source, dst DestEntry) error {
-	want, srcErr := c.XattrsOf(ctx, src.(Inspected))
-	have, dstErr := c.XattrsOf(ctx, dst)
+func (j *Job) copyXattrs(ctx context.Context, src Source, dst DestEntry) error {
+	want, srcErr := j.XattrsOf(ctx, src.(Inspected))
+	have, dstErr := j.XattrsOf(ctx, dst)
 	if err := cmp.Or(srcErr, dstErr); err != nil || maps.Equal(want, have) {
 		return err
 	}
