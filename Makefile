@@ -88,11 +88,13 @@ hosts-share: ## the part of hosts that CI runs (needs root)
 mixed: ## this build and that of BASE=commit use each other's servers, as during an upgrade (needs root)
 	internal/compat/mixed $(or $(BASE),$(error say with which commit: BASE=commit))
 
-doors: build ## Hadoop's client, distcp, Spark and Python's data tools do a day's work through WebHDFS; CLIENTS picks some
-	tools/doors/run $(CLIENTS)
+interop: build ## Hadoop's client, distcp, Spark and Python's data tools do a day's work through WebHDFS; CLIENTS picks some
+	tools/interop/run $(CLIENTS)
+
+doors: interop # its former name
 
 s3-clients: build ## boto3, the JavaScript SDK, S3A, aws, rclone, restic, DuckDB, pyarrow, Delta Lake and versitygw's test suite use S3; CLIENTS picks some
-	tools/doors/s3/run $(CLIENTS)
+	tools/interop/s3/run $(CLIENTS)
 
 race: ## all tests with the race detector, also the long ones
 	$(TEST) -race -timeout 2h $(PKGS)
@@ -190,4 +192,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all test-long test-race release-check compat browser mixed hosts hosts-share doors s3-clients race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-check cover clean
+.PHONY: help build install packages demo test test-all test-long test-race release-check compat browser mixed hosts hosts-share interop doors s3-clients race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-check cover clean

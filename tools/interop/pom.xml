@@ -2,7 +2,7 @@
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>dfs</groupId>
-  <artifactId>doors</artifactId>
+  <artifactId>interop</artifactId>
   <version>1</version>
   <properties><hadoop>3.4.2</hadoop></properties>
   <dependencies>

@@ -1,5 +1,5 @@
 # A day's work with restic.
-export RESTIC_REPOSITORY=s3:$AWS_ENDPOINT_URL/restic RESTIC_PASSWORD=doors RESTIC_CACERT=$AWS_CA_BUNDLE
+export RESTIC_REPOSITORY=s3:$AWS_ENDPOINT_URL/restic RESTIC_PASSWORD=interop RESTIC_CACERT=$AWS_CA_BUNDLE
 mkdir tree
 for i in $(seq 30); do head -c 100K /dev/urandom >"tree/$i"; done
 head -c 20M /dev/urandom >tree/large
