@@ -51,21 +51,38 @@ demo: build ## a real cluster: store, kill a chunkserver and the leader mid-writ
 test: ## the short tier: all tests but those that call suite.Long
 	$(TEST) -short $(PKGS)
 
-# The long tests mostly wait and the race detector computes, so they run side by side.
-test-all: ## all tests, and the short tier with the race detector
+# Each package runs once without the race detector, in full. The long tests mostly wait and the detector computes, so they run
+# side by side.
+test-all: test-quick ## all tests, and the short tier with the race detector
 	@$(MAKE) -j2 --no-print-directory test-long test-race
 
-# DONE names a file that make test has written to DFS_TEST_RECORD. The tests in it are not repeated.
+# test-long runs the packages that have long or scaled tests, and test-quick all others.
+LISTED    = $(shell $(GO) list $(PKGS))
+WITH_LONG = $(patsubst %/,dfs/%,$(dir $(shell git grep --untracked -lE 'suite\.(Long|Scale)' -- '*_test.go')))
+test-each = $(if $(1),$(TEST) $(1))
+test-quick:
+	@$(call test-each,$(filter-out $(WITH_LONG),$(LISTED)))
+	cd tools && $(GO) test ./wrap
+
 test-long:
-	@$(TEST) $(if $(DONE),-skip "$$(cat '$(DONE)')") $(PKGS)
+	@$(call test-each,$(filter $(WITH_LONG),$(LISTED)))
 
 # The detector would see nothing in internal/compat, whose tests run another program, or in the packages and the slow tests
-# that compute on one goroutine. RACE_SKIP is a pattern of further tests to leave out.
+# that compute on one goroutine.
 NO_RACES := dfs/(internal/(compat|namespace)|master/(chunks|placement|repair|locks|lease|cluster))
 SERIAL   := ^Test(WriteBackAtDepthLimit|SnapshotsEqualTheirCopies|SumsEqualARecount)$$
 test-race:
-	$(TEST) -race -short -skip '$(SERIAL)$(if $(RACE_SKIP),|$(RACE_SKIP))' $$($(GO) list $(PKGS) | grep -Evx '$(NO_RACES)')
-	cd tools && $(GO) test ./wrap
+	$(TEST) -race -short -skip '$(SERIAL)' $$($(GO) list $(PKGS) | grep -Evx '$(NO_RACES)')
+
+# CI has time for a quarter of test-race. It takes the packages whose goroutines share state, without their slow tests that
+# make one call at a time. Of three larger packages it takes the tests whose names suggest overlapping or background work.
+RACY       := ./master ./chunkserver ./master/raftlog ./fusefs ./client/... ./internal/rpc ./fusefs/internal/kcache \
+              $(addprefix ./master/,replicas/... meta coherence session audit gc) ./gateway ./gateway/frontend ./gateway/s3/objects
+ONE_BY_ONE := ^Test(Posix|FS|RandomModel|CensusEqualsRecount|TornTailAndCorruptionAreToldApart|FailEveryOperation)$$
+OVERLAPS   := Concurrent|Parallel|During|WhileUsed|HandlesOf|Cache|Prefetch|ReadAhead|WriteBack|SoleWriter|AsyncClose
+race-share: ## the part of the short tier that CI runs with the race detector
+	$(TEST) -race -short -skip '$(ONE_BY_ONE)' $(RACY)
+	$(TEST) -race -short -run '$(OVERLAPS)' ./testcluster ./chunkserver/store ./master/kv
 
 # Each of these compiles everything once more, without cgo or with a patched runtime.
 release-check: packages ## the packages, and two replayed seeds; run it before a release, and after a change to their tools
@@ -103,11 +120,11 @@ sim: ## whole clusters in random minutes and in random weeks, SEEDS seeds or the
 	cd tools && $(GO) run ./replay -tests $(SIMS) $(if $(SEED),-first $(SEED) -seeds 1 -twice 1,-seeds $(SEEDS))
 	$(if $(SEED),,$(GO) test -run TestHandlesOfOneFile -count $(SEEDS) ./testcluster)
 
-programs: ## real programs on a mount, a database and a build of this project among them (needs root)
-	$(GO) test -timeout 20m -run TestPrograms ./fusefs
+programs: ## real programs on a mount, PostgreSQL, qemu-img and a build of this project among them (needs root)
+	$(GO) test -timeout 20m -run TestPrograms ./fusefs -programs-all
 
 posix: ## the POSIX cases, the random exerciser, the differential test and real programs on a mount, at full length (needs root)
-	$(GO) test -timeout 240m -run 'TestPosix|TestExercise|TestDifferential|TestPrograms|TestDirectoryStress' ./fusefs -exercise-ops 1000000 -differential-calls 200000 -differential-seed 0 -programs-long -stress-ops 1000
+	$(GO) test -timeout 240m -run 'TestPosix|TestExercise|TestDifferential|TestPrograms|TestDirectoryStress' ./fusefs -exercise-ops 1000000 -differential-calls 200000 -differential-seed 0 -programs-all -programs-long -stress-ops 1000
 
 soak: build ## the random exerciser on two mounts for SOAK while chunkservers are killed and restarted (needs root)
 	$(GO) test -timeout 0 -run 'TestSoak' -v ./fusefs -soak $(SOAK) -soak-dfs $(CURDIR)/bin/dfs
@@ -192,4 +209,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all test-long test-race release-check compat browser mixed hosts hosts-share interop doors s3-clients race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-check cover clean
+.PHONY: help build install packages demo test test-all test-quick test-long test-race race-share release-check compat browser mixed hosts hosts-share interop doors s3-clients race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-check cover clean

@@ -15,7 +15,10 @@ import (
 	"dfs/internal/suite"
 )
 
-var programsLong = flag.Bool("programs-long", false, "run the databases and builds at full length")
+var (
+	programsAll  = flag.Bool("programs-all", false, "also run PostgreSQL and qemu-img")
+	programsLong = flag.Bool("programs-long", false, "run the databases and builds at full length")
+)
 
 // postgres is where Debian has PostgreSQL's programs, of whatever version.
 const postgres = "/usr/lib/postgresql/*/bin"
@@ -25,6 +28,7 @@ const postgres = "/usr/lib/postgresql/*/bin"
 type program struct {
 	name   string
 	needs  []string
+	slow   bool // it runs only with -programs-all
 	script string
 }
 
@@ -49,7 +53,7 @@ tar -C $LOCAL -cf - tree | tar xf - && tar -C $LOCAL -cf $LOCAL/t.tar tree && ta
 	{name: "rsync", needs: []string{"rsync"}, script: tree + `
 rsync -aH $LOCAL/tree/ dst/ && rsync -aH --itemize-changes $LOCAL/tree/ dst/ > $LOCAL/second && cat $LOCAL/second && [ ! -s $LOCAL/second ]
 rsync -aHc --itemize-changes $LOCAL/tree/ $OTHER/dst/ > $LOCAL/third && [ ! -s $LOCAL/third ]`},
-	{name: "sparse image", needs: []string{"cp", "tar", "rsync", "qemu-img"}, script: `
+	{name: "sparse image", slow: true, needs: []string{"cp", "tar", "rsync", "qemu-img"}, script: `
 head -c 1M /dev/urandom > $LOCAL/part; truncate -s 10G image
 for at in 0 63 5000 10239; do dd if=$LOCAL/part of=image bs=1M seek=$at conv=notrunc status=none; done
 same() { qemu-img compare -q -f raw -F ${2:-raw} $OTHER/image $1 && [ $(du -k $1 | cut -f1) -lt 5000 ] || { echo $1; du -k $1; exit 1; }; }
@@ -98,7 +102,7 @@ for i in $(seq 50); do echo "version $i" > .doc.tmp && sync .doc.tmp && mv .doc.
 ( for i in $(seq 300); do echo "line $i" >> log; done ) & writer=$!
 for i in 1 2 3 4 5; do sleep 0.05; [ -e log ] && mv log log.$i; done; wait $writer
 [ $(cat log* | sort -u | wc -l) = 300 ] && [ $(cat $OTHER/log* | wc -l) = 300 ]`},
-	{name: "PostgreSQL", needs: []string{"setpriv", postgres + "/initdb", postgres + "/pgbench"}, script: `
+	{name: "PostgreSQL", slow: true, needs: []string{"setpriv", postgres + "/initdb", postgres + "/pgbench"}, script: `
 PATH=$(echo ` + postgres + `):$PATH; mkdir pg s && chown 65534:65534 pg s
 cat > $WORK/as-user <<'END'
 log() { "$@" >> s/out 2>&1 || { cat s/out pg/log; exit 1; }; }
@@ -139,6 +143,9 @@ func TestPrograms(t *testing.T) {
 	b, _ := mountOf(t, masters(t))
 	for _, p := range programs {
 		t.Run(p.name, func(t *testing.T) {
+			if p.slow && !*programsAll {
+				t.Skip("make programs runs it")
+			}
 			for _, need := range p.needs {
 				if found, _ := filepath.Glob(need); len(found) > 0 && strings.HasPrefix(need, "/") {
 					continue

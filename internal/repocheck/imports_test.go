@@ -25,7 +25,7 @@ func mayImport() map[string][]string {
 		"internal/smallset":     {},
 		"internal/lru":          {},
 		"internal/bubble":       {},
-		"internal/suite/report": {"internal/suite"},
+		"internal/suite/report": {},
 		"internal/suite":        {},
 		"internal/race":         {},
 		"internal/boottime":     {"internal/planted"},

@@ -14,13 +14,10 @@ func Long(t testing.TB) {
 	}
 }
 
-// Reduced is what Scale logs in the short tier.
-const Reduced = "fewer cases: 'make test-all' runs all"
-
 // Scale returns how many cases an exhaustive or randomized test runs in the current tier.
 func Scale(t testing.TB, short, full int) int {
 	if testing.Short() {
-		t.Log(Reduced)
+		t.Log("fewer cases: 'make test-all' runs all")
 		return short
 	}
 	return full

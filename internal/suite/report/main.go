@@ -23,16 +23,12 @@ const slowestShown = 10
 func main() {
 	cmd := exec.Command("go", append([]string{"test", "-json"}, os.Args[1:]...)...)
 	cmd.Stderr = os.Stderr
-	ran := coverage{}
 	events, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
 	}
 	if err == nil {
-		err = errors.Join(summarize(events, os.Stdout, ran), cmd.Wait())
-	}
-	if err == nil {
-		err = ran.save()
+		err = errors.Join(summarize(events, os.Stdout), cmd.Wait())
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "go test:", err)
@@ -46,7 +42,7 @@ type event struct {
 	Elapsed                       float64
 }
 
-func summarize(events io.Reader, w io.Writer, ran coverage) error {
+func summarize(events io.Reader, w io.Writer) error {
 	output := map[string]map[string]string{} // by package and top-level test, until that has passed
 	var passed []event
 	skipped := 0
@@ -63,9 +59,6 @@ func summarize(events io.Reader, w io.Writer, ran coverage) error {
 		}
 		held := output[e.Package]
 		test, _, sub := strings.Cut(e.Test, "/")
-		if reduced := e.Action == "skip" || saysReduced(e.Output); test != "" && (reduced || e.Action == "pass") {
-			ran.note(test, !reduced)
-		}
 		switch {
 		case e.Action == "build-output":
 			fmt.Fprint(w, e.Output)

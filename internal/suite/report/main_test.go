@@ -1,11 +1,8 @@
 package main
 
 import (
-	"io"
 	"strings"
 	"testing"
-
-	"dfs/internal/suite"
 )
 
 func TestSummarize(t *testing.T) {
@@ -33,23 +30,7 @@ c.go:1: syntax error
    0.5s  a TestQuiet
 `
 	var got strings.Builder
-	if err := summarize(strings.NewReader(events), &got, coverage{}); err != nil || got.String() != want {
+	if err := summarize(strings.NewReader(events), &got); err != nil || got.String() != want {
 		t.Errorf("error %v, output:\n%s\nwant:\n%s", err, got.String(), want)
-	}
-}
-
-func TestCoverage(t *testing.T) {
-	const events = `{"Action":"pass","Package":"a","Test":"TestFull"}
-{"Action":"skip","Package":"a","Test":"TestPartly/long"}
-{"Action":"pass","Package":"a","Test":"TestPartly"}
-{"Action":"output","Package":"a","Test":"TestScaled/part","Output":"a_test.go:1: ` + suite.Reduced + `"}
-{"Action":"pass","Package":"a","Test":"TestScaled"}
-{"Action":"skip","Package":"a","Test":"TestLongInOnePackage"}
-{"Action":"pass","Package":"b","Test":"TestLongInOnePackage"}
-{"Action":"pass","Package":"b","Test":"TestAnother"}
-`
-	ran := coverage{}
-	if err := summarize(strings.NewReader(events), io.Discard, ran); err != nil || ran.pattern() != "^(TestAnother|TestFull)$" {
-		t.Errorf("error %v, pattern %s", err, ran.pattern())
 	}
 }
