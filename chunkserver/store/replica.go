@@ -247,8 +247,8 @@ func (s *Store) closeEarly(limit int) {
 	}
 }
 
-// victimLocked takes a replica that was not used lately off the list of open ones and acquires it; nil
-// when no more than limit are open or all are in use.
+// victimLocked takes a replica that was not used lately off the list of open ones and acquires it;
+// nil when no more than limit are open or all are in use.
 func (s *Store) victimLocked(limit int) *Replica {
 	if s.closed || len(s.open) <= limit {
 		return nil

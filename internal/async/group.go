@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Group tracks the background goroutines of a client, and holds its operation timeout. It is safe for concurrent use.
+// Group tracks the background goroutines of a client, and holds its operation timeout. It is safe
+// for concurrent use.
 type Group struct {
 	sync.WaitGroup
 	Life context.Context // ends when the client is closed

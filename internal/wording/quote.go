@@ -35,8 +35,8 @@ func Quote(word string) string {
 	return "$'" + b.String() + "'"
 }
 
-// QuoteOperand quotes a cluster path so that both a shell and dfs, which expands glob patterns, read it
-// literally.
+// QuoteOperand quotes a cluster path so that both a shell and dfs, which expands glob patterns,
+// read it literally.
 func QuoteOperand(path string) string {
 	const patterns = `\*?[]{}`
 	var b strings.Builder

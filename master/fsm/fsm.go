@@ -245,9 +245,9 @@ func (f *FSM) applyAll(logs []*raft.Log, out []any) {
 	f.orphans.publish()
 }
 
-// Restore atomically replaces the state with a state stream. Views opened earlier keep the old state.
-// After an error the old state is still in place, unless the error is that the new state has an
-// apply level that this version does not know.
+// Restore atomically replaces the state with a state stream. Views opened earlier keep the old
+// state. After an error the old state is still in place, unless the error is that the new state has
+// an apply level that this version does not know.
 func (f *FSM) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	f.cache.Store(nil)

@@ -42,15 +42,16 @@
 // wrong order. Open detects both: each applied record names its predecessor, and Open follows that
 // chain from the newest record back to the last synced index (file SYNCED), or compares with the
 // record of a clean Close (file CLEAN). If the check fails, Open returns dfserr.ErrCorrupt; the
-// master then calls Discard and rebuilds the state from a state stream and the log (package raftlog).
-// Losing only the newest unsynced transactions is harmless: the log is replayed from Applied.
+// master then calls Discard and rebuilds the state from a state stream and the log (package
+// raftlog). Losing only the newest unsynced transactions is harmless: the log is replayed from
+// Applied.
 //
 // # Files
 //
 // dir/CURRENT names the live generation. dir/gen-…/ is a Badger directory that also holds SYNCED,
-// CLEAN, STATUS and SIZE. Installing a state stream or renewing the state bulk-loads a new generation
-// (load.go), verifies it, and replaces CURRENT by a rename. Open views keep using the old
-// generation, which is removed after the last of them closes. See docs/format/metadata.md.
+// CLEAN, STATUS and SIZE. Installing a state stream or renewing the state bulk-loads a new
+// generation (load.go), verifies it, and replaces CURRENT by a rename. Open views keep using the
+// old generation, which is removed after the last of them closes. See docs/format/metadata.md.
 //
 // # History
 //

@@ -141,7 +141,8 @@ const (
 	renewRetryDelay = time.Minute
 )
 
-// firstRenewalAfter delays the first renewal, because a cluster that has just started needs the CPU.
+// firstRenewalAfter delays the first renewal, because a cluster that has just started needs the
+// CPU.
 const firstRenewalAfter = 10 * time.Second
 
 // RenewLoop keeps the size on disk proportional to the state until ctx ends: it calls Renew when

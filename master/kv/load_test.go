@@ -121,9 +121,9 @@ func TestStagedSnapshot(t *testing.T) {
 	}
 }
 
-// TestSameSnapshotTwiceKeepsItsPins installs a state stream again, as a follower does whose answer the
-// leader has missed. The follower pins the index again and then undoes its first pin, which used to
-// leave the state unpinned.
+// TestSameSnapshotTwiceKeepsItsPins installs a state stream again, as a follower does whose answer
+// the leader has missed. The follower pins the index again and then undoes its first pin, which
+// used to leave the state unpinned.
 func TestSameSnapshotTwiceKeepsItsPins(t *testing.T) {
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()

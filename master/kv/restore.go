@@ -80,7 +80,8 @@ type staged struct {
 	rec appliedRecord
 }
 
-// Read fails. The method exists because Raft passes a Raft snapshot to the state machine as a reader.
+// Read fails. The method exists because Raft passes a Raft snapshot to the state machine as a
+// reader.
 func (s *staged) Read([]byte) (int, error) {
 	return 0, dfserr.Errorf(dfserr.ErrInvalid, "a staged snapshot can only be installed")
 }

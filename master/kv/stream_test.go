@@ -79,8 +79,8 @@ func TestSnapshotOfNothing(t *testing.T) {
 	}
 }
 
-// TestPinDoesNotOutliveItsState checks that an index pinned before a state stream was installed reads
-// as gone, rather than as empty.
+// TestPinDoesNotOutliveItsState checks that an index pinned before a state stream was installed
+// reads as gone, rather than as empty.
 func TestPinDoesNotOutliveItsState(t *testing.T) {
 	from, to := mustOpen(t, t.TempDir(), small), mustOpen(t, t.TempDir(), small)
 	defer from.Close()

@@ -220,9 +220,10 @@ func readDir(v schema.Records, within *namespace.Limit, id dfs.InodeID, dir *nam
 	return p.page(), err
 }
 
-// PageXattrs returns the values of one extended attribute for a page of the same view: first that of
-// the directory, and then those of the entries. A value is nil if the inode lacks it or the caller
-// may not read it. The list ends early when the page and the values reach the limit of a page.
+// PageXattrs returns the values of one extended attribute for a page of the same view: first that
+// of the directory, and then those of the entries. A value is nil if the inode lacks it or the
+// caller may not read it. The list ends early when the page and the values reach the limit of a
+// page.
 func PageXattrs(v schema.Records, c namespace.Caller, page *Page, name []byte) ([][]byte, error) {
 	inodes := append([]uint64{page.Dir.GetInode()}, page.Entries.GetInode()...)
 	counts := append([]uint32{page.Dir.GetXattrs()}, page.Entries.GetXattrs()...) // The column is omitted if it has only zeros.

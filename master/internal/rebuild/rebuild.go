@@ -1,7 +1,7 @@
 // Package rebuild builds a cluster's new state from a backup and from what the chunkservers hold
-// (docs/design/metadata.md). It makes several passes over the backup's pairs, and does no I/O of its
-// own. It runs once, before the master starts, so it needs no apply level. Package restore takes
-// the inventory of the chunkservers, and stores the result.
+// (docs/design/metadata.md). It makes several passes over the backup's pairs, and does no I/O of
+// its own. It runs once, before the master starts, so it needs no apply level. Package restore
+// takes the inventory of the chunkservers, and stores the result.
 package rebuild
 
 import (

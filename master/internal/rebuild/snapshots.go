@@ -19,7 +19,8 @@ import (
 // over the part of the backup that this needs: the snapshots' records, the directories and the
 // changed files.
 
-// excerpt is a schema.Store that holds some pairs of a backup in memory. It must be sorted before use.
+// excerpt is a schema.Store that holds some pairs of a backup in memory. It must be sorted before
+// use.
 type excerpt []pair
 
 func (e *excerpt) add(key, value []byte) { *e = append(*e, pair{bytes.Clone(key), bytes.Clone(value)}) }

@@ -32,8 +32,8 @@ type Query struct {
 // Diff returns the changes, sorted by their new paths, or by their old ones if they have none. The
 // sequence can be read once, also after the view is closed. Errors: those of Snapshot; ErrNotExist
 // if a snapshot does not contain the directory; ErrPermission if the caller may not list a
-// directory in which something differs; ErrNamesHeld as for View.CheckDelegationsFor; ErrTooBig beyond
-// MaxBytes; that of ctx, which ends the work.
+// directory in which something differs; ErrNamesHeld as for View.CheckDelegationsFor; ErrTooBig
+// beyond MaxBytes; that of ctx, which ends the work.
 func Diff(ctx context.Context, v schema.Records, q Query) (iter.Seq[*dfsv1.SnapshotChange], error) {
 	// A diff reads most values once. They would only displace those that other calls need.
 	v.BypassCache()

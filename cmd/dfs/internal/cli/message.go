@@ -178,8 +178,8 @@ func UsageIfFlag(origin string, err error) error {
 	return err
 }
 
-// Explain attaches a path to the error of a call about snapshots or expiry rules. Unlike WithPath, it keeps the
-// master's words, which say who may make the call, or which name is taken or missing.
+// Explain attaches a path to the error of a call about snapshots or expiry rules. Unlike WithPath,
+// it keeps the master's words, which say who may make the call, or which name is taken or missing.
 func Explain(shown string, err error) error {
 	words := dfserr.Words(Cause(err))
 	for _, terse := range []error{fs.ErrPermission, fs.ErrExist, fs.ErrNotExist} {

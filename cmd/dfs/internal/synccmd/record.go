@@ -38,8 +38,9 @@ func (r record) withoutSnapshot() record {
 	return record{Source: r.Source, Excluded: r.Excluded, Last: r.Last}
 }
 
-// mirrors reports whether everything in the destination that the run for target does not exclude has
-// come from that run's source. Other patterns may have protected files of the destination's own.
+// mirrors reports whether everything in the destination that the run for target does not exclude
+// has come from that run's source. Other patterns may have protected files of the destination's
+// own.
 func (r record) mirrors(target record) bool {
 	return r.Source == target.Source && (r.Excluded == "" || r.Excluded == target.Excluded)
 }

@@ -62,8 +62,8 @@ type DestDir interface {
 	// Self returns the directory as an entry, which cannot be removed.
 	Self() DestEntry
 	Mount() guard.MountID
-	// Entries returns the entries in byte order. Those that skip selects may be unexamined. It passes
-	// an entry that it cannot examine to failed, and omits it.
+	// Entries returns the entries in byte order. Those that skip selects may be unexamined. It
+	// passes an entry that it cannot examine to failed, and omits it.
 	Entries(ctx context.Context, skip skipFunc, failed func(name string, err error)) ([]DestEntry, error)
 	// Within returns the entry for a name that does not exist.
 	Within(name string) DestEntry
