@@ -165,8 +165,8 @@ func (s *syncJob) openTrash(ctx context.Context) error {
 // discardEntry removes e or, with --trash, moves it there. Empty directories and incomplete copies
 // are not worth keeping.
 func (s *syncJob) discardEntry(ctx context.Context, e transfer.DestEntry) error {
-	if d, ok := e.(transfer.RemoteDest); ok && s.trash != nil && !isDir(e) && !temporaryEnd.MatchString(e.Base()) {
-		switch to, err := s.trash.Put(s.sh.PinnedContext(ctx, d.Operand), d.Operand.Path); {
+	if o, ok := transfer.InCluster(e); ok && s.trash != nil && !isDir(e) && !temporaryEnd.MatchString(e.Base()) {
+		switch to, err := s.trash.Put(s.sh.PinnedContext(ctx, o), o.Path); {
 		case err != nil:
 			return &cli.OperandError{Path: e.Shown(), Text: "cannot be moved to the trash: " + cli.Describe(err), Err: err}
 		case to != "":

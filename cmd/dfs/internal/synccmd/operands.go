@@ -74,13 +74,6 @@ func (s *syncJob) operands(ctx context.Context, from, to string) (src transfer.S
 	return src, dst, closeDst, nil
 }
 
-func (s *syncJob) idOf(src transfer.Source) guard.ID {
-	if local, ok := src.(transfer.LocalSource); ok {
-		return s.Guard.LocalID(local.Stat)
-	}
-	return guard.ClusterInode(src.(transfer.RemoteSource).Operand.Info.Inode)
-}
-
 // findSource returns SRC, and the directories at and above it.
 func (s *syncJob) findSource(ctx context.Context, arg string) (transfer.Source, guard.Place, error) {
 	if strings.HasPrefix(arg, localScheme) {
@@ -90,11 +83,10 @@ func (s *syncJob) findSource(ctx context.Context, arg string) (transfer.Source, 
 				path = real
 			}
 		}
-		src, err := transfer.OpenLocal(path, true)
+		src, err := transfer.LocalTree(path)
 		if err != nil {
 			return nil, guard.Place{}, err
 		}
-		src.KeepLinks = src.Stat.IsDir()
 		return src, s.Guard.Local(ctx, path), nil
 	}
 	items, err := guard.Expand(ctx, s.sh, arg, true)
@@ -111,7 +103,7 @@ func (s *syncJob) findSource(ctx context.Context, arg string) (transfer.Source, 
 		}
 	}
 	place, err := s.Guard.InCluster(ctx, items[0])
-	return transfer.RemoteSource{Shell: s.sh, Operand: items[0]}, place, err
+	return s.ClusterSource(items[0]), place, err
 }
 
 // findDest returns DST, and the directories at and above it. Only its last name may be missing.
@@ -121,7 +113,7 @@ func (s *syncJob) findDest(ctx context.Context, arg string) (transfer.DestEntry,
 		if err != nil {
 			return nil, guard.Place{}, err
 		}
-		dst, err := s.findLocalDest(path)
+		dst, err := s.LocalDest(path)
 		return dst, s.Guard.Local(ctx, path), cli.WithPath(path, err)
 	}
 	o, err := guard.Destination(ctx, s.sh, arg)
@@ -136,18 +128,7 @@ func (s *syncJob) findDest(ctx context.Context, arg string) (transfer.DestEntry,
 	if errors.Is(err, fs.ErrNotExist) {
 		err = missingInCluster(shell.ParentOf(o.Path), filepath.Dir(arg))
 	}
-	return transfer.RemoteDest{RemoteSource: transfer.RemoteSource{Shell: s.sh, Operand: o}, Job: s.Job}, place, err
-}
-
-func (s *syncJob) findLocalDest(path string) (dst transfer.LocalDest, err error) {
-	dst = transfer.LocalDest{Entry: transfer.EntryForPath(path), Job: s.Job}
-	if dst.Stat, err = os.Stat(path); err == nil && !dst.Stat.Mode().IsRegular() {
-		return dst, nil
-	}
-	if dst.Stat, err = os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-		_, err = os.Stat(filepath.Dir(path))
-	}
-	return dst, err
+	return s.ClusterDest(o), place, err
 }
 
 // missingInCluster returns the error for a path that does not exist in the cluster. It adds a hint

@@ -113,9 +113,9 @@ func (s *syncJob) maySetOwner(src transfer.SourceInfo) bool {
 // removed. Only the command's own cluster can tell, because a mount does not show replication.
 func (s *syncJob) fitsInPlace(ctx context.Context, dir *syncedDir, dst transfer.DestEntry, size int64) bool {
 	old, replication := shell.Operand{}, dfs.DefaultReplication
-	if d, ok := dst.(transfer.RemoteDest); ok {
+	if o, ok := transfer.InCluster(dst); ok {
 		layout, _ := s.sh.Properties.Layout() // Start has checked it
-		old, replication = d.Operand, cmp.Or(layout.Replication, replication)
+		old, replication = o, cmp.Or(layout.Replication, replication)
 	} else {
 		old.Path = s.Guard.PathInOwnCluster(ctx, s.to, dir.pathOf(dst.Base()))
 		if old.Path == "" || s.sh.Fill(ctx, &old, false) != nil || !old.Exists() || guard.ClusterInode(old.Info.Inode) != dst.ID() {

@@ -133,7 +133,7 @@ func setRecord(ctx context.Context, dst transfer.DestEntry, r record) error {
 // flushDestination puts a local destination on stable storage. Changes in the cluster itself are
 // durable when they return.
 func flushDestination(dst transfer.DestEntry) error {
-	if _, local := dst.(transfer.LocalDest); !local {
+	if _, remote := transfer.InCluster(dst); remote {
 		return nil
 	}
 	return transfer.FlushTree(dst.Shown())

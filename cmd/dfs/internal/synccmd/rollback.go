@@ -49,7 +49,7 @@ func (s *syncJob) checkKeepsQuota(ctx context.Context, e transfer.DestEntry) err
 	if !s.rollback || !s.plan {
 		return nil
 	}
-	o := e.(transfer.RemoteDest).Operand
+	o, _ := transfer.InCluster(e)
 	sums, _, err := s.sh.FS.Sums(s.sh.PinnedContext(ctx, o), o.Path)
 	if err == nil && sums.Quota.IsSet() {
 		return cli.Failuref(e.Shown(), "would be deleted with its quota; move it back to where the snapshot has it, or clear the quota")

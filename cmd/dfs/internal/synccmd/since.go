@@ -105,16 +105,16 @@ func (s *syncJob) prepare(ctx context.Context, src transfer.Source, dst transfer
 // findSnapshot returns the directory of which src is a snapshot, its snapshots, and the position of
 // src among them. The position is -1 if src is anything else.
 func (s *syncJob) findSnapshot(ctx context.Context, src transfer.Source) (dir string, all []client.Snapshot, at int, err error) {
-	remote, ok := src.(transfer.RemoteSource)
-	if !ok || !client.InSnapshot(remote.Operand.Info.Inode) {
+	remote, ok := transfer.InCluster(src)
+	if !ok || !client.InSnapshot(remote.Info.Inode) {
 		return "", nil, -1, nil
 	}
-	in, ok, err := s.sh.FS.LocateSnapshot(ctx, remote.Operand.Path)
+	in, ok, err := s.sh.FS.LocateSnapshot(ctx, remote.Path)
 	if !ok || in.Rest != "" {
 		return "", nil, -1, err
 	}
 	all, _, err = s.sh.FS.Snapshots(ctx, in.Dir)
-	return in.Dir, all, slices.IndexFunc(all, func(one client.Snapshot) bool { return one.Info.Attr.Inode == remote.Operand.Info.Inode }), err
+	return in.Dir, all, slices.IndexFunc(all, func(one client.Snapshot) bool { return one.Info.Attr.Inode == remote.Info.Inode }), err
 }
 
 // loadChanges fetches the diff from the snapshot that dst equals. If there is no such snapshot, it

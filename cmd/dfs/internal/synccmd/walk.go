@@ -166,7 +166,7 @@ func (s *syncJob) syncTree(ctx context.Context, src transfer.Source, dst transfe
 
 // syncDir makes dst, which is an entry of parent, a copy of the directory src.
 func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src transfer.Source, dst transfer.DestEntry) error {
-	if s.to.Lineage[s.idOf(src)] {
+	if s.to.Lineage[s.IDOf(src)] {
 		return cli.Failuref(src.Shown(), "skipped because it contains the destination")
 	}
 	var (

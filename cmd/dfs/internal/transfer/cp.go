@@ -51,7 +51,7 @@ func runCp(ctx context.Context, sh *shell.Shell, args []string) error {
 				return cmp.Or(err, IntoItselfError(src.Shown, target.Shown))
 			}
 		}
-		return j.upload(work, RemoteSource{Shell: sh, Operand: src}, target, false)
+		return j.upload(work, remoteSource{sh: sh, o: src}, target, false)
 	})
 	return cmp.Or(j.Wait(ctx), err)
 }

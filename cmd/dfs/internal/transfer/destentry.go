@@ -70,89 +70,89 @@ type DestDir interface {
 	Close()
 }
 
-// RemoteDest is a DestEntry in the cluster. A directory is its own DestDir.
-type RemoteDest struct {
-	RemoteSource
-	Job *Job
+// remoteDest is a DestEntry in the cluster. A directory is its own DestDir.
+type remoteDest struct {
+	remoteSource
+	job *Job
 }
 
-func (d RemoteDest) with(o shell.Operand) RemoteDest {
-	return RemoteDest{RemoteSource{d.Shell, o}, d.Job}
+func (d remoteDest) with(o shell.Operand) remoteDest {
+	return remoteDest{remoteSource{d.sh, o}, d.job}
 }
 
-func (d RemoteDest) Exists() bool { return d.Operand.Exists() }
-func (d RemoteDest) ID() guard.ID { return guard.ClusterInode(d.Operand.Info.Inode) }
+func (d remoteDest) Exists() bool { return d.o.Exists() }
+func (d remoteDest) ID() guard.ID { return guard.ClusterInode(d.o.Info.Inode) }
 
-func (d RemoteDest) StoredTime(t time.Time) time.Time { return time.Unix(0, dfs.UnixNano(t)) }
+func (d remoteDest) StoredTime(t time.Time) time.Time { return time.Unix(0, dfs.UnixNano(t)) }
 
-func (d RemoteDest) Store(ctx context.Context, src Source) error {
+func (d remoteDest) Store(ctx context.Context, src Source) error {
 	if src.Info().Mode.IsRegular() {
-		return d.Job.uploadFile(ctx, src, d.Operand, true) // the listing has shown that nothing is in the way
+		return d.job.uploadFile(ctx, src, d.o, true) // the listing has shown that nothing is in the way
 	}
-	return d.Job.uploadLink(ctx, src, d.Operand)
+	return d.job.uploadLink(ctx, src, d.o)
 }
 
-func (d RemoteDest) Update(ctx context.Context, src Source) error {
-	return d.Job.preserveAttributes(ctx, src, d.Operand, d.Operand.Path)
+func (d remoteDest) Update(ctx context.Context, src Source) error {
+	return d.job.preserveAttributes(ctx, src, d.o, d.o.Path)
 }
 
-func (d RemoteDest) Chmod(ctx context.Context, mode fs.FileMode) error {
-	return d.Shell.FS.Chmod(d.Shell.PinnedContext(ctx, d.Operand), d.Operand.Path, mode)
+func (d remoteDest) Chmod(ctx context.Context, mode fs.FileMode) error {
+	return d.sh.FS.Chmod(d.sh.PinnedContext(ctx, d.o), d.o.Path, mode)
 }
 
-func (d RemoteDest) SetXattr(ctx context.Context, name string, value []byte) error {
-	return d.Shell.FS.Setxattr(d.Shell.PinnedContext(ctx, d.Operand), d.Operand.Path, name, value, client.XattrSet)
+func (d remoteDest) SetXattr(ctx context.Context, name string, value []byte) error {
+	return d.sh.FS.Setxattr(d.sh.PinnedContext(ctx, d.o), d.o.Path, name, value, client.XattrSet)
 }
 
-func (d RemoteDest) RemoveXattr(ctx context.Context, name string) error {
-	return d.Shell.FS.Removexattr(d.Shell.PinnedContext(ctx, d.Operand), d.Operand.Path, name)
+func (d remoteDest) RemoveXattr(ctx context.Context, name string) error {
+	return d.sh.FS.Removexattr(d.sh.PinnedContext(ctx, d.o), d.o.Path, name)
 }
 
-func (d RemoteDest) Remove(ctx context.Context) error {
-	return d.Shell.FS.Remove(d.Shell.PinnedContext(ctx, d.Operand), d.Operand.Path)
+func (d remoteDest) Remove(ctx context.Context) error {
+	return d.sh.FS.Remove(d.sh.PinnedContext(ctx, d.o), d.o.Path)
 }
 
-func (d RemoteDest) Removed() DestEntry {
-	d.Operand.Info = nil
+func (d remoteDest) Removed() DestEntry {
+	d.o.Info = nil
 	return d
 }
 
-func (d RemoteDest) Refreshed(ctx context.Context) (DestEntry, error) {
-	if !d.Operand.IsDir() { // a directory stays pinned
-		d.Operand.Info = nil
+func (d remoteDest) Refreshed(ctx context.Context) (DestEntry, error) {
+	if !d.o.IsDir() { // a directory stays pinned
+		d.o.Info = nil
 	}
-	err := d.Shell.Fill(ctx, &d.Operand, false)
+	err := d.sh.Fill(ctx, &d.o, false)
 	return d, err
 }
 
-func (d RemoteDest) MoveTo(ctx context.Context, to DestEntry) error {
-	d.Operand.Info = nil // only the two parents are pinned
-	target := to.(RemoteDest).Operand
-	return d.Shell.FS.Rename(d.Shell.PinnedContext(d.Shell.PinnedContext(ctx, d.Operand), target), d.Operand.Path, target.Path, false)
+func (d remoteDest) MoveTo(ctx context.Context, to DestEntry) error {
+	d.o.Info = nil // only the two parents are pinned
+	target := to.(remoteDest).o
+	return d.sh.FS.Rename(d.sh.PinnedContext(d.sh.PinnedContext(ctx, d.o), target), d.o.Path, target.Path, false)
 }
 
-func (d RemoteDest) ShownAs(path string) DestEntry {
-	d.Operand.Shown = path
+func (d remoteDest) ShownAs(path string) DestEntry {
+	d.o.Shown = path
 	return d
 }
 
-func (d RemoteDest) OpenDir() (DestDir, error) { return d, nil }
-func (d RemoteDest) PlannedDir() DestDir       { return d }
+func (d remoteDest) OpenDir() (DestDir, error) { return d, nil }
+func (d remoteDest) PlannedDir() DestDir       { return d }
 
-func (d RemoteDest) MakeDir(ctx context.Context, perm fs.FileMode) (DestDir, error) {
-	info, err := d.Shell.FS.Mkdir(d.Shell.PinnedContext(ctx, d.Operand), d.Operand.Path, perm)
-	d.Operand.Info = &info
+func (d remoteDest) MakeDir(ctx context.Context, perm fs.FileMode) (DestDir, error) {
+	info, err := d.sh.FS.Mkdir(d.sh.PinnedContext(ctx, d.o), d.o.Path, perm)
+	d.o.Info = &info
 	return d, err
 }
 
-func (d RemoteDest) Self() DestEntry              { return d }
-func (d RemoteDest) Within(name string) DestEntry { return d.with(d.Operand.Within(name)) }
-func (d RemoteDest) Close()                       {}
+func (d remoteDest) Self() DestEntry              { return d }
+func (d remoteDest) Within(name string) DestEntry { return d.with(d.o.Within(name)) }
+func (d remoteDest) Close()                       {}
 
-func (d RemoteDest) Mount() guard.MountID { return guard.ClusterMount }
+func (d remoteDest) Mount() guard.MountID { return guard.ClusterMount }
 
-func (d RemoteDest) Entries(ctx context.Context, _ skipFunc, _ func(string, error)) ([]DestEntry, error) {
-	items, err := d.Shell.List(ctx, d.Operand)
+func (d remoteDest) Entries(ctx context.Context, _ skipFunc, _ func(string, error)) ([]DestEntry, error) {
+	items, err := d.sh.List(ctx, d.o)
 	entries := make([]DestEntry, len(items))
 	for i, o := range items {
 		entries[i] = d.with(o)
@@ -160,30 +160,30 @@ func (d RemoteDest) Entries(ctx context.Context, _ skipFunc, _ func(string, erro
 	return entries, err
 }
 
-// LocalDest is a DestEntry on this machine.
-type LocalDest struct {
-	Entry localEntry
-	Stat  fs.FileInfo // nil: it does not exist
-	Job   *Job
+// localDest is a DestEntry on this machine.
+type localDest struct {
+	at   localEntry
+	info fs.FileInfo // nil: it does not exist
+	job  *Job
 }
 
-func (d LocalDest) Shown() string           { return d.Entry.shown }
-func (d LocalDest) Base() string            { return d.Entry.name }
-func (d LocalDest) Info() SourceInfo        { return LocalSource{Stat: d.Stat}.Info() }
-func (d LocalDest) Target() (string, error) { return d.Entry.readlink() }
-func (d LocalDest) Exists() bool            { return d.Stat != nil }
-func (d LocalDest) ID() guard.ID            { return d.Job.Guard.LocalID(d.Stat) }
+func (d localDest) Shown() string           { return d.at.shown }
+func (d localDest) Base() string            { return d.at.name }
+func (d localDest) Info() SourceInfo        { return localSource{info: d.info}.Info() }
+func (d localDest) Target() (string, error) { return d.at.readlink() }
+func (d localDest) Exists() bool            { return d.info != nil }
+func (d localDest) ID() guard.ID            { return d.job.Guard.LocalID(d.info) }
 
-func (d LocalDest) StoredTime(t time.Time) time.Time {
-	st, ok := d.Stat.Sys().(*syscall.Stat_t)
+func (d localDest) StoredTime(t time.Time) time.Time {
+	st, ok := d.info.Sys().(*syscall.Stat_t)
 	if !ok {
 		return t
 	}
-	return t.Truncate(precisionOf(d.Stat.ModTime(), time.Unix(st.Ctim.Unix())))
+	return t.Truncate(precisionOf(d.info.ModTime(), time.Unix(st.Ctim.Unix())))
 }
 
-func (d LocalDest) Digest(ctx context.Context) (digest.Sum, error) {
-	f, err := d.Entry.open(os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0) // it may have become a fifo
+func (d localDest) Digest(ctx context.Context) (digest.Sum, error) {
+	f, err := d.at.open(os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0) // it may have become a fifo
 	if err != nil {
 		return digest.Sum{}, err
 	}
@@ -192,74 +192,74 @@ func (d LocalDest) Digest(ctx context.Context) (digest.Sum, error) {
 	if err != nil {
 		return digest.Sum{}, err
 	}
-	return digestByReading(ctx, newLocalFile(f, d.Entry.shown, info), d.Entry.shown)
+	return digestByReading(ctx, newLocalFile(f, d.at.shown, info), d.at.shown)
 }
 
-func (d LocalDest) Xattrs(_ context.Context, keeps func(string) bool) (map[string]string, error) {
-	return localXattrs(d.Entry.pinnedPath(), keeps)
+func (d localDest) Xattrs(_ context.Context, keeps func(string) bool) (map[string]string, error) {
+	return localXattrs(d.at.pinnedPath(), keeps)
 }
 
-func (d LocalDest) Store(ctx context.Context, src Source) error {
+func (d localDest) Store(ctx context.Context, src Source) error {
 	if src.Info().Mode.IsRegular() {
-		return d.Job.downloadFile(ctx, src, d.Entry, localTarget{perm: 0o600, replace: true, syncsLater: true})
+		return d.job.downloadFile(ctx, src, d.at, localTarget{perm: 0o600, replace: true, syncsLater: true})
 	}
-	return d.Job.downloadLink(ctx, src, d.Entry)
+	return d.job.downloadLink(ctx, src, d.at)
 }
 
-func (d LocalDest) Update(ctx context.Context, src Source) error {
-	return d.Job.preserveLocal(ctx, src, d.Entry, d.Entry.chmod)
+func (d localDest) Update(ctx context.Context, src Source) error {
+	return d.job.preserveLocal(ctx, src, d.at, d.at.chmod)
 }
 
-func (d LocalDest) Chmod(_ context.Context, mode fs.FileMode) error { return d.Entry.chmod(mode) }
+func (d localDest) Chmod(_ context.Context, mode fs.FileMode) error { return d.at.chmod(mode) }
 
-func (d LocalDest) SetXattr(_ context.Context, name string, value []byte) error {
-	return unix.Lsetxattr(d.Entry.pinnedPath(), name, value, 0)
+func (d localDest) SetXattr(_ context.Context, name string, value []byte) error {
+	return unix.Lsetxattr(d.at.pinnedPath(), name, value, 0)
 }
 
-func (d LocalDest) RemoveXattr(_ context.Context, name string) error {
-	return unix.Lremovexattr(d.Entry.pinnedPath(), name)
+func (d localDest) RemoveXattr(_ context.Context, name string) error {
+	return unix.Lremovexattr(d.at.pinnedPath(), name)
 }
 
-func (d LocalDest) Remove(context.Context) error {
-	if !d.Stat.IsDir() {
-		return d.Entry.remove()
+func (d localDest) Remove(context.Context) error {
+	if !d.info.IsDir() {
+		return d.at.remove()
 	}
-	return vfs.RetryInterrupted(func() error { return unix.Unlinkat(d.Entry.at(), d.Entry.name, unix.AT_REMOVEDIR) })
+	return vfs.RetryInterrupted(func() error { return unix.Unlinkat(d.at.at(), d.at.name, unix.AT_REMOVEDIR) })
 }
 
-func (d LocalDest) Removed() DestEntry { return LocalDest{Entry: d.Entry, Job: d.Job} }
+func (d localDest) Removed() DestEntry { return localDest{at: d.at, job: d.job} }
 
-func (d LocalDest) Refreshed(context.Context) (_ DestEntry, err error) {
-	if d.Stat, err = d.Entry.stat(); errors.Is(err, fs.ErrNotExist) {
+func (d localDest) Refreshed(context.Context) (_ DestEntry, err error) {
+	if d.info, err = d.at.stat(); errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
 	return d, err
 }
 
-func (d LocalDest) MoveTo(_ context.Context, to DestEntry) error {
-	return d.Entry.rename(to.(LocalDest).Entry, false)
+func (d localDest) MoveTo(_ context.Context, to DestEntry) error {
+	return d.at.rename(to.(localDest).at, false)
 }
 
-func (d LocalDest) ShownAs(path string) DestEntry {
-	d.Entry.shown = path
+func (d localDest) ShownAs(path string) DestEntry {
+	d.at.shown = path
 	return d
 }
 
-func (d LocalDest) OpenDir() (DestDir, error) { return d.opened(d.Entry.openDir()) }
+func (d localDest) OpenDir() (DestDir, error) { return d.opened(d.at.openDir()) }
 
-func (d LocalDest) MakeDir(_ context.Context, perm fs.FileMode) (DestDir, error) {
-	return d.opened(d.Entry.makeDir(perm, false))
+func (d localDest) MakeDir(_ context.Context, perm fs.FileMode) (DestDir, error) {
+	return d.opened(d.at.makeDir(perm, false))
 }
 
-func (d LocalDest) PlannedDir() DestDir {
-	return localDestDir{dir: &localDir{shown: d.Entry.shown}, c: d.Job}
+func (d localDest) PlannedDir() DestDir {
+	return localDestDir{dir: &localDir{shown: d.at.shown}, job: d.job}
 }
 
-func (d LocalDest) opened(dir *localDir, err error) (DestDir, error) {
+func (d localDest) opened(dir *localDir, err error) (DestDir, error) {
 	if err != nil {
 		return nil, err
 	}
-	opened := localDestDir{dir: dir, c: d.Job}
+	opened := localDestDir{dir: dir, job: d.job}
 	if opened.info, err = dir.file.Stat(); err != nil {
 		opened.Close()
 		return nil, err
@@ -271,13 +271,13 @@ func (d LocalDest) opened(dir *localDir, err error) (DestDir, error) {
 type localDestDir struct {
 	dir  *localDir
 	info fs.FileInfo
-	c    *Job
+	job  *Job
 }
 
-func (d localDestDir) Self() DestEntry { return LocalDest{d.dir.within("."), d.info, d.c} }
+func (d localDestDir) Self() DestEntry { return localDest{d.dir.within("."), d.info, d.job} }
 
 func (d localDestDir) Within(name string) DestEntry {
-	return LocalDest{Entry: d.dir.within(name), Job: d.c}
+	return localDest{at: d.dir.within(name), job: d.job}
 }
 func (d localDestDir) Close() { _ = d.dir.done() } // without an end function, done cannot fail
 
@@ -298,12 +298,12 @@ func (d localDestDir) Entries(ctx context.Context, skip skipFunc, failed func(st
 	for _, e := range listed {
 		at := d.dir.within(e.Name())
 		if skip(e.Name(), e.IsDir()) {
-			entries = append(entries, LocalDest{at, unexamined{e}, d.c})
+			entries = append(entries, localDest{at, unexamined{e}, d.job})
 			continue
 		}
 		switch info, err := at.lstat(); {
 		case err == nil:
-			entries = append(entries, LocalDest{at, info, d.c})
+			entries = append(entries, localDest{at, info, d.job})
 		case !errors.Is(err, fs.ErrNotExist):
 			failed(e.Name(), cli.WithPath(at.shown, err))
 		}

@@ -36,7 +36,7 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	var inside *localDir
 	if into {
-		if inside, err = EntryForPath(dst).openDir(); err != nil {
+		if inside, err = entryForPath(dst).openDir(); err != nil {
 			return cli.WithPath(dst, err)
 		}
 		defer inside.done() // without an end function, done cannot fail
@@ -48,7 +48,7 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	defer j.showProgress(work, j.remoteSources(sources))()
 	err = sh.EachItem(work, sources, nil, func(src shell.Operand) error {
-		to, base := EntryForPath(dst), src.Base()
+		to, base := entryForPath(dst), src.Base()
 		switch {
 		case !into || base == "" && src.IsDir(): // the root's entries go directly into dst
 		case base == "" || base == "..":
@@ -59,7 +59,7 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 		if src.IsDir() && j.Guard.Local(work, to.shown).Lineage[guard.ClusterInode(src.Info.Inode)] { // the target is on a mount
 			return IntoItselfError(src.Shown, to.shown)
 		}
-		return j.download(work, RemoteSource{Shell: sh, Operand: src}, to)
+		return j.download(work, remoteSource{sh: sh, o: src}, to)
 	})
 	err = cmp.Or(j.Wait(ctx), err)
 	switch {
@@ -236,13 +236,13 @@ func (j *Job) preserveLocal(ctx context.Context, src Source, at localEntry, chmo
 		if err != nil {
 			return err
 		}
-		if was := (LocalSource{Stat: now}).Info(); was.UID != info.UID || was.GID != info.GID {
+		if was := (localSource{info: now}).Info(); was.UID != info.UID || was.GID != info.GID {
 			if err := at.chown(info.UID, info.GID); err != nil {
 				return fmt.Errorf("cannot preserve the owner %d:%d: %w", info.UID, info.GID, err)
 			}
 		}
 		if j.Keep.Xattrs { // after the owner, because a change of owner drops file capabilities
-			if err := j.copyXattrs(ctx, src, LocalDest{at, now, j}); err != nil {
+			if err := j.copyXattrs(ctx, src, localDest{at, now, j}); err != nil {
 				return err
 			}
 		}

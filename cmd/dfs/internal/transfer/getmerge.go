@@ -50,7 +50,7 @@ func RunGetmerge(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	dst, err := guard.LocalDestination(args[last])
 	if err == nil {
-		err = storeLocal(ctx, sh, EntryForPath(dst), localTarget{perm: 0o666 &^ sh.Env.Umask, replace: true}, merge)
+		err = storeLocal(ctx, sh, entryForPath(dst), localTarget{perm: 0o666 &^ sh.Env.Umask, replace: true}, merge)
 	}
 	if err != nil {
 		return err

@@ -19,8 +19,8 @@ type Inspected interface {
 	Xattrs(ctx context.Context, keeps func(name string) bool) (map[string]string, error)
 }
 
-func (s RemoteSource) Digest(ctx context.Context) (digest.Sum, error) {
-	f, err := s.Shell.FS.Open(s.Shell.PinnedContext(ctx, s.Operand), s.Operand.Path)
+func (s remoteSource) Digest(ctx context.Context) (digest.Sum, error) {
+	f, err := s.sh.FS.Open(s.sh.PinnedContext(ctx, s.o), s.o.Path)
 	if err != nil {
 		return digest.Sum{}, err
 	}
@@ -28,7 +28,7 @@ func (s RemoteSource) Digest(ctx context.Context) (digest.Sum, error) {
 	return f.Digest(ctx)
 }
 
-func (s LocalSource) Digest(ctx context.Context) (digest.Sum, error) {
+func (s localSource) Digest(ctx context.Context) (digest.Sum, error) {
 	f, err := s.Open(ctx)
 	if err != nil {
 		return digest.Sum{}, err

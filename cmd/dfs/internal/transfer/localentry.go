@@ -26,8 +26,8 @@ type localEntry struct {
 	shown string
 }
 
-// EntryForPath returns the entry that a path from the command line names.
-func EntryForPath(path string) localEntry { return localEntry{name: path, shown: path} }
+// entryForPath returns the entry that a path from the command line names.
+func entryForPath(path string) localEntry { return localEntry{name: path, shown: path} }
 
 // localDir is a directory that is held open while a copy fills it.
 type localDir struct {

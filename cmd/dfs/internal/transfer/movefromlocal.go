@@ -19,7 +19,7 @@ func runMoveFromLocal(ctx context.Context, sh *shell.Shell, args []string) error
 		return nil
 	}
 	// Sort a directory's entries before the directory itself.
-	slices.SortFunc(stored, func(a, b LocalSource) int { return strings.Compare(b.path, a.path) })
+	slices.SortFunc(stored, func(a, b localSource) int { return strings.Compare(b.path, a.path) })
 	for _, src := range stored {
 		sh.Fail(cli.WithPath(src.path, src.remove()))
 	}

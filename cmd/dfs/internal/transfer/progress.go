@@ -178,7 +178,7 @@ func (j *Job) remoteSources(items []shell.Operand) []Source {
 	var sources []Source
 	for _, o := range items {
 		if o.Exists() {
-			sources = append(sources, RemoteSource{Shell: j.sh, Operand: o})
+			sources = append(sources, remoteSource{sh: j.sh, o: o})
 		}
 	}
 	return sources

@@ -18,7 +18,7 @@ func runPut(ctx context.Context, sh *shell.Shell, args []string) error {
 
 // put copies local arguments into the cluster. With moves it returns the stored sources, for the
 // caller to remove.
-func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]LocalSource, error) {
+func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]localSource, error) {
 	last := len(args) - 1
 	dstArg := "."
 	locals := args
@@ -52,8 +52,8 @@ func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]Loc
 	j.moves = moves
 	var sources []Source
 	for _, path := range paths {
-		src, err := OpenLocal(path, !sh.Opts.On("P"))
-		src.KeepLinks = sh.Opts.On("P")
+		src, err := openLocal(path, !sh.Opts.On("P"))
+		src.keepLinks = sh.Opts.On("P")
 		if err != nil {
 			sh.Fail(err)
 			continue

@@ -55,30 +55,30 @@ type sourceFile interface {
 	Close() error
 }
 
-// LocalSource is a file of this machine.
-type LocalSource struct {
+// localSource is a file of this machine.
+type localSource struct {
 	path string
-	Stat fs.FileInfo
+	info fs.FileInfo
 	link bool // path is a symbolic link, and info describes its target
-	// KeepLinks means that symbolic links below the source are copied as links, not followed.
-	KeepLinks bool
+	// keepLinks means that symbolic links below the source are copied as links, not followed.
+	keepLinks bool
 	// within is the parent directory, or nil for a path from the command line.
-	within *LocalSource
+	within *localSource
 }
 
-// OpenLocal looks up a local path. With follow it follows a final symbolic link.
-func OpenLocal(path string, follow bool) (LocalSource, error) {
+// openLocal looks up a local path. With follow it follows a final symbolic link.
+func openLocal(path string, follow bool) (localSource, error) {
 	info, err := os.Lstat(path)
 	link := follow && err == nil && info.Mode()&fs.ModeSymlink != 0
 	if link {
 		info, err = os.Stat(path)
 	}
-	return LocalSource{path: path, Stat: info, link: link}, cli.WithPath(path, err)
+	return localSource{path: path, info: info, link: link}, cli.WithPath(path, err)
 }
 
-func (s LocalSource) Shown() string { return s.path }
+func (s localSource) Shown() string { return s.path }
 
-func (s LocalSource) Base() string {
+func (s localSource) Base() string {
 	base := filepath.Base(s.path)
 	if base == "." || base == ".." {
 		if abs, err := filepath.Abs(s.path); err == nil {
@@ -91,9 +91,9 @@ func (s LocalSource) Base() string {
 	return base
 }
 
-func (s LocalSource) Info() SourceInfo {
-	i := SourceInfo{Mode: s.Stat.Mode(), Size: s.Stat.Size(), Mtime: s.Stat.ModTime(), atime: s.Stat.ModTime(), UID: -1, GID: -1}
-	if st, ok := s.Stat.Sys().(*syscall.Stat_t); ok {
+func (s localSource) Info() SourceInfo {
+	i := SourceInfo{Mode: s.info.Mode(), Size: s.info.Size(), Mtime: s.info.ModTime(), atime: s.info.ModTime(), UID: -1, GID: -1}
+	if st, ok := s.info.Sys().(*syscall.Stat_t); ok {
 		i.atime = time.Unix(st.Atim.Unix())
 		i.UID, i.GID = int(st.Uid), int(st.Gid)
 		i.sparse, i.Linked = st.Blocks*512 < st.Size, st.Nlink > 1
@@ -101,9 +101,9 @@ func (s LocalSource) Info() SourceInfo {
 	return i
 }
 
-func (s LocalSource) Open(ctx context.Context) (sourceFile, error) {
+func (s localSource) Open(ctx context.Context) (sourceFile, error) {
 	flags := os.O_RDONLY
-	if s.KeepLinks {
+	if s.keepLinks {
 		flags |= unix.O_NOFOLLOW // it was not a link at the time of the Lstat
 	}
 	f, err := os.OpenFile(s.path, flags, 0)
@@ -152,17 +152,17 @@ func (unexamined) Sys() any            { return nil }
 
 // ListSource is like src.List, but may return the entries that skip selects unexamined.
 func ListSource(ctx context.Context, src Source, skip skipFunc, failed func(error)) ([]Source, error) {
-	if local, ok := src.(LocalSource); ok {
+	if local, ok := src.(localSource); ok {
 		return local.list(ctx, skip, failed)
 	}
 	return src.List(ctx, failed)
 }
 
-func (s LocalSource) List(ctx context.Context, failed func(error)) ([]Source, error) {
+func (s localSource) List(ctx context.Context, failed func(error)) ([]Source, error) {
 	return s.list(ctx, func(string, bool) bool { return false }, failed)
 }
 
-func (s LocalSource) list(ctx context.Context, skip skipFunc, failed func(error)) ([]Source, error) {
+func (s localSource) list(ctx context.Context, skip skipFunc, failed func(error)) ([]Source, error) {
 	entries, err := os.ReadDir(s.path)
 	if err != nil {
 		return nil, cli.WithPath(s.path, err)
@@ -170,12 +170,12 @@ func (s LocalSource) list(ctx context.Context, skip skipFunc, failed func(error)
 	var items []Source
 	for _, e := range entries {
 		if skip(e.Name(), e.IsDir()) {
-			items = append(items, LocalSource{path: filepath.Join(s.path, e.Name()), Stat: unexamined{e}})
+			items = append(items, localSource{path: filepath.Join(s.path, e.Name()), info: unexamined{e}})
 			continue
 		}
-		item, err := OpenLocal(filepath.Join(s.path, e.Name()), !s.KeepLinks)
-		item.KeepLinks, item.within = s.KeepLinks, &s
-		if err == nil && item.Stat.IsDir() {
+		item, err := openLocal(filepath.Join(s.path, e.Name()), !s.keepLinks)
+		item.keepLinks, item.within = s.keepLinks, &s
+		if err == nil && item.info.IsDir() {
 			err = item.checkCycle()
 		}
 		if err != nil {
@@ -189,10 +189,10 @@ func (s LocalSource) list(ctx context.Context, skip skipFunc, failed func(error)
 
 // checkCycle returns an error for a directory that the walk has already passed through, or for a
 // symbolic link to one of the link's own ancestors.
-func (s LocalSource) checkCycle() error {
+func (s localSource) checkCycle() error {
 	back := false
 	for up := s.within; up != nil && !back; up = up.within {
-		back = os.SameFile(up.Stat, s.Stat)
+		back = os.SameFile(up.info, s.info)
 	}
 	if s.link {
 		at, below := s.within.path, fs.FileInfo(nil)
@@ -201,7 +201,7 @@ func (s LocalSource) checkCycle() error {
 			if err != nil || below != nil && os.SameFile(info, below) { // the root is its own parent
 				break
 			}
-			back = os.SameFile(info, s.Stat)
+			back = os.SameFile(info, s.info)
 			at, below = at+"/..", info
 		}
 	}
@@ -211,11 +211,11 @@ func (s LocalSource) checkCycle() error {
 	return nil
 }
 
-func (s LocalSource) Target() (string, error) { return os.Readlink(s.path) }
+func (s localSource) Target() (string, error) { return os.Readlink(s.path) }
 
 // throughLink reports whether the walk reached s through a symbolic link, so that s may lie outside
 // the path from the command line.
-func (s LocalSource) throughLink() bool {
+func (s localSource) throughLink() bool {
 	for up := s.within; up != nil; up = up.within {
 		if up.link {
 			return true
@@ -226,7 +226,7 @@ func (s LocalSource) throughLink() bool {
 
 // remove deletes the source if its path still refers to the same, unmodified file. It removes a
 // directory only if it is empty.
-func (s LocalSource) remove() error {
+func (s localSource) remove() error {
 	look := os.Lstat
 	if s.link {
 		look = os.Stat
@@ -235,8 +235,8 @@ func (s LocalSource) remove() error {
 	if err != nil {
 		return err
 	}
-	written := now.Size() != s.Stat.Size() || !now.ModTime().Equal(s.Stat.ModTime())
-	if !os.SameFile(now, s.Stat) || written && now.Mode().IsRegular() {
+	written := now.Size() != s.info.Size() || !now.ModTime().Equal(s.info.ModTime())
+	if !os.SameFile(now, s.info) || written && now.Mode().IsRegular() {
 		return cli.Failuref(s.path, "not removed, because it has changed since it was stored")
 	}
 	return os.Remove(s.path)
@@ -361,36 +361,36 @@ type streamFile struct {
 
 func (streamFile) Unchanged(int64) error { return nil }
 
-// RemoteSource is a file of the cluster.
-type RemoteSource struct {
-	Shell   *shell.Shell
-	Operand shell.Operand
+// remoteSource is a file of the cluster.
+type remoteSource struct {
+	sh *shell.Shell
+	o  shell.Operand
 }
 
-func (s RemoteSource) Shown() string { return s.Operand.Shown }
-func (s RemoteSource) Base() string  { return s.Operand.Base() }
+func (s remoteSource) Shown() string { return s.o.Shown }
+func (s remoteSource) Base() string  { return s.o.Base() }
 
-func (s RemoteSource) Info() SourceInfo {
-	i := s.Operand.Info
+func (s remoteSource) Info() SourceInfo {
+	i := s.o.Info
 	return SourceInfo{
 		Mode: i.Mode, Size: i.Size, SizeIsBound: i.SizeIsBound, sparse: i.Holes > 0, BeingWritten: i.BeingWritten, Linked: i.Nlink > 1,
 		atime: i.Atime, Mtime: i.Mtime, UID: int(i.UID), GID: int(i.GID),
 	}
 }
 
-func (s RemoteSource) Open(ctx context.Context) (sourceFile, error) {
-	r, err := s.Shell.FS.Open(s.Shell.PinnedContext(ctx, s.Operand), s.Operand.Path)
+func (s remoteSource) Open(ctx context.Context) (sourceFile, error) {
+	r, err := s.sh.FS.Open(s.sh.PinnedContext(ctx, s.o), s.o.Path)
 	if err != nil {
-		return nil, cli.WithPath(s.Operand.Shown, err)
+		return nil, cli.WithPath(s.o.Shown, err)
 	}
-	if s.Operand.Info.Holes > 0 {
+	if s.o.Info.Holes > 0 {
 		return sparseRemote{r}, nil
 	}
 	return remoteFile{r}, nil
 }
 
-func (s RemoteSource) List(ctx context.Context, failed func(error)) ([]Source, error) {
-	items, err := s.Shell.List(ctx, s.Operand)
+func (s remoteSource) List(ctx context.Context, failed func(error)) ([]Source, error) {
+	items, err := s.sh.List(ctx, s.o)
 	if err != nil {
 		return nil, err
 	}
@@ -400,12 +400,12 @@ func (s RemoteSource) List(ctx context.Context, failed func(error)) ([]Source, e
 			failed(cli.WithPath(item.Shown, err))
 			continue
 		}
-		sources = append(sources, RemoteSource{Shell: s.Shell, Operand: item})
+		sources = append(sources, remoteSource{sh: s.sh, o: item})
 	}
 	return sources, nil
 }
 
-func (s RemoteSource) Target() (string, error) { return s.Operand.Info.Target, nil }
+func (s remoteSource) Target() (string, error) { return s.o.Info.Target, nil }
 
 type remoteFile struct{ shell.Reader }
 

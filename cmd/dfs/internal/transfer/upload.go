@@ -61,7 +61,7 @@ type Job struct {
 	moves      bool       // the local sources are removed after they are stored
 	mu         sync.Mutex // guards finalizers, targetDirs and stored
 	finalizers []func(context.Context) error
-	stored     []LocalSource // if moves
+	stored     []localSource // if moves
 }
 
 // Preserved selects the source attributes that a copy preserves.
@@ -181,10 +181,10 @@ func (j *Job) addFinalizer(f func(context.Context) error) {
 // InodeOf returns a source's inode number in the cluster, or 0 if it is not in the cluster.
 func (j *Job) InodeOf(src Source) uint64 {
 	switch s := src.(type) {
-	case RemoteSource:
-		return uint64(s.Operand.Info.Inode)
-	case LocalSource:
-		return j.Guard.LocalID(s.Stat).Inode()
+	case remoteSource:
+		return uint64(s.o.Info.Inode)
+	case localSource:
+		return j.Guard.LocalID(s.info).Inode()
 	}
 	return 0
 }
@@ -212,7 +212,7 @@ func (j *Job) checkNotTargetDir(src Source) error {
 
 // recordStored records a local source that is now in the cluster, so that a move can remove it.
 func (j *Job) recordStored(src Source) {
-	s, ok := src.(LocalSource)
+	s, ok := src.(localSource)
 	if !ok || !j.moves || s.throughLink() {
 		return
 	}
@@ -417,8 +417,8 @@ func (j *Job) uploadFile(ctx context.Context, src Source, target shell.Operand, 
 	}
 	j.Progress.finished()
 	if opened, ok := f.(*localFile); ok {
-		s := src.(LocalSource)
-		s.Stat = opened.was
+		s := src.(localSource)
+		s.info = opened.was
 		j.recordStored(s)
 	}
 	return nil
@@ -564,7 +564,7 @@ func (j *Job) preserveAttributes(ctx context.Context, src Source, target shell.O
 		}
 		if j.Keep.Xattrs || j.Keep.ACL { // after the owner, because a change of owner drops file capabilities
 			target.Path, target.Info = at, &now
-			if err := j.copyXattrs(ctx, src, RemoteDest{RemoteSource{j.sh, target}, j}); err != nil {
+			if err := j.copyXattrs(ctx, src, remoteDest{remoteSource{j.sh, target}, j}); err != nil {
 				return err
 			}
 		}

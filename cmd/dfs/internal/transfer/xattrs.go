@@ -83,19 +83,19 @@ func XattrError(dst DestEntry, verb, name string, err error) error {
 	return &cli.OperandError{Path: dst.Shown(), Text: fmt.Sprintf("cannot %s the attribute %q: %s", verb, name, cli.Describe(err)), Err: err}
 }
 
-func (s RemoteSource) Xattrs(ctx context.Context, keeps func(string) bool) (map[string]string, error) {
-	if s.Operand.Info.Xattrs == 0 && !s.Operand.Info.HasACL() {
+func (s remoteSource) Xattrs(ctx context.Context, keeps func(string) bool) (map[string]string, error) {
+	if s.o.Info.Xattrs == 0 && !s.o.Info.HasACL() {
 		return nil, nil
 	}
-	ctx = s.Shell.PinnedContext(ctx, s.Operand)
-	names, err := s.Shell.FS.Listxattr(ctx, s.Operand.Path)
+	ctx = s.sh.PinnedContext(ctx, s.o)
+	names, err := s.sh.FS.Listxattr(ctx, s.o.Path)
 	if err != nil {
 		return nil, err
 	}
-	return readXattrs(names, keeps, func(name string) ([]byte, error) { return s.Shell.FS.Getxattr(ctx, s.Operand.Path, name) })
+	return readXattrs(names, keeps, func(name string) ([]byte, error) { return s.sh.FS.Getxattr(ctx, s.o.Path, name) })
 }
 
-func (s LocalSource) Xattrs(_ context.Context, keeps func(string) bool) (map[string]string, error) {
+func (s localSource) Xattrs(_ context.Context, keeps func(string) bool) (map[string]string, error) {
 	if !s.link {
 		return localXattrs(s.path, keeps)
 	}

@@ -1,0 +1,57 @@
+package transfer
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/shell"
+)
+
+// This file makes the two sides of a sync from the operands of its command line.
+
+// ClusterSource returns an existing operand as a source.
+func (j *Job) ClusterSource(o shell.Operand) Source { return remoteSource{j.sh, o} }
+
+// ClusterDest returns an operand as a destination.
+func (j *Job) ClusterDest(o shell.Operand) DestEntry { return remoteDest{remoteSource{j.sh, o}, j} }
+
+// LocalTree returns a local path as a source. It follows a symbolic link there, but none below it.
+func LocalTree(path string) (Source, error) {
+	src, err := openLocal(path, true)
+	src.keepLinks = err == nil && src.info.IsDir()
+	return src, err
+}
+
+// LocalDest returns a local path as a destination. Only its last name may be missing.
+func (j *Job) LocalDest(path string) (_ DestEntry, err error) {
+	dst := localDest{at: entryForPath(path), job: j}
+	if dst.info, err = os.Stat(path); err == nil && !dst.info.Mode().IsRegular() {
+		return dst, nil
+	}
+	if dst.info, err = os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+		_, err = os.Stat(filepath.Dir(path))
+	}
+	return dst, err
+}
+
+// InCluster returns the operand of a Source or a DestEntry, or false if it is on this machine.
+func InCluster(entry interface{ Shown() string }) (shell.Operand, bool) {
+	switch e := entry.(type) {
+	case remoteSource:
+		return e.o, true
+	case remoteDest:
+		return e.o, true
+	}
+	return shell.Operand{}, false
+}
+
+// IDOf returns the identity of a source other than standard input.
+func (j *Job) IDOf(src Source) guard.ID {
+	if local, ok := src.(localSource); ok {
+		return j.Guard.LocalID(local.info)
+	}
+	return guard.ClusterInode(src.(remoteSource).o.Info.Inode)
+}
