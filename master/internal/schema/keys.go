@@ -63,68 +63,87 @@ var (
 	KeySettings    = []byte("z/setting/")
 )
 
-// AppendID appends a kind, its slash and an id. The other Append functions each append the key that
-// the table above gives for their kind.
+// AppendID appends a kind, its slash and an id.
 func AppendID(b []byte, kind byte, id uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(b, kind, '/'), id)
 }
 
+// AppendInodeKey appends the key of an inode.
 func AppendInodeKey(b []byte, id dfs.InodeID) []byte { return AppendID(b, KindInode, uint64(id)) }
 
+// AppendDentryKey appends the key of a name in a directory.
 func AppendDentryKey(b []byte, dir dfs.InodeID, name []byte) []byte {
 	return append(AppendID(b, KindDentry, uint64(dir)), name...)
 }
 
+// AppendFileKey appends the key of the chunk at an index of a file.
 func AppendFileKey(b []byte, inode dfs.InodeID, index int64) []byte {
 	return binary.BigEndian.AppendUint64(AppendID(b, KindFile, uint64(inode)), uint64(index))
 }
 
+// AppendChunkKey appends the key of a chunk's record.
 func AppendChunkKey(b []byte, id dfs.ChunkID) []byte { return AppendID(b, KindChunk, uint64(id)) }
 
+// AppendGivenUpKey appends the key of a chunk that was given up.
 func AppendGivenUpKey(b []byte, id dfs.ChunkID) []byte { return AppendID(b, KindGivenUp, uint64(id)) }
 
+// AppendReplicaKey appends the key of a replica in the server index.
 func AppendReplicaKey(b []byte, server dfs.ServerID, id dfs.ChunkID) []byte {
 	return binary.BigEndian.AppendUint64(AppendID(b, KindReplica, uint64(server)), uint64(id))
 }
 
+// AppendXattrKey appends the key of an extended attribute.
 func AppendXattrKey(b []byte, inode dfs.InodeID, name []byte) []byte {
 	return append(AppendID(b, KindXattr, uint64(inode)), name...)
 }
 
+// AppendSessionKey appends the key of a session.
 func AppendSessionKey(b []byte, id dfs.SessionID) []byte { return AppendID(b, KindSession, uint64(id)) }
 
+// AppendReplyKey appends the key of the slot that caches the reply to a session's request.
 func AppendReplyKey(b []byte, id dfs.SessionID, seq uint64) []byte {
 	return binary.BigEndian.AppendUint16(AppendID(b, KindReply, uint64(id)), uint16(seq%dfs.ReplyWindow))
 }
 
+// AppendOrphanKey appends the key of an orphan's record.
 func AppendOrphanKey(b []byte, id dfs.InodeID) []byte { return AppendID(b, KindOrphan, uint64(id)) }
 
+// AppendGarbageKey appends the key of a chunk that the command with an index has deleted.
 func AppendGarbageKey(b []byte, index dfs.Index, id dfs.ChunkID) []byte {
 	return binary.BigEndian.AppendUint64(AppendID(b, KindGarbage, uint64(index)), uint64(id))
 }
 
+// AppendLocksKey appends the key of the locks on a file.
 func AppendLocksKey(b []byte, inode dfs.InodeID) []byte { return AppendID(b, KindLocks, uint64(inode)) }
 
+// AppendMarkKey appends the key of the mark that a session has locks on a file.
 func AppendMarkKey(b []byte, id dfs.SessionID, inode dfs.InodeID) []byte {
 	return binary.BigEndian.AppendUint64(AppendID(b, KindMark, uint64(id)), uint64(inode))
 }
 
+// AppendTruncationKey appends the key of an unfinished truncation.
 func AppendTruncationKey(b []byte, index dfs.Index) []byte {
 	return AppendID(b, KindTruncation, uint64(index))
 }
 
+// AppendSumsKey appends the key of a directory's sums.
 func AppendSumsKey(b []byte, dir dfs.InodeID) []byte { return AppendID(b, KindSums, uint64(dir)) }
 
+// AppendDirNameKey appends the key of a directory's own name.
 func AppendDirNameKey(b []byte, dir dfs.InodeID) []byte { return AppendID(b, KindDirName, uint64(dir)) }
 
+// AppendFurtherKey appends the key of the count of a file's further names in a directory.
 func AppendFurtherKey(b []byte, file, dir dfs.InodeID) []byte {
 	return binary.BigEndian.AppendUint64(AppendID(b, KindFurther, uint64(file)), uint64(dir))
 }
 
+// AppendSnapshotKey appends the key of a snapshot.
 func AppendSnapshotKey(b []byte, s dfs.Index) []byte { return AppendID(b, KindSnapshot, uint64(s)) }
 
+// AppendDeletedKey appends the key of a deleted snapshot that is not purged yet.
 func AppendDeletedKey(b []byte, s dfs.Index) []byte { return AppendID(b, KindDeleted, uint64(s)) }
 
+// AppendDirSnapsKey appends the key of a directory's list of snapshots and schedules.
 func AppendDirSnapsKey(b []byte, dir dfs.InodeID) []byte {
 	return AppendID(b, KindDirSnaps, uint64(dir))
 }
@@ -140,6 +159,7 @@ func SplitOldKey(old []byte) (key []byte, until dfs.Index) {
 	return old[PrefixLen : len(old)-9], dfs.Index(binary.BigEndian.Uint64(old[len(old)-8:]))
 }
 
+// AppendReferenceKey appends the key of a snapshot's reference to an old value.
 func AppendReferenceKey(b []byte, s dfs.Index, old []byte) []byte {
 	return append(AppendID(b, KindReference, uint64(s)), old...)
 }
@@ -147,18 +167,22 @@ func AppendReferenceKey(b []byte, s dfs.Index, old []byte) []byte {
 // InodeOfKey returns the inode to which an i/, d/, x/ or c/ key belongs.
 func InodeOfKey(key []byte) dfs.InodeID { return dfs.InodeID(binary.BigEndian.Uint64(key[PrefixLen:])) }
 
+// AppendQuotaKey appends the key of the mark that a directory has a quota.
 func AppendQuotaKey(b []byte, dir dfs.InodeID) []byte {
 	return binary.BigEndian.AppendUint64(append(b, KeyQuotas...), uint64(dir))
 }
 
+// AppendExpiryKey appends the key of a directory's expiry rule.
 func AppendExpiryKey(b []byte, dir dfs.InodeID) []byte {
 	return binary.BigEndian.AppendUint64(append(b, KeyExpiry...), uint64(dir))
 }
 
+// AppendServerKey appends the key of a chunkserver's record.
 func AppendServerKey(b []byte, id dfs.ServerID) []byte {
 	return binary.BigEndian.AppendUint64(append(b, KeyServers...), uint64(id))
 }
 
+// AppendMasterKey appends the key of a master's record.
 func AppendMasterKey(b []byte, id uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(b, KeyMasters...), id)
 }
@@ -183,6 +207,7 @@ func KeyKey(id string) []byte {
 	return append(KeysOf(uid), id...)
 }
 
+// AppendMemberKey appends the key of a member's record.
 func AppendMemberKey(b []byte, role, name string) []byte {
 	return slices.Concat(b, KeyMembers, []byte(role), []byte{'/'}, []byte(name))
 }
