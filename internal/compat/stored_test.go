@@ -318,7 +318,7 @@ func (o *opened) checkEnded(now facts) {
 			o.t.Fatalf("%d inodes are left, the tree has %d", s.Inodes, len(inodes))
 		}
 	}
-	//lint:ignore SA1019 the script keep compiles this file against the SDK of an earlier release
+	// The script keep compiles this file against earlier releases, so it uses their name.
 	_, err = o.c.Fsck(o.ctx, "/", func(f client.Finding) error {
 		if f.Problem != "under-replicated" { // a file wants more replicas than there are chunkservers
 			o.t.Errorf("fsck: %+v", f)

@@ -1,5 +1,3 @@
-//lint:file-ignore SA1019 these tests are about the deprecated names
-
 // Package deprecated tests that the SDK's deprecated calls behave as they did before they became
 // forwards. It is apart from package compat, which the script keep compiles against earlier
 // releases.
