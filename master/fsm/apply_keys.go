@@ -28,9 +28,7 @@ func (r *reader) Key(id string) (*dfsv1.KeyRecord, error) {
 	if key == nil {
 		return nil, nil
 	}
-	v, err := r.load(key)
-	k, _ := v.(*dfsv1.KeyRecord)
-	return k, err
+	return typed[*dfsv1.KeyRecord](r.load(key))
 }
 
 // KeyEnded explains why a key is invalid at a time, for example "it was removed". It returns "" for

@@ -248,11 +248,7 @@ func UsersSince(m *dfsv1.MemberRecord, admission uint64) (users []string, kept b
 }
 
 func (r *reader) member(key []byte) (*dfsv1.MemberRecord, error) {
-	v, err := r.load(key)
-	if v == nil {
-		return nil, err
-	}
-	return v.(*dfsv1.MemberRecord), nil
+	return typed[*dfsv1.MemberRecord](r.load(key))
 }
 
 // Member returns the record of the member with a role and name, or nil if there never was one. The

@@ -227,9 +227,7 @@ func (l *ledger) setHome(id dfs.InodeID, n *namespace.Inode, home dfs.InodeID) {
 
 // furtherNames returns how many names a file has in a directory, apart from the one in its home.
 func (r *reader) furtherNames(file, dir dfs.InodeID) int64 {
-	v, _ := r.load(schema.AppendFurtherKey(nil, file, dir))
-	further, _ := v.(*dfsv1.FurtherNames)
-	return further.GetCount()
+	return schema.Record[*dfsv1.FurtherNames](r.load, schema.AppendFurtherKey(nil, file, dir)).GetCount()
 }
 
 func (t *txn) addFurtherNames(file, dir dfs.InodeID, n int64) {

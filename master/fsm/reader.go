@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 
 	"google.golang.org/protobuf/proto"
@@ -52,7 +53,7 @@ func (r *reader) recordSeen(id dfs.InodeID) {
 	}
 }
 
-// fail keeps the first storage error, as opposed to an error of the operation.
+// fail keeps the first storage error, as opposed to an error of the operation. err may be nil.
 func (r *reader) fail(err error) error {
 	if r.err == nil {
 		r.err = err
@@ -69,6 +70,26 @@ func (r *reader) load(key []byte) (any, error) {
 		}
 	}
 	return r.stored(key)
+}
+
+// typed gives a result of load its type. A missing value becomes the zero value.
+func typed[T any](v any, err error) (T, error) {
+	value, _ := v.(T)
+	return value, err
+}
+
+// typedOK is typed that also reports whether there is a value.
+func typedOK[T any](v any, err error) (T, bool, error) {
+	value, ok := v.(T)
+	return value, ok, err
+}
+
+// copyOf copies a shared value, and reports whether there is one.
+func copyOf[T any](shared *T, err error) (value T, ok bool, _ error) {
+	if shared != nil {
+		value = *shared
+	}
+	return value, shared != nil, err
 }
 
 // stored is load without the changes of the running command.
@@ -114,13 +135,7 @@ func (r *reader) scan(prefix, after []byte, fn func(suffix []byte, v any) bool) 
 		}
 		return fn(key[len(prefix):], v)
 	})
-	if err == nil {
-		err = inner
-	}
-	if err != nil {
-		return r.fail(err)
-	}
-	return nil
+	return r.fail(cmp.Or(err, inner))
 }
 
 // scanIDs is scan over keys that consist of one id.
@@ -138,19 +153,12 @@ func (r *reader) scanIDs(prefix []byte, after uint64, fn func(id uint64, value a
 		}
 		return fn(id, value)
 	})
-	if err == nil {
-		err = inner
-	}
-	return err
+	return cmp.Or(err, inner)
 }
 
 // Inode returns an inode. It implements namespace.Reader.
 func (r *reader) Inode(id dfs.InodeID) (namespace.Inode, bool, error) {
-	n, err := r.inode(id)
-	if n == nil {
-		return namespace.Inode{}, false, err
-	}
-	return *n, true, nil
+	return copyOf(r.inode(id))
 }
 
 // inode is Inode without the copy.
@@ -172,11 +180,7 @@ func (r *reader) inode(id dfs.InodeID) (*namespace.Inode, error) {
 func (r *reader) Dentry(dir dfs.InodeID, name []byte) (namespace.Dentry, bool, error) {
 	r.recordSeen(dir)
 	r.buf = schema.AppendDentryKey(r.buf[:0], dir, name)
-	v, err := r.load(r.buf)
-	if v == nil {
-		return namespace.Dentry{}, false, err
-	}
-	return v.(namespace.Dentry), true, nil
+	return typedOK[namespace.Dentry](r.load(r.buf))
 }
 
 // Dentries iterates over a directory in byte order of names. It implements namespace.Reader.
@@ -197,23 +201,13 @@ func (r *reader) Dentries(dir dfs.InodeID, after []byte, fn func(name []byte, d 
 		}
 		return fn(key[len(prefix):], namespace.Dentry{Inode: dfs.InodeID(m.GetInode()), Type: m.GetType()})
 	})
-	if err == nil {
-		err = inner
-	}
-	if err != nil {
-		return r.fail(err)
-	}
-	return nil
+	return r.fail(cmp.Or(err, inner))
 }
 
 // Xattr returns an extended attribute, whose value is shared. It implements namespace.Reader.
 func (r *reader) Xattr(id dfs.InodeID, name []byte) ([]byte, bool, error) {
 	r.buf = schema.AppendXattrKey(r.buf[:0], id, name)
-	v, err := r.load(r.buf)
-	if v == nil {
-		return nil, false, err
-	}
-	return v.(schema.XattrValue), true, nil
+	return typedOK[schema.XattrValue](r.load(r.buf))
 }
 
 // XattrNames iterates over an inode's extended attributes. It implements namespace.Reader.
@@ -236,31 +230,20 @@ func (r *reader) Parent(dir dfs.InodeID) (dfs.InodeID, bool, error) {
 // Orphan returns the orphan record of an inode.
 func (r *reader) Orphan(id dfs.InodeID) (namespace.Orphan, bool, error) {
 	r.buf = schema.AppendOrphanKey(r.buf[:0], id)
-	v, err := r.load(r.buf)
-	if v == nil {
-		return namespace.Orphan{}, false, err
-	}
-	return v.(namespace.Orphan), true, nil
+	return typedOK[namespace.Orphan](r.load(r.buf))
 }
 
 // Chunk returns a chunk's record.
 func (r *reader) Chunk(id dfs.ChunkID) (chunks.Record, bool, error) {
 	r.buf = schema.AppendChunkKey(r.buf[:0], id)
-	v, err := r.load(r.buf)
-	if v == nil {
-		return chunks.Record{}, false, err
-	}
-	return *v.(*chunks.Record), true, nil
+	return copyOf(typed[*chunks.Record](r.load(r.buf)))
 }
 
 // FileChunk returns the chunk at an index of a file; false is a hole.
 func (r *reader) FileChunk(inode dfs.InodeID, index int64) (dfs.ChunkID, bool, error) {
 	r.buf = schema.AppendFileKey(r.buf[:0], inode, index)
-	v, err := r.load(r.buf)
-	if v == nil {
-		return 0, false, err
-	}
-	return dfs.ChunkID(v.(schema.FileChunk)), true, nil
+	id, ok, err := typedOK[schema.FileChunk](r.load(r.buf))
+	return dfs.ChunkID(id), ok, err
 }
 
 // FileChunks calls fn for a file's chunks from an index on, ascending, until it returns false.
@@ -278,47 +261,24 @@ func (r *reader) FileChunks(inode dfs.InodeID, from int64, fn func(index int64, 
 		}
 		return fn(int64(index), dfs.ChunkID(v.(schema.FileChunk)))
 	})
-	if err == nil {
-		err = inner
-	}
-	return err
+	return cmp.Or(err, inner)
 }
 
 // Garbage returns a garbage record.
 func (r *reader) Garbage(index dfs.Index, id dfs.ChunkID) (chunks.Garbage, bool, error) {
 	r.buf = schema.AppendGarbageKey(r.buf[:0], index, id)
-	v, err := r.load(r.buf)
-	if v == nil {
-		return chunks.Garbage{}, false, err
-	}
-	return v.(chunks.Garbage), true, nil
+	return typedOK[chunks.Garbage](r.load(r.buf))
 }
 
 // Locks returns the locks on a file. They are shared.
 func (r *reader) Locks(inode dfs.InodeID) (locks.Record, bool, error) {
 	r.buf = schema.AppendLocksKey(r.buf[:0], inode)
-	v, err := r.load(r.buf)
-	if v == nil {
-		return locks.Record{}, false, err
-	}
-	return *v.(*locks.Record), true, nil
+	return copyOf(typed[*locks.Record](r.load(r.buf)))
 }
 
 // Marks calls fn with the files that a session has locks on, ascending, until it returns false.
 func (r *reader) Marks(id dfs.SessionID, fn func(inode dfs.InodeID) bool) error {
-	var inner error
-	err := r.scan(schema.AppendID(nil, schema.KindMark, uint64(id)), nil, func(suffix []byte, _ any) bool {
-		inode, err := schema.IDAt(suffix, 0)
-		if err != nil {
-			inner = r.fail(err)
-			return false
-		}
-		return fn(dfs.InodeID(inode))
-	})
-	if err == nil {
-		err = inner
-	}
-	return err
+	return r.scanIDs(schema.AppendID(nil, schema.KindMark, uint64(id)), 0, func(inode uint64, _ any) bool { return fn(dfs.InodeID(inode)) })
 }
 
 // LockedFiles returns the number of files on which a session holds locks, or 0 for an unknown
@@ -329,11 +289,7 @@ func (r *reader) LockedFiles(id dfs.SessionID) (int64, error) {
 }
 
 func (r *reader) counters() (schema.Counters, error) {
-	v, err := r.load(schema.KeyCounters)
-	if v == nil {
-		return schema.Counters{}, err
-	}
-	return v.(schema.Counters), nil
+	return typed[schema.Counters](r.load(schema.KeyCounters))
 }
 
 // Totals returns the namespace's counts and its next inode id.
@@ -351,19 +307,11 @@ func (r *reader) ChunkTotals() (chunks.Totals, error) {
 // Session returns a session's record, nil when there is none. It is shared.
 func (r *reader) Session(id dfs.SessionID) (*dfsv1.SessionRecord, error) {
 	r.buf = schema.AppendSessionKey(r.buf[:0], id)
-	v, err := r.load(r.buf)
-	if v == nil {
-		return nil, err
-	}
-	return v.(*dfsv1.SessionRecord), nil
+	return typed[*dfsv1.SessionRecord](r.load(r.buf))
 }
 
 // Server returns the record of a chunkserver, nil when there is none.
 func (r *reader) Server(id dfs.ServerID) (*dfsv1.ServerRecord, error) {
 	r.buf = schema.AppendServerKey(r.buf[:0], id)
-	v, err := r.load(r.buf)
-	if v == nil {
-		return nil, err
-	}
-	return v.(*dfsv1.ServerRecord), nil
+	return typed[*dfsv1.ServerRecord](r.load(r.buf))
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 
 	"dfs/internal/dfs"
@@ -79,9 +80,7 @@ func (o op) indexChunks() (*dfsv1.Result, error) {
 
 // serverIndex returns the progress of building the index, or nil if that has not begun.
 func (r *reader) serverIndex() (*dfsv1.ServerIndexRecord, error) {
-	v, err := r.load(schema.KeyServerIndex)
-	progress, _ := v.(*dfsv1.ServerIndexRecord)
-	return progress, err
+	return typed[*dfsv1.ServerIndexRecord](r.load(schema.KeyServerIndex))
 }
 
 // ServerIndexComplete reports whether the server index has all replicas.
@@ -101,9 +100,7 @@ func (v *View) ServerChunks(server dfs.ServerID, after dfs.ChunkID, fn func(id d
 		id, inner = schema.IDAt(key, len(prefix))
 		return inner == nil && fn(dfs.ChunkID(id))
 	})
-	if err == nil {
-		err = inner
-	}
+	err = cmp.Or(err, inner)
 	if err != nil {
 		return v.fail(err)
 	}

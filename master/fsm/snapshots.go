@@ -167,12 +167,6 @@ func (v *View) SnapshotsAround(dir dfs.InodeID, want func(Snapshot) bool) ([]Sna
 	return list, v.err
 }
 
-// HasSnapshots reports whether a directory, or one below it, has snapshots. Such a directory cannot
-// be removed.
-func (v *View) HasSnapshots(dir dfs.InodeID) (bool, error) {
-	return snapshotDirsIn(v.dirSnapshots(dir)) > 0, v.err
-}
-
 // snapshotDirsIn returns how many directories of a tree have snapshots, given the record of its
 // top.
 func snapshotDirsIn(d *dfsv1.DirectorySnapshots) int64 {

@@ -17,9 +17,7 @@ import (
 
 func (r *reader) sums(dir dfs.InodeID) schema.DirSums {
 	r.buf = schema.AppendSumsKey(r.buf[:0], dir)
-	v, _ := r.load(r.buf)
-	s, _ := v.(schema.DirSums)
-	return s
+	return schema.Record[schema.DirSums](r.load, r.buf)
 }
 
 func (t *txn) setSums(dir dfs.InodeID, s schema.DirSums) {
@@ -43,9 +41,7 @@ func (r *reader) chain(dir dfs.InodeID) iter.Seq2[dfs.InodeID, schema.DirSums] {
 
 // count returns the progress of the first count, or nil if it has not begun.
 func (r *reader) count() *dfsv1.CountRecord {
-	v, _ := r.load(schema.KeyCount)
-	progress, _ := v.(*dfsv1.CountRecord)
-	return progress
+	return schema.Record[*dfsv1.CountRecord](r.load, schema.KeyCount)
 }
 
 // Counted reports whether the sums include all names.
@@ -59,8 +55,7 @@ func (r *reader) pathOf(dir dfs.InodeID) ([]byte, bool) {
 		if s.Parent == 0 || s.Link == dfsv1.DirectorySums_REMOVED {
 			return nil, false
 		}
-		v, _ := r.load(schema.AppendDirNameKey(nil, dir))
-		name, _ := v.(*dfsv1.DirectoryName)
+		name := schema.Record[*dfsv1.DirectoryName](r.load, schema.AppendDirNameKey(nil, dir))
 		names, dir = append(names, name.GetName()), s.Parent
 	}
 	slices.Reverse(names)
@@ -98,8 +93,7 @@ func (v *View) Summary(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, *dfs
 func (v *View) OpenTailsBelow(dir dfs.InodeID, files []dfs.InodeID) (map[dfs.InodeID]*namespace.Inode, error) {
 	open := map[dfs.InodeID]*namespace.Inode{}
 	for _, id := range files {
-		value, _ := v.load(schema.AppendInodeKey(nil, id))
-		n, _ := value.(*namespace.Inode)
+		n := schema.Record[*namespace.Inode](v.load, schema.AppendInodeKey(nil, id))
 		if n == nil || !n.TailOpen || n.Nlink == 0 {
 			continue
 		}

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -211,10 +212,7 @@ func (v *View) FileConfigs(inode dfs.InodeID, first int64, count int) ([]*dfsv1.
 		out, inner = v.appendConfig(out, FileIndex{Inode: inode, Index: index}, id)
 		return inner == nil
 	})
-	if err == nil {
-		err = inner
-	}
-	return out, err
+	return out, cmp.Or(err, inner)
 }
 
 func (v *View) appendConfig(out []*dfsv1.ChunkConfig, at FileIndex, id dfs.ChunkID) ([]*dfsv1.ChunkConfig, error) {
@@ -301,10 +299,7 @@ func (v *View) GarbageList(after GarbageID, fn func(id GarbageID, g chunks.Garba
 		inner = v.fail(err)
 		return false
 	})
-	if err == nil {
-		err = inner
-	}
-	return err
+	return cmp.Or(err, inner)
 }
 
 // Truncations calls fn with the truncations that are not recorded as finished, in index order,

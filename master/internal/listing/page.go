@@ -3,6 +3,7 @@
 package listing
 
 import (
+	"cmp"
 	"errors"
 
 	"google.golang.org/protobuf/proto"
@@ -209,9 +210,7 @@ func readDir(v schema.Records, within *namespace.Limit, id dfs.InodeID, dir *nam
 		}
 		return p.add(name, d, n)
 	})
-	if err == nil {
-		err = inner
-	}
+	err = cmp.Or(err, inner)
 	p.Parent, p.Partial = dir.Parent, within.Above(id)
 	// A scan of a damaged table ends early without an error, and a mirror would delete the rest.
 	if err == nil && len(after) == 0 && p.End && !p.Partial && int64(p.count) < dir.Entries {

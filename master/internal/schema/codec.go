@@ -74,108 +74,81 @@ func EncodeSince(v any, since dfs.Index) ([]byte, error) {
 
 // SinceOf returns the index from which an i/, d/, x/ or c/ key has had a stored value.
 func SinceOf(key, value []byte) (dfs.Index, error) {
-	var since uint64
-	var err error
-	switch key[0] {
-	case KindInode:
-		var m dfsv1.Inode
-		err = proto.Unmarshal(value, &m)
-		since = m.GetVersion()
-	case KindDentry:
-		var m dfsv1.Dentry
-		err = proto.Unmarshal(value, &m)
-		since = m.GetSince()
-	case KindXattr:
-		var m dfsv1.Xattr
-		err = proto.Unmarshal(value, &m)
-		since = m.GetSince()
-	case KindFile:
-		var m dfsv1.ChunkRef
-		err = proto.Unmarshal(value, &m)
-		since = m.GetSince()
+	m, err := unmarshal(key, value)
+	switch m := m.(type) {
+	case *dfsv1.Inode:
+		return dfs.Index(m.GetVersion()), nil
+	case interface{ GetSince() uint64 }:
+		return dfs.Index(m.GetSince()), nil
 	}
-	if err != nil {
-		return 0, dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q: %v", key, err)
-	}
-	return dfs.Index(since), nil
+	return 0, err
 }
 
 // Decode reads the stored value of a key. The result shares nothing with value. Errors wrap
 // ErrCorrupt.
 func Decode(key, value []byte) (any, error) {
-	bad := func(err error) (any, error) {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q: %v", key, err)
-	}
-	if len(key) < PrefixLen {
-		return bad(dfserr.ErrFormat)
-	}
-	switch key[0] {
-	case KindInode:
-		var m dfsv1.Inode
-		if err := proto.Unmarshal(value, &m); err != nil {
-			return bad(err)
-		}
-		return inodeOf(&m), nil
-	case KindDentry:
-		var m dfsv1.Dentry
-		if err := proto.Unmarshal(value, &m); err != nil {
-			return bad(err)
-		}
-		return namespace.Dentry{Inode: dfs.InodeID(m.GetInode()), Type: m.GetType()}, nil
-	case KindChunk:
-		var m dfsv1.ChunkRecord
-		if err := proto.Unmarshal(value, &m); err != nil {
-			return bad(err)
-		}
-		return recordOf(&m), nil
-	case KindFile:
-		var m dfsv1.ChunkRef
-		if err := proto.Unmarshal(value, &m); err != nil {
-			return bad(err)
-		}
-		return FileChunk(m.GetChunk()), nil
-	case KindReplica:
+	if len(key) >= PrefixLen && key[0] == KindReplica {
 		return IndexEntry{}, nil
-	case KindSums:
-		var m dfsv1.DirectorySums
-		if err := proto.Unmarshal(value, &m); err != nil {
-			return bad(err)
-		}
-		return dirSumsOf(&m), nil
-	case KindXattr:
-		var m dfsv1.Xattr
-		if err := proto.Unmarshal(value, &m); err != nil {
-			return bad(err)
-		}
+	}
+	m, err := unmarshal(key, value)
+	switch m := m.(type) {
+	case *dfsv1.Inode:
+		return inodeOf(m), nil
+	case *dfsv1.Dentry:
+		return namespace.Dentry{Inode: dfs.InodeID(m.GetInode()), Type: m.GetType()}, nil
+	case *dfsv1.ChunkRecord:
+		return recordOf(m), nil
+	case *dfsv1.ChunkRef:
+		return FileChunk(m.GetChunk()), nil
+	case *dfsv1.DirectorySums:
+		return dirSumsOf(m), nil
+	case *dfsv1.Xattr:
 		return XattrValue(m.GetValue()), nil
-	case KindOrphan:
-		var m dfsv1.Orphan
-		if err := proto.Unmarshal(value, &m); err != nil {
-			return bad(err)
-		}
+	case *dfsv1.Orphan:
 		return namespace.Orphan{
 			UnlinkedAt: m.GetUnlinkedAtNs(), Subtree: m.GetSubtree(), NamesGone: string(m.GetNamesGone()),
 			ChunksGone: m.GetChunksGone(), Linkable: dfs.SessionID(m.GetLinkable()),
 		}, nil
-	case KindGarbage:
-		var m dfsv1.Garbage
-		if err := proto.Unmarshal(value, &m); err != nil {
-			return bad(err)
-		}
+	case *dfsv1.Garbage:
 		return chunks.Garbage{Replicas: ServerIDs(m.GetReplicas()), Version: dfs.Version(m.GetVersion()), DeletedAt: m.GetDeletedAtNs()}, nil
-	case KindLocks:
-		var m dfsv1.FileLocks
-		if err := proto.Unmarshal(value, &m); err != nil {
-			return bad(err)
-		}
+	case *dfsv1.FileLocks:
 		r := &locks.Record{Flock: heldOf(m.GetFlock()), Posix: heldOf(m.GetPosix())}
 		if err := r.Check(); err != nil {
-			return bad(err)
+			return nil, corrupt(key, err)
 		}
 		return r, nil
+	case *dfsv1.Counters:
+		return countersOf(m), nil
 	}
-	var m proto.Message
+	return m, err
+}
+
+func corrupt(key []byte, err error) error {
+	return dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q: %v", key, err)
+}
+
+// unmarshal reads the message that is stored under a key. It returns nil with an error.
+func unmarshal(key, value []byte) (m proto.Message, _ error) {
 	switch {
+	case len(key) < PrefixLen:
+	case key[0] == KindInode:
+		m = &dfsv1.Inode{}
+	case key[0] == KindDentry:
+		m = &dfsv1.Dentry{}
+	case key[0] == KindChunk:
+		m = &dfsv1.ChunkRecord{}
+	case key[0] == KindFile:
+		m = &dfsv1.ChunkRef{}
+	case key[0] == KindSums:
+		m = &dfsv1.DirectorySums{}
+	case key[0] == KindXattr:
+		m = &dfsv1.Xattr{}
+	case key[0] == KindOrphan:
+		m = &dfsv1.Orphan{}
+	case key[0] == KindGarbage:
+		m = &dfsv1.Garbage{}
+	case key[0] == KindLocks:
+		m = &dfsv1.FileLocks{}
 	case key[0] == KindMark:
 		m = &dfsv1.LockMark{}
 	case key[0] == KindDirName:
@@ -230,14 +203,12 @@ func Decode(key, value []byte) (any, error) {
 		m = &dfsv1.MemberRecord{}
 	case under(key, KeySettings):
 		m = &dfsv1.SettingRecord{}
-	default:
-		return bad(dfserr.ErrFormat)
+	}
+	if m == nil {
+		return nil, corrupt(key, dfserr.ErrFormat)
 	}
 	if err := proto.Unmarshal(value, m); err != nil {
-		return bad(err)
-	}
-	if c, ok := m.(*dfsv1.Counters); ok {
-		return countersOf(c), nil
+		return nil, corrupt(key, err)
 	}
 	return m, nil
 }
