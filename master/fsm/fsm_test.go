@@ -156,7 +156,7 @@ func TestRetryableErrorsAreNotRemembered(t *testing.T) {
 	busy := func() *dfsv1.Command { return inSession(truncateCmd(f, 500, 0), s, 2) }
 	wantResult(t, m.apply(busy()), dfserr.ErrBusy)
 	var config *dfsv1.ChunkConfig
-	m.inView(func(v *View) { config, _ = v.LastConfig(dfs.InodeID(f)) })
+	m.inView(func(v *View) { config, _ = v.lastConfig(dfs.InodeID(f)) })
 	m.must(&dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: config.GetChunk(), CutVersion: config.GetCutVersion()}}})
 	if r := m.must(busy()); r.GetAttr().GetLength() != 500 {
 		t.Error(r)

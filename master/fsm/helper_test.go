@@ -5,6 +5,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"dfs/internal/dfs"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -179,4 +180,23 @@ func truncateCmd(inode uint64, length, tail int64) *dfsv1.Command {
 	return &dfsv1.Command{Header: asRoot(), TailLength: tail, Op: &dfsv1.Command_Truncate{Truncate: &dfsv1.TruncateRequest{
 		HandleInode: inode, Length: length,
 	}}}
+}
+
+// viewAt returns the state as of an index that Applied has returned. It fails with ErrUnavailable
+// if the index is not applied yet, and with ErrNotExist if its history was discarded.
+func (f *FSM) viewAt(index dfs.Index) (*View, error) {
+	return f.view(func() (*kv.ReadTxn, error) { return f.db.ReadAt(index) })
+}
+
+// lastConfig returns the configuration of a file's last chunk, nil when the file has none.
+func (v *View) lastConfig(inode dfs.InodeID) (*dfsv1.ChunkConfig, error) {
+	n, err := v.inode(inode)
+	if err != nil || n == nil || n.Chunks == 0 {
+		return nil, err
+	}
+	configs, err := v.FileConfigs(inode, n.Chunks-1, 1)
+	if err != nil || len(configs) == 0 {
+		return nil, err
+	}
+	return configs[0], nil
 }

@@ -24,12 +24,6 @@ type View struct {
 // View returns the state as of the newest index that is visible.
 func (f *FSM) View() (*View, error) { return f.view(f.db.Read) }
 
-// ViewAt returns the state as of an index that Applied has returned. It fails with ErrUnavailable
-// if the index is not applied yet, and with ErrNotExist if its history was discarded.
-func (f *FSM) ViewAt(index dfs.Index) (*View, error) {
-	return f.view(func() (*kv.ReadTxn, error) { return f.db.ReadAt(index) })
-}
-
 // view pairs a read transaction with the cache of its generation. It uses the cache only if the
 // same one was installed both before and after the transaction began.
 func (f *FSM) view(open func() (*kv.ReadTxn, error)) (*View, error) {
@@ -241,19 +235,6 @@ func (v *View) appendConfig(out []*dfsv1.ChunkConfig, at FileIndex, id dfs.Chunk
 		config.Inode, config.AsOf = uint64(at.Inode), uint64(v.past.index)
 	}
 	return append(out, config), nil
-}
-
-// LastConfig returns the configuration of a file's last chunk, nil when the file has none.
-func (v *View) LastConfig(inode dfs.InodeID) (*dfsv1.ChunkConfig, error) {
-	n, err := v.inode(inode)
-	if err != nil || n == nil || n.Chunks == 0 {
-		return nil, err
-	}
-	configs, err := v.FileConfigs(inode, n.Chunks-1, 1)
-	if err != nil || len(configs) == 0 {
-		return nil, err
-	}
-	return configs[0], nil
 }
 
 // Chunks calls fn with the records of chunks with ids above after, ascending, until it returns

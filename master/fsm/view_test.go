@@ -157,10 +157,10 @@ func TestFileConfigs(t *testing.T) {
 		if _, err := v.FileConfigs(dfs.InodeID(f), -1, 1); !errors.Is(err, dfserr.ErrInvalid) {
 			t.Error(err)
 		}
-		if last, err := v.LastConfig(dfs.InodeID(f)); err != nil || last.GetIndex() != 9 {
+		if last, err := v.lastConfig(dfs.InodeID(f)); err != nil || last.GetIndex() != 9 {
 			t.Error(last, err)
 		}
-		if last, err := v.LastConfig(dfs.InodeID(empty)); err != nil || last != nil {
+		if last, err := v.lastConfig(dfs.InodeID(empty)); err != nil || last != nil {
 			t.Error(last, err)
 		}
 		n := 0
@@ -263,7 +263,7 @@ func TestViewAt(t *testing.T) {
 	at := m.db.Applied()
 	m.must(removeCmd("/", "f", dfsv1.RemoveRequest_FILE))
 	m.mkfile("/", "g")
-	v, err := m.fsm.ViewAt(at)
+	v, err := m.fsm.viewAt(at)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -272,7 +272,7 @@ func TestViewAt(t *testing.T) {
 	if err != nil || len(names(p)) != 1 || names(p)[0] != "f" || p.Entries.GetNlink()[0] != 1 || v.Index() != at {
 		t.Error(p, err)
 	}
-	if _, err := m.fsm.ViewAt(at + 100); !errors.Is(err, dfserr.ErrUnavailable) {
+	if _, err := m.fsm.viewAt(at + 100); !errors.Is(err, dfserr.ErrUnavailable) {
 		t.Error(err)
 	}
 }
