@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/testcluster"
 )
@@ -184,9 +185,7 @@ func diskMiB(dirs ...string) (float64, error) {
 // listGrown waits for idleDelay, and then has new clients list the files of the two clusters
 // alternately. It returns the median latencies in milliseconds.
 func listGrown(ctx context.Context, fresh, old *testcluster.Processes) (base, value float64, err error) {
-	select {
-	case <-time.After(idleDelay):
-	case <-ctx.Done():
+	if async.Sleep(ctx, idleDelay) != nil {
 		return 0, 0, ctx.Err()
 	}
 	var times [2][]float64

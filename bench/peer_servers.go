@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 )
 
@@ -111,9 +112,7 @@ func (e *env) await(ctx context.Context, check func() error) error {
 		if time.Since(began) > startTimeout {
 			return e.withOutput(err)
 		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if async.Sleep(ctx, 100*time.Millisecond) != nil {
 			return ctx.Err()
 		}
 	}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"time"
 
 	"dfs/client"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/testcluster"
 )
@@ -79,9 +79,7 @@ func measureSmallFiles(ctx context.Context, e *env) (*smallFileUsage, error) {
 // multiple of the size of n files' replicas.
 func stableDiskUsage(ctx context.Context, c *testcluster.Processes, n int) (float64, error) {
 	for before := -1.0; ; {
-		select {
-		case <-time.After(idleDelay):
-		case <-ctx.Done():
+		if async.Sleep(ctx, idleDelay) != nil {
 			return 0, ctx.Err()
 		}
 		var dirs []string

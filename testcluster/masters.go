@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfserr"
 	"dfs/master"
 )
@@ -71,9 +72,7 @@ func (c *Cluster) startMasters(ctx context.Context) error {
 		}
 	}
 	for len(c.masters) > 1 && c.voters() < len(c.masters) {
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if async.Sleep(ctx, 100*time.Millisecond) != nil {
 			return dfserr.Errorf(ctx.Err(), "%d of %d masters are voters", c.voters(), len(c.masters))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 	"unicode"
 
+	"dfs/internal/async"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -92,9 +93,7 @@ const gatewayReconnectTime = 6 * time.Second
 // runs.
 func (s *Service) awaitGateways(ctx context.Context) {
 	for s.MultiMaster.Load() && time.Since(s.Started) < gatewayReconnectTime && !s.gateways.any() {
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if async.Sleep(ctx, 100*time.Millisecond) != nil {
 			return
 		}
 	}

@@ -8,12 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
 	"dfs/cmd/dfs/internal/daemon"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/master"
 )
@@ -32,9 +32,7 @@ func (c *Cluster) joinMaster(ctx context.Context, n *Node) error {
 	}
 	cluster, key, err := c.readIdentity(first)
 	for errors.Is(err, fs.ErrNotExist) && first.Alive() { // the first master is still starting
-		select {
-		case <-time.After(cli.ReadyPoll):
-		case <-ctx.Done():
+		if async.Sleep(ctx, cli.ReadyPoll) != nil {
 			return ctx.Err()
 		}
 		cluster, key, err = c.readIdentity(first)

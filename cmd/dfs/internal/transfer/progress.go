@@ -14,6 +14,7 @@ import (
 
 	"dfs/cmd/dfs/internal/exclude"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/async"
 	"dfs/internal/dfserr"
 	"dfs/internal/onclient/health"
 	"dfs/internal/wording"
@@ -120,10 +121,8 @@ func (j *Job) reportStalls(ctx context.Context) {
 	specified := ""
 	for pause := stallTimeout; ; {
 		before := j.Progress.steps.Load()
-		select {
-		case <-ctx.Done():
+		if async.Sleep(ctx, pause) != nil {
 			return
-		case <-time.After(pause):
 		}
 		if j.Progress.steps.Load() != before {
 			pause = stallTimeout
