@@ -165,15 +165,11 @@ func (r *reader) Inode(id dfs.InodeID) (namespace.Inode, bool, error) {
 func (r *reader) inode(id dfs.InodeID) (*namespace.Inode, error) {
 	r.recordSeen(id)
 	r.buf = schema.AppendInodeKey(r.buf[:0], id)
-	v, err := r.load(r.buf)
-	if v == nil {
-		return nil, err
-	}
-	n := v.(*namespace.Inode)
-	if r.checkHeld && n.DelegatedTo != 0 && n.DelegatedTo != r.requester && n.IsDir() {
+	n, err := typed[*namespace.Inode](r.load(r.buf))
+	if n != nil && r.checkHeld && n.DelegatedTo != 0 && n.DelegatedTo != r.requester && n.IsDir() {
 		r.recordHeld(id, n)
 	}
-	return n, nil
+	return n, err
 }
 
 // Dentry looks up a name in a directory. It implements namespace.Reader.
@@ -219,11 +215,10 @@ func (r *reader) XattrNames(id dfs.InodeID, fn func(name []byte) bool) error {
 // namespace.Reader. It ignores delegations, because write-back never moves a directory.
 func (r *reader) Parent(dir dfs.InodeID) (dfs.InodeID, bool, error) {
 	r.buf = schema.AppendInodeKey(r.buf[:0], dir)
-	v, err := r.load(r.buf)
-	if v == nil {
+	n, err := typed[*namespace.Inode](r.load(r.buf))
+	if n == nil {
 		return 0, false, err
 	}
-	n := v.(*namespace.Inode)
 	return n.Parent, n.Nlink > 0, nil
 }
 

@@ -100,8 +100,7 @@ func (v *View) ServerChunks(server dfs.ServerID, after dfs.ChunkID, fn func(id d
 		id, inner = schema.IDAt(key, len(prefix))
 		return inner == nil && fn(dfs.ChunkID(id))
 	})
-	err = cmp.Or(err, inner)
-	if err != nil {
+	if err = cmp.Or(err, inner); err != nil {
 		return v.fail(err)
 	}
 	return nil

@@ -32,7 +32,6 @@ func (o op) recordUsage(r *dfsv1.UsedCommand) (*dfsv1.Result, error) {
 
 // UsedByDay returns the chunkservers' used space by day, oldest first. The result is shared.
 func (r *reader) UsedByDay() ([]*dfsv1.DayUsed, error) {
-	v, err := r.load(schema.KeyUsed)
-	record, _ := v.(*dfsv1.UsedRecord)
+	record, err := typed[*dfsv1.UsedRecord](r.load(schema.KeyUsed))
 	return record.GetDays(), err
 }

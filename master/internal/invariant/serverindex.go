@@ -4,6 +4,7 @@
 package invariant
 
 import (
+	"cmp"
 	"encoding/binary"
 	"hash/maphash"
 	"slices"
@@ -67,11 +68,8 @@ func findIndexDifference(v schema.Records) error {
 		}
 		return problem == nil
 	})
-	if err != nil {
+	if err := cmp.Or(err, problem); err != nil {
 		return err
-	}
-	if problem != nil {
-		return problem
 	}
 	err = v.Chunks(0, func(id dfs.ChunkID, r *chunks.Record) bool {
 		if !progress.GetComplete() && uint64(id) > progress.GetAfter() {
@@ -88,8 +86,5 @@ func findIndexDifference(v schema.Records) error {
 		}
 		return true
 	})
-	if err != nil {
-		return err
-	}
-	return problem
+	return cmp.Or(err, problem)
 }

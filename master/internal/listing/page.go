@@ -165,12 +165,9 @@ func cutColumns[T any](n int, lists ...*[]T) {
 // the directory, the entries have only the inode number and type. Errors: those of Resolve;
 // ErrNotDir; ErrPermission.
 func ReadDir(v schema.Records, caller namespace.Caller, ref namespace.Ref, after []byte, limit int, namesOnly bool) (Page, error) {
-	id, dir, err := v.Resolve(caller, ref)
+	id, dir, err := v.ResolveDir(caller, ref)
 	if err != nil {
 		return Page{}, err
-	}
-	if !dir.IsDir() {
-		return Page{}, dfserr.Errorf(dfserr.ErrNotDir, "inode %d", id)
 	}
 	if err := namespace.Check(caller, id, &dir, namespace.Read); err != nil {
 		return Page{}, err

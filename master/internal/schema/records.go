@@ -31,7 +31,7 @@ type Records interface {
 	ScanIDs(prefix []byte, after uint64, fn func(id uint64, value any) bool) error
 
 	// The tree. SharedInode returns nil for an inode that does not exist.
-	Resolve(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error)
+	ResolveDir(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error)
 	SharedInode(id dfs.InodeID) (*namespace.Inode, error)
 	Inodes(after dfs.InodeID, fn func(id dfs.InodeID, n *namespace.Inode) bool) error
 	Ancestors(dir dfs.InodeID) iter.Seq[dfs.InodeID]
