@@ -63,7 +63,7 @@ func (s *suspends) suspended() time.Duration {
 		for more := true; more; {
 			var f runtime.Frame
 			f, more = frames.Next()
-			if strings.HasSuffix(f.Function, "(*Flight).Accept") {
+			if strings.HasSuffix(f.Function, "(*Write).Accept") {
 				s.done.Store(true)
 			}
 		}

@@ -76,7 +76,7 @@ func (t *Table) flush(ctx context.Context, atOnce int) error {
 			err := t.syncChunks(ctx, id)
 			u.mu.Lock()
 			defer u.mu.Unlock()
-			if _, again := u.files[id]; err == nil || again {
+			if _, listed := u.files[id]; err == nil || listed {
 				t.Masters.Permits.Drop(id)
 			} else {
 				u.files[id] = struct{}{}

@@ -20,8 +20,8 @@ import (
 // which it is the sole writer, and which of its writes are in doubt.
 
 // start sends a chunk mutation, and takes over a reference to its data. It first waits for
-// overlapping write-back writes. own is the mutation's flight, or nil without write-back.
-func (f *File) start(ctx context.Context, w *chunkio.Writer, m chunkio.Mutation, own *pending.Flight) (*chunkio.Pending, error) {
+// overlapping write-back writes. own is the mutation's Write, or nil without write-back.
+func (f *File) start(ctx context.Context, w *chunkio.Writer, m chunkio.Mutation, own *pending.Write) (*chunkio.Pending, error) {
 	base, tree := w.Location().Index*f.chunkSize, f.t.Tree
 	from, to := int64(0), int64(dfs.MaxFileLength)
 	if m.Kind == dfsv1.MutationKind_WRITE || m.Kind == dfsv1.MutationKind_ZERO {
@@ -90,12 +90,12 @@ func outcomeOf(err error) metacache.Outcome {
 
 // frame is a write of up to FrameSize bytes to one chunk.
 type frame struct {
-	index  int64
-	m      chunkio.Mutation // without Data
-	flight *pending.Flight  // nil without write-back
-	waits  context.Context  // bounds the wait for a write-back frame
-	w      *chunkio.Writer
-	p      *chunkio.Pending
+	index int64
+	m     chunkio.Mutation // without Data
+	write *pending.Write   // nil without write-back
+	waits context.Context  // bounds the wait for a write-back frame
+	w     *chunkio.Writer
+	p     *chunkio.Pending
 }
 
 // newFrame returns a frame that writes data at off in the chunk at index.
@@ -114,7 +114,7 @@ func (f *File) copied(p []byte) mem.Buffer {
 func (f *File) send(ctx context.Context, fr *frame, data mem.Buffer) (err error) {
 	m := fr.m
 	m.Data = mem.BufferSlice{data}
-	fr.p, err = f.start(ctx, fr.w, m, fr.flight)
+	fr.p, err = f.start(ctx, fr.w, m, fr.write)
 	return err
 }
 

@@ -102,7 +102,7 @@ func (f *File) move(m *pending.Move, moved func()) {
 		f.learnLimit(m.Limit)
 	}
 	f.gotChunk(waited, 0, chunk, 1)
-	if m.Flight == nil {
+	if m.HeldWrite == nil {
 		moved()
 		return
 	}
@@ -113,7 +113,7 @@ func (f *File) move(m *pending.Move, moved func()) {
 		_, err = f.addChunk(ctx, 0)
 	}
 	if stays || err != nil {
-		m.Flight.Finish(err)
+		m.HeldWrite.Finish(err)
 		moved()
 		return
 	}
@@ -122,12 +122,12 @@ func (f *File) move(m *pending.Move, moved func()) {
 	f.writtenLocked()
 	f.mu.Unlock()
 	fr := newFrame(w, 0, 0, m.Held)
-	if fr.flight, fr.waits = m.Flight, context.Background(); m.UseFileDelegation() {
-		fr.m.Guard = m.Flight
+	if fr.write, fr.waits = m.HeldWrite, context.Background(); m.UseFileDelegation() {
+		fr.m.Guard = m.HeldWrite
 	}
 	err = f.send(ctx, fr, mem.SliceBuffer(m.Held))
 	if moved(); err != nil {
-		m.Flight.Finish(err)
+		m.HeldWrite.Finish(err)
 		return
 	}
 	f.finish(fr, m.Held)

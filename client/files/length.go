@@ -41,11 +41,11 @@ func (f *File) beginRecord(ctx context.Context, last bool) (modified, needed boo
 	return modified, true, nil
 }
 
-// endRecord ends what beginRecord began. again marks the writes as still unrecorded.
-func (f *File) endRecord(again bool) {
+// endRecord ends what beginRecord began. unrecorded says that the writes are still unrecorded.
+func (f *File) endRecord(unrecorded bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.modified = f.modified || again
+	f.modified = f.modified || unrecorded
 	close(f.recording)
 	f.recording, f.wasModified = nil, false
 }
@@ -108,7 +108,7 @@ func (f *File) recordWriteBack(ctx context.Context, at time.Time) bool {
 		return false
 	}
 	r := f.denseCommit(at)
-	if r == nil || !f.pending.Record(ctx, f.Caller, r, func(closed bool) { f.recordAgain(at, closed) }) {
+	if r == nil || !f.pending.Record(ctx, f.Caller, r, func(closed bool) { f.recordFallback(at, closed) }) {
 		return false
 	}
 	f.mu.Lock()
@@ -142,10 +142,10 @@ func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
 	return r
 }
 
-// recordAgain records the length synchronously after the leader has refused a write-back record,
+// recordFallback records the length synchronously after the leader has refused a write-back record,
 // because the chunk got a new version or the delegation under which the file was created ended. If
-// the handle is closed, recordAgain then reports the close.
-func (f *File) recordAgain(at time.Time, closed bool) {
+// the handle is closed, recordFallback then reports the close.
+func (f *File) recordFallback(at time.Time, closed bool) {
 	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
 	defer cancel()
 	err := f.commitLength(ctx, lastCommit{modified: true, at: at})
@@ -214,7 +214,7 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 	if err != nil && r != nil && masters.Refused(err) {
 		// Nothing was applied. Retry without the rename, to find out whether that was the cause.
 		c.rename = nil
-		if again := f.commitLength(ctx, c); again == nil {
+		if retryErr := f.commitLength(ctx, c); retryErr == nil {
 			refusal, err = err, nil
 		}
 	}

@@ -76,8 +76,8 @@ func (f *File) Borrow(ctx context.Context, p []byte, off int64, loan *Loan) (int
 	whole := len(p)
 	p = p[:min(int64(whole), dfs.MaxFileLength-off)]
 	for range maxReattempts {
-		n, again, err := f.readOnce(ctx, p, off, loan)
-		if again {
+		n, restart, err := f.readOnce(ctx, p, off, loan)
+		if restart {
 			continue
 		}
 		if err == nil && n < whole {
@@ -88,9 +88,9 @@ func (f *File) Borrow(ctx context.Context, p []byte, off int64, loan *Loan) (int
 	return 0, dfserr.Errorf(dfserr.ErrBusy, "the file's layout keeps changing during the operation")
 }
 
-// readOnce reads p, or the part of it before the end of the file. again asks for a restart, because
+// readOnce reads p, or the part of it before the end of the file. restart is set if the read must start over, because
 // the file has become inline or was truncated.
-func (f *File) readOnce(ctx context.Context, p []byte, off int64, loan *Loan) (n int, again bool, err error) {
+func (f *File) readOnce(ctx context.Context, p []byte, off int64, loan *Loan) (n int, restart bool, err error) {
 	if f.isInline() {
 		if data, length, ok := f.pending.Bytes(); ok {
 			return CopyInline(p, off, data, length), false, nil

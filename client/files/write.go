@@ -148,32 +148,32 @@ func (f *File) writeBackChunks(ctx context.Context, p []byte, off int64) (int, e
 }
 
 // sendWriteBack sends one part of a write, if write-back is permitted. After an error, nothing was
-// sent. If the delegation is not confirmed after the send, it returns the flight as awaited.
+// sent. If the delegation is not confirmed after the send, it returns the Write as awaited.
 // Retries of that write stop when ctx ends, or, if ctx is canceled (the variable), when the client
 // closes.
-func (f *File) sendWriteBack(ctx context.Context, w *chunkio.Writer, q part) (sent bool, awaited *pending.Flight, err error) {
+func (f *File) sendWriteBack(ctx context.Context, w *chunkio.Writer, q part) (sent bool, awaited *pending.Write, err error) {
 	from := q.index*f.chunkSize + q.off
-	fl, err := f.pending.Begin(ctx, from, from+int64(len(q.dst)), f.t.Chunks.WriteWindow())
-	if fl == nil {
+	write, err := f.pending.Begin(ctx, from, from+int64(len(q.dst)), f.t.Chunks.WriteWindow())
+	if write == nil {
 		return false, nil, err
 	}
 	data := f.copied(q.dst)
 	fr := newFrame(w, q.index, q.off, data.ReadOnlyData())
-	fr.flight, fr.m.Gather = fl, true
+	fr.write, fr.m.Gather = write, true
 	data.Ref() // kept in case the frame must be resent to another chunk
 	if err := f.send(ctx, fr, data); err != nil {
 		data.Free()
-		fl.Finish(nil) // it was never sent
+		write.Finish(nil) // it was never sent
 		return false, nil, err
 	}
-	fr.p.Guard(fl)
-	if fl.Accept() {
-		fr.waits, fr.m.Guard = context.Background(), fl // the Writer's own timeout ends the wait
+	fr.p.Guard(write)
+	if write.Accept() {
+		fr.waits, fr.m.Guard = context.Background(), write // the Writer's own timeout ends the wait
 		f.mu.Lock()
 		f.writtenLocked()
 		f.mu.Unlock()
 	} else {
-		awaited, fr.waits, fr.m.Guard = fl, ctx, locks.Guard(ctx)
+		awaited, fr.waits, fr.m.Guard = write, ctx, locks.Guard(ctx)
 		if ctx == canceled {
 			fr.waits = f.t.Tasks.Life
 		}
@@ -187,13 +187,13 @@ func (f *File) sendWriteBack(ctx context.Context, w *chunkio.Writer, q part) (se
 	return true, awaited, nil
 }
 
-// finish waits for a write-back frame, and ends its flight.
+// finish waits for a write-back frame, and ends its Write.
 func (f *File) finish(fr *frame, data []byte) {
 	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
 	defer cancel()
 	err := f.follow(ctx, fr, data)
 	f.outdated()
-	fr.flight.Finish(err)
+	fr.write.Finish(err)
 }
 
 // canceled is a context that has already ended. It makes a call fail instead of blocking.
@@ -226,7 +226,7 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	f.outdated()
 	defer f.outdated()
 	f.t.Contents.Writing(f.id, f, off)
-	var awaited *pending.Flight
+	var awaited *pending.Write
 	if inline {
 		_, taken = f.pending.WriteInline(canceled, f.Caller, p, off, false)
 	} else {

@@ -9,8 +9,8 @@ import (
 
 // With Config.AsyncClose, the close of a new private file returns before the cluster has the file
 // (docs/design/delegations.md). If writes are in flight, the rest of the close runs in the
-// background, as a Flight without bytes. Every barrier that waits for the file's writes therefore
-// waits for its close too. That flight holds the delegation on the file's directory, so no other
+// background, as a Write without bytes. Every barrier that waits for the file's writes therefore
+// waits for its close too. That Write holds the delegation on the file's directory, so no other
 // session finds the file before its length and modification time are committed.
 
 const (
@@ -31,8 +31,8 @@ type asyncCloses struct {
 
 // Close is the part of a close that runs in the background.
 type Close struct {
-	flight *Flight
-	after  []*Flight // the file's earlier writes and closes
+	write *Write
+	after []*Write // the file's earlier writes and closes
 }
 
 // BeginClose reports whether a close of the file may return early. It also returns a Close if
@@ -45,19 +45,19 @@ func (f *File) BeginClose() (c *Close, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	home := l.homeLocked(f.inode)
-	if f.creation == nil || !l.usableLocked(home) || len(f.flights) > 0 && l.closes.running >= closesMax {
+	if f.creation == nil || !l.usableLocked(home) || len(f.inFlight) > 0 && l.closes.running >= closesMax {
 		return nil, false
 	}
 	f.closedEarly, l.closes.seq = true, l.seq
-	if len(f.flights) == 0 {
+	if len(f.inFlight) == 0 {
 		return nil, true
 	}
 	c = &Close{}
-	for fl := range f.flights {
-		c.after = append(c.after, fl)
+	for w := range f.inFlight {
+		c.after = append(c.after, w)
 	}
-	c.flight = f.flightLocked(0, 0, home)
-	c.flight.closes, c.flight.awaited = true, true
+	c.write = f.beginWriteLocked(0, 0, home)
+	c.write.closes, c.write.awaited = true, true
 	l.closes.running++
 	return c, true
 }
@@ -67,14 +67,14 @@ func (c *Close) Wait(ctx context.Context) error { return awaitDone(ctx, c.after)
 
 // Finish ends the close. err is the error that it would have returned if it had waited.
 func (c *Close) Finish(err error) {
-	f, l := c.flight.f, c.flight.f.l
+	f, l := c.write.f, c.write.f.l
 	if err != nil {
 		l.loseClosed(f, err)
 	}
 	l.mu.Lock()
 	l.closes.running--
 	l.mu.Unlock()
-	c.flight.Finish(err)
+	c.write.Finish(err)
 }
 
 // awaitCloses waits for the closes that run in the background.
@@ -82,7 +82,7 @@ func (l *Log) awaitCloses(ctx context.Context) error {
 	if !l.cfg.AsyncClose {
 		return nil
 	}
-	return l.awaitFlights(ctx, slices.DeleteFunc(l.flightsOf(nil), func(fl *Flight) bool { return !fl.closes }))
+	return l.awaitWrites(ctx, slices.DeleteFunc(l.writesOf(nil), func(w *Write) bool { return !w.closes }))
 }
 
 // loseClosed records that some of a file is lost, if its close has returned early. No handle may be

@@ -35,18 +35,18 @@ const (
 
 // change is one uncommitted write-back change.
 type change struct {
-	seq         uint64
-	msg         *dfsv1.NameChange
-	delegations []*delegation    // that it needs
-	inodes      []dfs.InodeID    // that it changes
-	asks        []dfs.InodeID    // files in the first directory; the leader is asked which of them are unused
-	attr        metacache.Attr   // of inodes[0], after the change
-	chunk       *dfsv1.MadeChunk // first chunk of the file that it creates, or nil; valid after the commit
+	seq          uint64
+	msg          *dfsv1.NameChange
+	delegations  []*delegation    // that it needs
+	inodes       []dfs.InodeID    // that it changes
+	usageQueries []dfs.InodeID    // files in the first directory; the leader is asked which of them are unused
+	attr         metacache.Attr   // of inodes[0], after the change
+	chunk        *dfsv1.MadeChunk // first chunk of the file that it creates, or nil; valid after the commit
 
-	file   *File             // the file that it creates or writes, or nil
-	handle uint64            // the handle that creates the file or records its length
-	closed bool              // that handle is closed
-	again  func(closed bool) // fallback that records the length if the leader refuses the change
+	file     *File             // the file that it creates or writes, or nil
+	handle   uint64            // the handle that creates the file or records its length
+	closed   bool              // that handle is closed
+	fallback func(closed bool) // fallback that records the length if the leader refuses the change
 
 	queuedAt time.Time
 	urgent   bool // it never waits for longDelay
@@ -163,9 +163,9 @@ func (l *Log) batchLocked() (req *dfsv1.ChangeNamesRequest, batch, sent []*chang
 		}
 		sent = append(sent, ch)
 		l.carryLocked(req, ch)
-		for _, inode := range ch.asks[:min(len(ch.asks), dfs.FilesAsked-len(req.GetFiles()))] {
+		for _, inode := range ch.usageQueries[:min(len(ch.usageQueries), dfs.FilesAsked-len(req.GetFiles()))] {
 			req.Files = append(req.Files, uint64(inode))
-			l.asked[inode] = ch.delegations[0]
+			l.queried[inode] = ch.delegations[0]
 		}
 	}
 	l.queue, l.committing = l.queue[len(batch):], batch
@@ -271,14 +271,14 @@ func (l *Log) lose(ch *change, err error) {
 	l.mu.Lock()
 	awaited, closed := ch.awaited, ch.closed
 	ch.lost = err
-	if ch.again == nil && !awaited && len(l.lost) < changesMax {
+	if ch.fallback == nil && !awaited && len(l.lost) < changesMax {
 		for _, r := range ch.delegations {
 			l.lost[r.inode] = err
 		}
 	}
 	l.mu.Unlock()
-	if ch.again != nil {
-		l.cfg.Tasks.Go(func() { ch.again(closed) })
+	if ch.fallback != nil {
+		l.cfg.Tasks.Go(func() { ch.fallback(closed) })
 		return
 	}
 	if !awaited {
@@ -309,14 +309,14 @@ func (l *Log) endBatch(s *masters.Session, batch []*change, sentAt time.Time, re
 		l.doneSeq = ch.seq
 	}
 	for _, f := range reply.GetUnused() {
-		l.unusedLocked(dfs.InodeID(f), l.asked[dfs.InodeID(f)])
+		l.unusedLocked(dfs.InodeID(f), l.queried[dfs.InodeID(f)])
 	}
 	if len(reply.GetUnused()) == 0 {
-		for _, r := range l.asked {
-			r.asks = 0
+		for _, r := range l.queried {
+			r.queryLimit = 0
 		}
 	}
-	clear(l.asked)
+	clear(l.queried)
 	present := l.cfg.Masters.Session() == s // otherwise the reply's grants have ended, or are about to (Lose)
 	if present {
 		l.dirs, l.oldDirs = l.dirs || reply.GetDirs(), l.oldDirs || reply.GetOldDirs()

@@ -27,12 +27,12 @@ type delegation struct {
 	gen      uint64 // the Tree generation in which it is confirmed
 	state    state
 	recalled bool // the leader waits for it; it is returned once nothing is pending
-	pending  int  // changes and flights under it
+	pending  int  // changes and writes in flight under it
 
-	dir   bool
-	made  *change // the change that created the directory; nil if the leader granted this
-	below int     // number of ancestors that write-back created, too
-	asks  int     // how many of its files the latest request asked the leader about
+	dir        bool
+	made       *change // the change that created the directory; nil if the leader granted this
+	below      int     // number of ancestors that write-back created, too
+	queryLimit int     // how many of its files the latest request asked the leader about
 }
 
 func (r *delegation) message() *dfsv1.BehindRight {
@@ -109,7 +109,7 @@ func (l *Log) endLocked(r *delegation) {
 	}
 }
 
-// releaseLocked records that one change or flight under these delegations has ended.
+// releaseLocked records that one change or write under these delegations has ended.
 func (l *Log) releaseLocked(delegations ...*delegation) {
 	for _, r := range delegations {
 		if r.pending--; r.state != active {

@@ -75,13 +75,13 @@ func (b *bench) end(inode, number uint64) {
 	b.RecallDelegations([]*dfsv1.BehindRight{{Inode: inode, Number: number}})
 }
 
-// beginWrite begins a flight. It returns nil if write-back is not permitted.
-func beginWrite(t *testing.T, f *File) *Flight {
-	fl, err := f.Begin(t.Context(), 0, 1, 0)
+// beginWrite begins a write. It returns nil if write-back is not permitted.
+func beginWrite(t *testing.T, f *File) *Write {
+	w, err := f.Begin(t.Context(), 0, 1, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return fl
+	return w
 }
 
 // Delegations that one command has granted, for files created together, share a number. A new
@@ -90,25 +90,25 @@ func beginWrite(t *testing.T, f *File) *Flight {
 func TestDelegationsWithOneNumber(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBench()
-		var flights []*Flight
+		var writes []*Write
 		for id := dfs.InodeID(1); id <= 3; id++ {
 			f := b.open(id)
 			b.grant(f, 7)
-			flights = append(flights, beginWrite(t, f), beginWrite(t, f))
+			writes = append(writes, beginWrite(t, f), beginWrite(t, f))
 		}
 		inUse := b.begin()
 		slices.SortFunc(inUse, func(a, b *dfsv1.BehindRight) int { return int(a.GetInode()) - int(b.GetInode()) })
 		if len(inUse) != 3 || inUse[0].GetInode() != 1 || inUse[1].GetInode() != 2 || inUse[2].GetInode() != 3 {
 			t.Fatalf("asked about %v", inUse)
 		}
-		if _, err := flights[0].MaySend(); !errors.Is(err, dfserr.ErrBusy) {
+		if _, err := writes[0].MaySend(); !errors.Is(err, dfserr.ErrBusy) {
 			t.Errorf("before the answer: %v", err)
 		}
 		b.Resumed(b.boot.Now(), inUse, inUse[1:2])
-		for i, fl := range flights {
-			_, err := fl.MaySend()
-			if refused := i/2 == 1; refused != errors.Is(err, dfserr.ErrBehindLost) || refused != (fl.f.User.(*user).lost != nil) || !refused && err != nil {
-				t.Errorf("write %d may be sent: %v; its file was told %v", i, err, fl.f.User.(*user).lost)
+		for i, w := range writes {
+			_, err := w.MaySend()
+			if refused := i/2 == 1; refused != errors.Is(err, dfserr.ErrBehindLost) || refused != (w.f.User.(*user).lost != nil) || !refused && err != nil {
+				t.Errorf("write %d may be sent: %v; its file was told %v", i, err, w.f.User.(*user).lost)
 			}
 		}
 	})

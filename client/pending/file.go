@@ -23,7 +23,7 @@ type File struct {
 	writers    int         // handles that are open for writing
 	delegation *delegation // the newest one; nil before the first
 	askedAt    time.Time
-	flights    map[*Flight]struct{}
+	inFlight   map[*Write]struct{}
 	bytes      int64     // in flight
 	ampleUntil time.Time // until then, the chunkservers have free space for a wide window
 
@@ -125,7 +125,7 @@ func (f *File) Close() {
 }
 
 func (f *File) dropIdleLocked() {
-	if f.handles == 0 && len(f.flights) == 0 && f.l.files[f.inode] == f {
+	if f.handles == 0 && len(f.inFlight) == 0 && f.l.files[f.inode] == f {
 		delete(f.l.files, f.inode)
 		f.User.Gone()
 		f.l.cfg.Masters.Permits.Drop(f.inode)

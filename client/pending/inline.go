@@ -76,9 +76,9 @@ func (f *File) WriteInline(ctx context.Context, who *dfsv1.Caller, p []byte, off
 }
 
 // Record records the length and mtime of a file without holes by write-back. It returns false if
-// the caller must ask the leader. If the leader later refuses the change, the Log calls again,
+// the caller must ask the leader. If the leader later refuses the change, the Log calls fallback,
 // passing whether the handle has been closed.
-func (f *File) Record(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CommitLengthRequest, again func(closed bool)) bool {
+func (f *File) Record(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CommitLengthRequest, fallback func(closed bool)) bool {
 	return nil != f.l.changePrivate(ctx, who, f.inode, func(e *edit) *change {
 		n, _, err := e.Inode(f.inode)
 		if err != nil || n.Holes != 0 || f.l.uncommittedLocked(f.recording) {
@@ -86,7 +86,7 @@ func (f *File) Record(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CommitLen
 		}
 		n.Mtime, n.Ctime, n.Version = r.GetModifiedNs(), max(n.Ctime, r.GetModifiedNs()), e.env(f.inode).Index
 		e.SetInode(f.inode, n)
-		f.recording = &change{file: f, handle: r.GetHandle(), again: again, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Commit{Commit: r}}}
+		f.recording = &change{file: f, handle: r.GetHandle(), fallback: fallback, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Commit{Commit: r}}}
 		return f.recording
 	})
 }
@@ -95,8 +95,8 @@ func (f *File) Record(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CommitLen
 // uncommitted. The leader creates the file and the chunk together, and the queued inline writes are
 // never sent.
 type Move struct {
-	Held   []byte  // the bytes to write to the chunk; may grow until Chunk returns
-	Flight *Flight // the write of Held; nil if there is nothing to write
+	Held      []byte // the bytes to write to the chunk; may grow until Chunk returns
+	HeldWrite *Write // the write of Held; nil if there is nothing to write
 
 	Limit *dfsv1.WriteLimit // that of the chunk, once Chunk has returned one
 
@@ -141,7 +141,7 @@ func (f *File) Move(writeBack bool, p []byte, off int64) *Move {
 			ch.void = true
 		}
 		m.Held = overlaid(data, p, off)
-		m.Flight = f.flightLocked(0, int64(len(m.Held)), f.creation.delegations...)
+		m.HeldWrite = f.beginWriteLocked(0, int64(len(m.Held)), f.creation.delegations...)
 	}
 	if m.whole {
 		f.chunked()
@@ -168,7 +168,7 @@ func (f *File) takesWholeLocked() bool {
 // chunkservers' free space allow a small file.
 func (f *File) mayHoldLocked() bool {
 	l, now := f.l, time.Now()
-	return l.bytes+dfs.SmallMax <= flightsMax && now.Sub(l.freeSpaceAt) < freeSpaceTTL && !now.Before(l.noSpaceUntil) && l.usableLocked(l.homeLocked(f.inode))
+	return l.bytes+dfs.SmallMax <= inFlightMax && now.Sub(l.freeSpaceAt) < freeSpaceTTL && !now.Before(l.noSpaceUntil) && l.usableLocked(l.homeLocked(f.inode))
 }
 
 // Extend appends a write to Held if possible, and reports whether it did. tar, for example, writes
@@ -181,7 +181,7 @@ func (m *Move) Extend(p []byte, off int64) bool {
 	if !m.grows || off != int64(len(m.Held)) || off+n > dfs.SmallMax || !f.mayHoldLocked() {
 		return false
 	}
-	m.Held, m.Flight.to = append(m.Held, p...), off+n
+	m.Held, m.HeldWrite.to = append(m.Held, p...), off+n
 	f.bytes += n
 	l.bytes += n
 	l.cfg.Tree.Accepted(f.inode, off+n)
@@ -211,10 +211,10 @@ func (m *Move) Chunk(ctx context.Context) (*dfsv1.ChunkConfig, error) {
 	return made.GetChunk(), err
 }
 
-// UseFileDelegation moves the flight of Held to the file's delegation, and reports whether there is
-// one. From then on other sessions may find the file, and they wait for the flight.
+// UseFileDelegation moves the write of Held to the file's delegation, and reports whether there is
+// one. From then on other sessions may find the file, and they wait for the write.
 func (m *Move) UseFileDelegation() bool {
-	l, fl := m.f.l, m.Flight
+	l, w := m.f.l, m.HeldWrite
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r := m.f.delegation
@@ -222,7 +222,7 @@ func (m *Move) UseFileDelegation() bool {
 		return false
 	}
 	r.pending++
-	l.releaseLocked(fl.delegations...)
-	fl.delegations = []*delegation{r}
+	l.releaseLocked(w.delegations...)
+	w.delegations = []*delegation{r}
 	return true
 }

@@ -8,7 +8,7 @@
 // synchronously. A call waits for earlier write-back with [Log.Await].
 //
 // This package sends no chunk data. Package files does, and registers each write-back write here as
-// a [Flight].
+// a [Write].
 //
 // # Adding an operation by inode
 //
@@ -72,25 +72,25 @@ type Copies interface {
 // Log holds a client's delegations and pending write-back. It implements masters.Cache.
 type Log struct {
 	cfg         Config
-	flights     atomic.Int64  // writes in flight, in all files
+	inFlight    atomic.Int64  // writes in flight, in all files
 	uncommitted atomic.Int64  // changes not committed yet
 	hurry       chan struct{} // signals that a call waits for queued changes
 	closing     chan struct{} // signals that a close does
 
 	mu      sync.Mutex
-	changed chan struct{} // closed and replaced when flights end, or delegations are confirmed or lost
+	changed chan struct{} // closed and replaced when writes end, or delegations are confirmed or lost
 
 	delegations   map[dfs.InodeID][]*delegation // active, or with pending write-back; oldest first
 	grantRequests map[*grantRequest]struct{}
 	giveBack      func(*dfsv1.BehindRight) // returns a delegation on the latest stream
 
 	files        map[dfs.InodeID]*File       // open, or with writes in flight
-	flightSeq    uint64                      // number of the latest flight
+	writeSeq     uint64                      // number of the latest Write
 	bytes        int64                       // in flight
 	noSpaceUntil time.Time                   // write-back of chunk data is suspended until then
 	freeSpaceAt  time.Time                   // latest grant of a file delegation, which implies free space
 	homes        map[dfs.InodeID]home        // may include files whose delegation has ended
-	asked        map[dfs.InodeID]*delegation // files that the batch in committing asks the leader about
+	queried      map[dfs.InodeID]*delegation // files that the batch in committing asks the leader about
 	numbers      inodeNumbers
 	dirs         bool // the leader accepts write-back creation of directories
 	oldDirs      bool // it also accepts write-back removal of older directories
@@ -117,7 +117,7 @@ func New(cfg Config) *Log {
 		cfg: cfg, hurry: make(chan struct{}, 1), closing: make(chan struct{}, 1),
 		changed: make(chan struct{}), answer: make(chan struct{}),
 		delegations: map[dfs.InodeID][]*delegation{}, grantRequests: map[*grantRequest]struct{}{},
-		giveBack: func(*dfsv1.BehindRight) {}, files: map[dfs.InodeID]*File{}, homes: map[dfs.InodeID]home{}, asked: map[dfs.InodeID]*delegation{},
+		giveBack: func(*dfsv1.BehindRight) {}, files: map[dfs.InodeID]*File{}, homes: map[dfs.InodeID]home{}, queried: map[dfs.InodeID]*delegation{},
 		last: map[dfs.InodeID]uint64{}, lost: map[dfs.InodeID]error{}, closes: asyncCloses{unreported: map[dfs.InodeID]error{}},
 	}
 }
@@ -133,8 +133,8 @@ func (l *Log) Await(ctx context.Context, p masters.Barrier, inodes ...dfs.InodeI
 	if p != masters.Replicated && p.Includes(masters.Replicated) && l.uncommitted.Load() > 0 {
 		l.pinWrites(inodes)
 	}
-	if p.Includes(masters.Replicated) && l.flights.Load() > 0 {
-		if err := l.awaitFlights(ctx, l.flightsOf(inodes)); err != nil {
+	if p.Includes(masters.Replicated) && l.inFlight.Load() > 0 {
+		if err := l.awaitWrites(ctx, l.writesOf(inodes)); err != nil {
 			return err
 		}
 	}
@@ -161,7 +161,7 @@ func (l *Log) Await(ctx context.Context, p masters.Barrier, inodes ...dfs.InodeI
 }
 
 // pinWrites keeps the queued writes to some inodes, or to all if none is named, in the queue. Move
-// could otherwise turn them into a flight after Await has waited for the flights.
+// could otherwise turn them into a chunk write after Await has waited for those in flight.
 func (l *Log) pinWrites(inodes []dfs.InodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -191,13 +191,13 @@ func (l *Log) Status() Status {
 
 // Written returns the files with writes in flight.
 func (l *Log) Written() (files []dfs.InodeID) {
-	if l.flights.Load() == 0 {
+	if l.inFlight.Load() == 0 {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for inode, f := range l.files {
-		if len(f.flights) > 0 {
+		if len(f.inFlight) > 0 {
 			files = append(files, inode)
 		}
 	}

@@ -185,11 +185,11 @@ func (l *Log) unlinkWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.R
 		if !ok || l.cfg.Masters.Handles.HasUnreported(a.ID) { // the leader must know all handles before the file loses a name
 			return nil
 		}
-		awaited, asks := e.othersMaySee(&a)
+		awaited, usageQueries := e.othersMaySee(&a)
 		if namespace.Remove(e, e.env(a.ID, parent), namespace.Ref{Inode: parent}, r.GetName(), namespace.File) != nil {
 			return nil
 		}
-		return &change{awaited: awaited, asks: asks, inodes: []dfs.InodeID{a.ID, parent}, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Remove{Remove: r}}}
+		return &change{awaited: awaited, usageQueries: usageQueries, inodes: []dfs.InodeID{a.ID, parent}, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Remove{Remove: r}}}
 	})
 }
 
@@ -293,7 +293,7 @@ func (l *Log) renameWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.R
 		if _, taken, err := e.Dentry(to.Inode, r.GetNewName()); !ok || taken || err != nil || r.GetExchange() {
 			return nil
 		}
-		awaited, asks := e.othersMaySee(&a)
+		awaited, usageQueries := e.othersMaySee(&a)
 		if _, _, err := namespace.Rename(e, e.env(a.ID, dirs...), namespace.RenameArgs{
 			OldParent: from, OldName: r.GetOldName(), NewParent: to, NewName: r.GetNewName(), NoReplace: true,
 		}); err != nil {
@@ -306,7 +306,7 @@ func (l *Log) renameWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.R
 			delete(l.homes, a.ID)
 		}
 		return &change{
-			awaited: awaited, asks: asks, inodes: append([]dfs.InodeID{a.ID}, dirs...),
+			awaited: awaited, usageQueries: usageQueries, inodes: append([]dfs.InodeID{a.ID}, dirs...),
 			msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Rename{Rename: r}},
 		}
 	})

@@ -17,9 +17,9 @@ import (
 const (
 	// homesMax bounds the private and unused files that the client remembers.
 	homesMax = 1 << 16
-	// firstAsked is how many files of a directory the client first asks about, to find unused ones.
+	// firstQueried is how many files of a directory the client first asks about, to find unused ones.
 	// The number grows with each request, as long as the leader finds some.
-	firstAsked = 32
+	firstQueried = 32
 )
 
 // home is the delegation on the directory of a file that no other session uses, or can start to use
@@ -91,17 +91,17 @@ func (e *edit) isPrivate(inode dfs.InodeID) bool {
 }
 
 // othersMaySee reports whether other sessions may observe the link count and ctime of a file in the
-// first directory. If so, asks lists files of that directory to ask the leader about.
-func (e *edit) othersMaySee(a *metacache.Attr) (may bool, asks []dfs.InodeID) {
+// first directory. If so, usageQueries lists files of that directory to ask the leader about.
+func (e *edit) othersMaySee(a *metacache.Attr) (may bool, usageQueries []dfs.InodeID) {
 	r := e.delegations[0]
 	if h := e.l.homes[a.ID]; h.delegation == r && (!h.older || a.Nlink == 1) {
 		return false, nil
 	}
-	r.asks = min(max(4*r.asks, firstAsked), dfs.FilesAsked)
-	if asks = e.l.filesOfOthersLocked(e.tree, r.inode, r.asks); len(asks) == 0 {
-		r.asks = 0
+	r.queryLimit = min(max(4*r.queryLimit, firstQueried), dfs.FilesAsked)
+	if usageQueries = e.l.filesOfOthersLocked(e.tree, r.inode, r.queryLimit); len(usageQueries) == 0 {
+		r.queryLimit = 0
 	}
-	return true, asks
+	return true, usageQueries
 }
 
 // filesOfOthersLocked returns up to limit files in a directory that other sessions may be using.
@@ -117,7 +117,7 @@ func (l *Log) filesToAskFor(q *grantRequest) (files []uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cfg.Tree.Edit(q.gen, func(tree metacache.Edit[metacache.Attr]) {
-		for _, inode := range l.filesOfOthersLocked(tree, q.inode, firstAsked) {
+		for _, inode := range l.filesOfOthersLocked(tree, q.inode, firstQueried) {
 			files = append(files, uint64(inode))
 		}
 	})

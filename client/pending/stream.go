@@ -66,7 +66,7 @@ func (l *Log) Lose() {
 	}
 	var failed []*File
 	for _, f := range l.files {
-		if len(f.flights) > 0 {
+		if len(f.inFlight) > 0 {
 			failed = append(failed, f)
 		}
 	}
@@ -100,7 +100,7 @@ func (l *Log) Trusted(asked boottime.Instant) bool {
 func (l *Log) hasFileWriteBack() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.flights.Load() > 0 || slices.ContainsFunc(l.allLocked(), func(r *delegation) bool { return !r.dir })
+	return l.inFlight.Load() > 0 || slices.ContainsFunc(l.allLocked(), func(r *delegation) bool { return !r.dir })
 }
 
 // RecallDelegations implements masters.Cache.
@@ -129,7 +129,7 @@ func (l *Log) RecallDelegations(delegations []*dfsv1.BehindRight) {
 	}
 	l.mu.Unlock()
 	if len(files) > 0 {
-		hurry(l.flightsOf(files))
+		hurry(l.writesOf(files))
 	}
 }
 
@@ -158,7 +158,7 @@ func (l *Log) Accessed(list []*dfsv1.Access) {
 // UsedSince implements masters.Cache. Pending write-back counts as use, because the leader waits
 // for it only while the client renews its trust.
 func (l *Log) UsedSince(at boottime.Instant) bool {
-	return l.flights.Load() > 0 || l.uncommitted.Load() > 0 || l.cfg.Tree.UsedSince(at)
+	return l.inFlight.Load() > 0 || l.uncommitted.Load() > 0 || l.cfg.Tree.UsedSince(at)
 }
 
 // Permit implements masters.Cache.

@@ -18,18 +18,18 @@ import (
 // all writes sent under older ones. If the delegation is lost, the file's User is notified.
 
 const (
-	// flightsMax bounds the bytes in flight per client, and fileFlightsMax per file.
-	flightsMax     = 32 * dfs.MiB
-	fileFlightsMax = 8 * dfs.MiB
-	// wideFlightsMax replaces fileFlightsMax as far as the link needs it. The leader's margin of
+	// inFlightMax bounds the bytes in flight per client, and fileInFlightMax per file.
+	inFlightMax     = 32 * dfs.MiB
+	fileInFlightMax = 8 * dfs.MiB
+	// wideInFlightMax replaces fileInFlightMax as far as the link needs it. The leader's margin of
 	// free space grows by the same factor.
-	wideFlightsMax = 3 * fileFlightsMax
+	wideInFlightMax = 3 * fileInFlightMax
 	// fullPause is how long write-back is suspended after a chunkserver ran out of space.
 	fullPause = 30 * time.Second
 )
 
-// Flight is one write-back write in flight. It implements chunkio.Guard.
-type Flight struct {
+// Write is one write-back write in flight. It implements chunkio.Guard.
+type Write struct {
 	f           *File
 	number      uint64
 	from, to    int64         // in the file
@@ -52,16 +52,16 @@ func (f *File) AllowWideWindow() {
 
 // limitLocked returns how many bytes the file may have in flight on a link that needs window.
 func (f *File) limitLocked(window int64) int64 {
-	if window <= fileFlightsMax || !time.Now().Before(f.ampleUntil) {
-		return fileFlightsMax
+	if window <= fileInFlightMax || !time.Now().Before(f.ampleUntil) {
+		return fileInFlightMax
 	}
-	return min(window, wideFlightsMax)
+	return min(window, wideInFlightMax)
 }
 
 // Begin registers a write that is about to be sent, waiting until it fits the in-flight limits.
 // window is how many bytes fill the link. Begin returns nil if write-back is not permitted.
 // Otherwise the caller must call Finish.
-func (f *File) Begin(ctx context.Context, from, to, window int64) (*Flight, error) {
+func (f *File) Begin(ctx context.Context, from, to, window int64) (*Write, error) {
 	l := f.l
 	for {
 		l.mu.Lock()
@@ -69,9 +69,9 @@ func (f *File) Begin(ctx context.Context, from, to, window int64) (*Flight, erro
 			l.mu.Unlock()
 			return nil, nil
 		}
-		if n := to - from; f.bytes+n <= f.limitLocked(window) && l.bytes+n <= flightsMax {
+		if n := to - from; f.bytes+n <= f.limitLocked(window) && l.bytes+n <= inFlightMax {
 			defer l.mu.Unlock()
-			return f.flightLocked(from, to, f.delegation), nil
+			return f.beginWriteLocked(from, to, f.delegation), nil
 		}
 		wake := l.changed
 		l.mu.Unlock()
@@ -83,60 +83,60 @@ func (f *File) Begin(ctx context.Context, from, to, window int64) (*Flight, erro
 	}
 }
 
-func (f *File) flightLocked(from, to int64, delegations ...*delegation) *Flight {
+func (f *File) beginWriteLocked(from, to int64, delegations ...*delegation) *Write {
 	l := f.l
-	l.flightSeq++
-	fl := &Flight{f: f, number: l.flightSeq, from: from, to: to, delegations: delegations, done: make(chan struct{})}
+	l.writeSeq++
+	w := &Write{f: f, number: l.writeSeq, from: from, to: to, delegations: delegations, done: make(chan struct{})}
 	for _, r := range delegations {
 		r.pending++
 	}
-	if f.flights == nil {
-		f.flights = map[*Flight]struct{}{}
+	if f.inFlight == nil {
+		f.inFlight = map[*Write]struct{}{}
 	}
-	f.flights[fl] = struct{}{}
+	f.inFlight[w] = struct{}{}
 	f.bytes += to - from
 	l.bytes += to - from
-	l.flights.Add(1)
+	l.inFlight.Add(1)
 	l.cfg.Masters.WakeIfIdle() // see UsedSince
-	return fl
+	return w
 }
 
 // Sent records the mutation to hurry when a call waits for the write.
-func (fl *Flight) Sent(p *chunkio.Pending) { fl.sent.Store(p) }
+func (w *Write) Sent(p *chunkio.Pending) { w.sent.Store(p) }
 
 // Accept reports whether a sent write may return to the application, which requires that the
 // delegation is confirmed now, after the send. If so, Accept extends the cached length. If not, the
 // writer must wait for Outcome.
-func (fl *Flight) Accept() bool {
-	l := fl.f.l
+func (w *Write) Accept() bool {
+	l := w.f.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if fl.awaited = !l.confirmedLocked(fl.delegations[0]); fl.awaited {
+	if w.awaited = !l.confirmedLocked(w.delegations[0]); w.awaited {
 		return false
 	}
-	size, known := l.cfg.Tree.Accepted(fl.f.inode, fl.to)
-	fl.sparse = !known || size < fl.from
+	size, known := l.cfg.Tree.Accepted(w.f.inode, w.to)
+	w.sparse = !known || size < w.from
 	return true
 }
 
 // MaySend implements chunkio.Guard.
-func (fl *Flight) MaySend() (wake <-chan struct{}, err error) {
-	l := fl.f.l
+func (w *Write) MaySend() (wake <-chan struct{}, err error) {
+	l := w.f.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch r := fl.delegations[0]; {
+	switch r := w.delegations[0]; {
 	case r.state == lost:
 		return nil, errLost(r.inode)
 	case l.confirmedLocked(r):
 		return nil, nil
 	}
-	return l.changed, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the write delegation is unconfirmed", fl.f.inode)
+	return l.changed, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the write delegation is unconfirmed", w.f.inode)
 }
 
-// Finish ends a flight with its result.
-func (fl *Flight) Finish(err error) {
-	f, l := fl.f, fl.f.l
-	if err != nil && !fl.awaited { // before a waiting call proceeds
+// Finish ends a write with its result.
+func (w *Write) Finish(err error) {
+	f, l := w.f, w.f.l
+	if err != nil && !w.awaited { // before a waiting call proceeds
 		l.cfg.Tree.Drop(f.inode)
 		l.cfg.Copies.Forget(f.inode)
 		f.User.Lost(err)
@@ -146,68 +146,68 @@ func (fl *Flight) Finish(err error) {
 	if errors.Is(err, dfserr.ErrNoSpace) {
 		l.noSpaceUntil = time.Now().Add(fullPause)
 	}
-	delete(f.flights, fl)
-	f.bytes -= fl.to - fl.from
-	l.bytes -= fl.to - fl.from
-	l.flights.Add(-1)
-	fl.err = err
-	close(fl.done)
-	l.releaseLocked(fl.delegations...)
+	delete(f.inFlight, w)
+	f.bytes -= w.to - w.from
+	l.bytes -= w.to - w.from
+	l.inFlight.Add(-1)
+	w.err = err
+	close(w.done)
+	l.releaseLocked(w.delegations...)
 	f.dropIdleLocked()
 	l.broadcastLocked()
 }
 
-// Outcome waits for the flight to end, and returns its result.
-func (fl *Flight) Outcome(ctx context.Context) error {
+// Outcome waits for the write to end, and returns its result.
+func (w *Write) Outcome(ctx context.Context) error {
 	select {
-	case <-fl.done:
-		return fl.err
+	case <-w.done:
+		return w.err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// Order waits for the earlier flights that overlap the range of a new mutation. own is the
-// mutation's flight, or nil if it does not use write-back.
-func (f *File) Order(ctx context.Context, from, to int64, own *Flight) error {
-	if f.l.flights.Load() == 0 {
+// Order waits for the earlier writes in flight that overlap the range of a new mutation. own is the
+// mutation's Write, or nil if it does not use write-back.
+func (f *File) Order(ctx context.Context, from, to int64, own *Write) error {
+	if f.l.inFlight.Load() == 0 {
 		return nil
 	}
-	var before []*Flight
+	var before []*Write
 	f.l.mu.Lock()
-	for fl := range f.flights {
-		if (own == nil || fl.number < own.number) && fl.from < to && from < fl.to {
-			before = append(before, fl)
+	for w := range f.inFlight {
+		if (own == nil || w.number < own.number) && w.from < to && from < w.to {
+			before = append(before, w)
 		}
 	}
 	f.l.mu.Unlock()
-	return f.l.awaitFlights(ctx, before)
+	return f.l.awaitWrites(ctx, before)
 }
 
 // InFlight reports whether the file has writes in flight. With sparse, only those count that may
 // leave holes.
 func (f *File) InFlight(sparse bool) bool {
-	if f.l.flights.Load() == 0 {
+	if f.l.inFlight.Load() == 0 {
 		return false
 	}
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
-	for fl := range f.flights {
-		if !fl.closes && (fl.sparse || !sparse) {
+	for w := range f.inFlight {
+		if !w.closes && (w.sparse || !sparse) {
 			return true
 		}
 	}
 	return false
 }
 
-// flightsOf returns the flights of the given files, or of all files if none is given.
-func (l *Log) flightsOf(inodes []dfs.InodeID) (list []*Flight) {
+// writesOf returns the writes in flight of the given files, or of all files if none is given.
+func (l *Log) writesOf(inodes []dfs.InodeID) (list []*Write) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	add := func(f *File) {
 		if f != nil {
-			for fl := range f.flights {
-				list = append(list, fl)
+			for w := range f.inFlight {
+				list = append(list, w)
 			}
 		}
 	}
@@ -222,17 +222,17 @@ func (l *Log) flightsOf(inodes []dfs.InodeID) (list []*Flight) {
 	return list
 }
 
-// hurry sends flights that are being held back for batching.
-func hurry(list []*Flight) {
-	for _, fl := range list {
-		if p := fl.sent.Load(); p != nil {
+// hurry sends writes that are being held back for batching.
+func hurry(list []*Write) {
+	for _, w := range list {
+		if p := w.sent.Load(); p != nil {
 			p.Hurry()
 		}
 	}
 }
 
-// awaitFlights waits until the given flights have ended.
-func (l *Log) awaitFlights(ctx context.Context, list []*Flight) error {
+// awaitWrites waits until the given writes have ended.
+func (l *Log) awaitWrites(ctx context.Context, list []*Write) error {
 	if len(list) > 0 {
 		l.Hurry() // an uncommitted change may create their chunk
 	}
@@ -240,11 +240,11 @@ func (l *Log) awaitFlights(ctx context.Context, list []*Flight) error {
 	return awaitDone(ctx, list)
 }
 
-// awaitDone is awaitFlights without hurrying them.
-func awaitDone(ctx context.Context, list []*Flight) error {
-	for _, fl := range list {
+// awaitDone is awaitWrites without hurrying them.
+func awaitDone(ctx context.Context, list []*Write) error {
+	for _, w := range list {
 		select {
-		case <-fl.done:
+		case <-w.done:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
