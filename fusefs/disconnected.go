@@ -30,13 +30,13 @@ type lastKnown struct {
 // setPlaceholders sets the values for a mount that has not reached its cluster: no capacity, and a
 // root that is open to all users, because the master will check permissions. On an idmapped mount
 // the master does not, so the root is closed.
-func (s *lastKnown) setPlaceholders(mapped bool) {
+func (k *lastKnown) setPlaceholders(mapped bool) {
 	now, mode := time.Now().UnixNano(), uint32(0o777)
 	if mapped {
 		mode = 0o700
 	}
-	s.root.Store(&Attr{Inode: 1, Mode: syscall.S_IFDIR | mode, Nlink: 2, AtimeNS: now, MtimeNS: now, CtimeNS: now})
-	s.totals.Store(&Totals{})
+	k.root.Store(&Attr{Inode: 1, Mode: syscall.S_IFDIR | mode, Nlink: 2, AtimeNS: now, MtimeNS: now, CtimeNS: now})
+	k.totals.Store(&Totals{})
 }
 
 // refreshLastKnown fetches these values, in case the masters become unavailable before the first

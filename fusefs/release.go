@@ -44,12 +44,12 @@ func inBackground(r fuse.Request) bool {
 }
 
 // marked records that a reader has read a mark.
-func (c *releaseTracker) marked(r *fuse.NotifyReply) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if read := c.marks[r.ID]; read != nil {
+func (t *releaseTracker) marked(r *fuse.NotifyReply) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if read := t.marks[r.ID]; read != nil {
 		close(read)
-		delete(c.marks, r.ID)
+		delete(t.marks, r.ID)
 	}
 	(&fuse.NotifyRetrieval{}).Finish(r) // returns the request's buffer
 }

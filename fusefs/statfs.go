@@ -39,18 +39,18 @@ func (s *Server) usageAt(ctx context.Context, who client.Caller, inode dfs.Inode
 }
 
 // usage returns the last known usage. Only the root's includes a quota.
-func (s *lastKnown) usage(root bool) *usage {
-	u := &usage{Totals: *s.totals.Load()}
+func (k *lastKnown) usage(root bool) *usage {
+	u := &usage{Totals: *k.totals.Load()}
 	if root {
-		u.quota = s.rootQuota.Load()
+		u.quota = k.rootQuota.Load()
 	}
 	return u
 }
 
-func (s *lastKnown) setUsage(u usage, root bool) {
-	s.totals.Store(&u.Totals)
+func (k *lastKnown) setUsage(u usage, root bool) {
+	k.totals.Store(&u.Totals)
 	if root {
-		s.rootQuota.Store(u.quota)
+		k.rootQuota.Store(u.quota)
 	}
 }
 

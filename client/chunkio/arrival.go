@@ -82,13 +82,13 @@ func (x *IO) await(ctx context.Context, r Replica, s *server, n int64) (context.
 	}
 }
 
-func (p *readTimer) look() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	wait := p.answer.x.cfg.AckTimeout
-	if p.answer.look() >= arrivalLeast {
-		p.timer.Reset(wait)
+func (t *readTimer) look() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	wait := t.answer.x.cfg.AckTimeout
+	if t.answer.look() >= arrivalLeast {
+		t.timer.Reset(wait)
 		return
 	}
-	p.end(dfserr.Errorf(errOverdue, "%s has sent nothing for %v", p.answer.r.Addr, wait))
+	t.end(dfserr.Errorf(errOverdue, "%s has sent nothing for %v", t.answer.r.Addr, wait))
 }

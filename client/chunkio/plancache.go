@@ -57,17 +57,17 @@ type planCache struct {
 
 // find returns a stretch's plan for a data version, or nil. If due is true, the caller must fetch
 // the plan and then call keep or drop.
-func (t *planCache) find(key stretchKey, dataVersion uint64) (p *plan, due bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	s := t.m.Use(key)
+func (c *planCache) find(key stretchKey, dataVersion uint64) (p *plan, due bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.m.Use(key)
 	if s == nil {
 		s = &stretch{key: key, dataVersion: dataVersion}
-		t.m.Put(key, s)
-		t.shrinkLocked()
+		c.m.Put(key, s)
+		c.shrinkLocked()
 	}
 	if s.dataVersion != dataVersion {
-		t.bytes -= s.p.memory()
+		c.bytes -= s.p.memory()
 		s.dataVersion, s.reads, s.p = dataVersion, 0, nil
 	}
 	if s.p != nil {
@@ -78,43 +78,43 @@ func (t *planCache) find(key stretchKey, dataVersion uint64) (p *plan, due bool)
 }
 
 // keep stores a plan that was requested after the caller read the data version.
-func (t *planCache) keep(key stretchKey, dataVersion uint64, p *plan) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if s := t.m.Peek(key); s != nil && s.dataVersion == dataVersion {
-		t.bytes += p.memory() - s.p.memory()
+func (c *planCache) keep(key stretchKey, dataVersion uint64, p *plan) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.m.Peek(key); s != nil && s.dataVersion == dataVersion {
+		c.bytes += p.memory() - s.p.memory()
 		s.p = p
-		t.shrinkLocked()
+		c.shrinkLocked()
 	}
 }
 
 // drop forgets a stretch.
-func (t *planCache) drop(key stretchKey) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if s := t.m.Peek(key); s != nil {
-		t.dropLocked(s)
+func (c *planCache) drop(key stretchKey) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.m.Peek(key); s != nil {
+		c.dropLocked(s)
 	}
 }
 
-func (t *planCache) dropLocked(s *stretch) {
-	t.m.Delete(s.key)
-	t.bytes -= s.p.memory()
+func (c *planCache) dropLocked(s *stretch) {
+	c.m.Delete(s.key)
+	c.bytes -= s.p.memory()
 }
 
 // shrinkLocked evicts the least recently used stretches beyond the limits.
-func (t *planCache) shrinkLocked() {
-	for t.m.Len() > maxStretches || t.bytes > maxPlanBytes {
-		t.dropLocked(t.m.Oldest())
+func (c *planCache) shrinkLocked() {
+	for c.m.Len() > maxStretches || c.bytes > maxPlanBytes {
+		c.dropLocked(c.m.Oldest())
 	}
 }
 
 // clear forgets everything.
-func (t *planCache) clear() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.m.Clear()
-	t.bytes = 0
+func (c *planCache) clear() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.m.Clear()
+	c.bytes = 0
 }
 
 // memory returns a plan's approximate size in bytes.

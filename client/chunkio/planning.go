@@ -44,16 +44,16 @@ type planner struct {
 
 // get returns a plan that covers off and, unless the chunk ends or the plan would be too long, n
 // bytes from there.
-func (t *planner) get(ctx context.Context, l *Location, r Replica, s *server, off, n int64) (*plan, error) {
+func (pl *planner) get(ctx context.Context, l *Location, r Replica, s *server, off, n int64) (*plan, error) {
 	key, n := planKey{r, l.Chunk, l.Version, l.AsOf}, min(n, dfs.MaxPlan)
-	t.mu.Lock()
-	g := t.m[key]
+	pl.mu.Lock()
+	g := pl.m[key]
 	if g == nil {
 		g = &planning{done: make(chan struct{})}
-		t.m[key] = g
-		t.mu.Unlock()
-		p, err := t.x.plan(ctx, l, r, s, off, n)
-		t.finished(key, g)
+		pl.m[key] = g
+		pl.mu.Unlock()
+		p, err := pl.x.plan(ctx, l, r, s, off, n)
+		pl.finished(key, g)
 		return p, err
 	}
 	b := g.next
@@ -63,41 +63,41 @@ func (t *planner) get(ctx context.Context, l *Location, r Replica, s *server, of
 		b = &planBatch{from: off, to: off + n, ready: make(chan struct{})}
 		g.next = b
 	case max(b.to, off+n)-min(b.from, off) > dfs.MaxPlan: // too far from the others
-		t.mu.Unlock()
-		return t.x.plan(ctx, l, r, s, off, n)
+		pl.mu.Unlock()
+		return pl.x.plan(ctx, l, r, s, off, n)
 	default:
 		b.from, b.to = min(b.from, off), max(b.to, off+n)
 	}
-	t.mu.Unlock()
+	pl.mu.Unlock()
 	if lead {
-		t.lead(ctx, l, key, g, b, s)
+		pl.lead(ctx, l, key, g, b, s)
 	}
 	<-b.ready // bounded by the timeouts of this plan and the previous one
 	if b.err == nil && off >= b.p.off+b.p.len && b.p.off+b.p.len < b.p.chunkLength {
-		return t.x.plan(ctx, l, r, s, off, n) // the shared plan reached its size limit before this read's range
+		return pl.x.plan(ctx, l, r, s, off, n) // the shared plan reached its size limit before this read's range
 	}
 	return b.p, b.err
 }
 
 // lead requests a batch's plan once the previous request has ended. It ignores the cancellation of
 // its own read, because other reads depend on the plan.
-func (t *planner) lead(ctx context.Context, l *Location, key planKey, g *planning, b *planBatch, s *server) {
+func (pl *planner) lead(ctx context.Context, l *Location, key planKey, g *planning, b *planBatch, s *server) {
 	<-g.done
-	t.mu.Lock()
+	pl.mu.Lock()
 	g = &planning{done: make(chan struct{})} // later reads wait for another batch
-	t.m[key] = g
-	t.mu.Unlock()
-	b.p, b.err = t.x.plan(context.WithoutCancel(ctx), l, key.replica, s, b.from, b.to-b.from)
-	t.finished(key, g)
+	pl.m[key] = g
+	pl.mu.Unlock()
+	b.p, b.err = pl.x.plan(context.WithoutCancel(ctx), l, key.replica, s, b.from, b.to-b.from)
+	pl.finished(key, g)
 	close(b.ready)
 }
 
 // finished releases the next batch, or drops the replica's entry if there is none.
-func (t *planner) finished(key planKey, g *planning) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (pl *planner) finished(key planKey, g *planning) {
+	pl.mu.Lock()
+	defer pl.mu.Unlock()
 	if g.next == nil {
-		delete(t.m, key)
+		delete(pl.m, key)
 	}
 	close(g.done)
 }

@@ -117,22 +117,22 @@ type primaryMonitor struct {
 
 // replaced reports whether the primary seems to have stopped and the chunk now has another
 // configuration. It may block on the leader.
-func (c *primaryMonitor) replaced(ctx context.Context, l Location, primary dfs.ServerID) bool {
-	if !c.x.detector.Stopped(primary) || time.Now().Before(c.at) {
+func (m *primaryMonitor) replaced(ctx context.Context, l Location, primary dfs.ServerID) bool {
+	if !m.x.detector.Stopped(primary) || time.Now().Before(m.at) {
 		return false
 	}
-	err := c.x.src.Report(ctx, l, Failure{Server: primary, Reason: "not responding"})
+	err := m.x.src.Report(ctx, l, Failure{Server: primary, Reason: "not responding"})
 	if err == nil {
 		var next Location
-		if next, err = c.x.src.Locate(ctx, l, true); isWriteDenied(err) {
-			next, err = c.x.src.Locate(ctx, l, false)
+		if next, err = m.x.src.Locate(ctx, l, true); isWriteDenied(err) {
+			next, err = m.x.src.Locate(ctx, l, false)
 		}
 		if err == nil && next.Version != l.Version {
 			return true
 		}
 	}
-	c.pause = min(max(2*c.pause, time.Second), 8*time.Second)
-	c.at = time.Now().Add(c.pause)
+	m.pause = min(max(2*m.pause, time.Second), 8*time.Second)
+	m.at = time.Now().Add(m.pause)
 	return errors.Is(err, dfserr.ErrNotExist)
 }
 

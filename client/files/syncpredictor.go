@@ -12,19 +12,19 @@ type syncPredictor struct {
 const pairsToPredict = 2
 
 // wrote records a frame, and reports whether a Sync is predicted after it.
-func (h *syncPredictor) wrote() bool {
-	if h.writes++; h.writes > 1 {
-		h.pairs = 0
+func (p *syncPredictor) wrote() bool {
+	if p.writes++; p.writes > 1 {
+		p.pairs = 0
 	}
-	return h.pairs >= pairsToPredict
+	return p.pairs >= pairsToPredict
 }
 
 // synced records a Sync.
-func (h *syncPredictor) synced() {
-	if h.writes == 1 {
-		h.pairs++
+func (p *syncPredictor) synced() {
+	if p.writes == 1 {
+		p.pairs++
 	}
-	h.writes = 0
+	p.writes = 0
 }
 
 // toSync records that a frame is about to be sent, and reports whether the replicas should sync it

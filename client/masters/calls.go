@@ -150,29 +150,29 @@ type callConn struct {
 }
 
 // Invoke makes a unary call.
-func (l callConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
-	limited := l.m.Permits.needed()
+func (c callConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	limited := c.m.Permits.needed()
 	if limited {
-		l.m.Permits.attach(req)
+		c.m.Permits.attach(req)
 	}
-	t, err := l.m.Snapshots.translate(ctx, req)
+	t, err := c.m.Snapshots.translate(ctx, req)
 	if err != nil {
 		return err
 	}
-	if err := l.ClientConnInterface.Invoke(ctx, method, t.req, reply, opts...); err != nil {
+	if err := c.ClientConnInterface.Invoke(ctx, method, t.req, reply, opts...); err != nil {
 		t.failed(err)
 		return err
 	}
 	t.answered(reply)
 	if r, ok := reply.(interface{ GetIndex() uint64 }); ok {
-		l.m.observe(r.GetIndex())
+		c.m.observe(r.GetIndex())
 	}
 	if r, ok := reply.(interface{ GetClusterId() uint64 }); ok {
-		l.m.cluster.CompareAndSwap(0, r.GetClusterId())
+		c.m.cluster.CompareAndSwap(0, r.GetClusterId())
 	}
-	l.m.learn(reply)
+	c.m.learn(reply)
 	if limited {
-		l.m.Permits.learn(req, reply)
+		c.m.Permits.learn(req, reply)
 	}
 	return nil
 }

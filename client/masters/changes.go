@@ -39,24 +39,24 @@ func newSeqWindow() (n seqWindow) {
 
 // acquire returns the next sequence number, and a function that releases it. Numbers are handed out
 // in order, and stay less than window ahead of the oldest one in use.
-func (n *seqWindow) acquire(ctx context.Context) (seq uint64, release func(), err error) {
+func (w *seqWindow) acquire(ctx context.Context) (seq uint64, release func(), err error) {
 	select {
-	case n.acquiring <- struct{}{}:
+	case w.acquiring <- struct{}{}:
 	case <-ctx.Done():
 		return 0, nil, ctx.Err()
 	}
-	defer func() { <-n.acquiring }()
-	if n.next%dfs.ReplyWindow == 0 {
-		n.next++
+	defer func() { <-w.acquiring }()
+	if w.next%dfs.ReplyWindow == 0 {
+		w.next++
 	}
-	slot := n.slots[n.next%window]
+	slot := w.slots[w.next%window]
 	select {
 	case <-slot:
 	case <-ctx.Done():
 		return 0, nil, ctx.Err()
 	}
-	seq = n.next
-	n.next++
+	seq = w.next
+	w.next++
 	return seq, func() { slot <- struct{}{} }, nil
 }
 

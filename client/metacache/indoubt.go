@@ -32,68 +32,68 @@ func NewInDoubt(boot *boottime.Clock, limit int) *InDoubt {
 }
 
 // Add adds a file.
-func (l *InDoubt) Add(inode dfs.InodeID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.addedAt = l.boot.Now()
-	delete(l.finalized, inode)
-	if _, ok := l.files[inode]; !ok && len(l.files) >= l.limit {
-		l.all = true
+func (d *InDoubt) Add(inode dfs.InodeID) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.addedAt = d.boot.Now()
+	delete(d.finalized, inode)
+	if _, ok := d.files[inode]; !ok && len(d.files) >= d.limit {
+		d.all = true
 		return
 	}
-	l.files[inode] = l.addedAt
+	d.files[inode] = d.addedAt
 }
 
 // Has reports whether a file is in doubt.
-func (l *InDoubt) Has(inode dfs.InodeID) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if _, ok := l.files[inode]; ok || !l.all {
+func (d *InDoubt) Has(inode dfs.InodeID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if _, ok := d.files[inode]; ok || !d.all {
 		return ok
 	}
-	_, ok := l.finalized[inode]
+	_, ok := d.finalized[inode]
 	return !ok
 }
 
 // Finalized records that a file's tail was not open at some time after the file was last added.
-func (l *InDoubt) Finalized(inode dfs.InodeID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.finalizedLocked(inode)
+func (d *InDoubt) Finalized(inode dfs.InodeID) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.finalizedLocked(inode)
 }
 
-func (l *InDoubt) finalizedLocked(inode dfs.InodeID) {
-	delete(l.files, inode)
-	if !l.all {
+func (d *InDoubt) finalizedLocked(inode dfs.InodeID) {
+	delete(d.files, inode)
+	if !d.all {
 		return
 	}
-	if _, ok := l.finalized[inode]; !ok && len(l.finalized) >= l.limit {
-		clear(l.finalized)
+	if _, ok := d.finalized[inode]; !ok && len(d.finalized) >= d.limit {
+		clear(d.finalized)
 	}
-	l.finalized[inode] = struct{}{}
+	d.finalized[inode] = struct{}{}
 }
 
 // FinalizedAsOf is Finalized for the reply to a request sent at asked. It does nothing if a file
 // has been added since, because the reply may predate that.
-func (l *InDoubt) FinalizedAsOf(asked boottime.Instant, inode dfs.InodeID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.addedAt.Before(asked) {
-		l.finalizedLocked(inode)
+func (d *InDoubt) FinalizedAsOf(asked boottime.Instant, inode dfs.InodeID) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.addedAt.Before(asked) {
+		d.finalizedLocked(inode)
 	}
 }
 
 // SessionBegan removes the files that were added before the new session was requested.
-func (l *InDoubt) SessionBegan(asked boottime.Instant) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for inode, at := range l.files {
+func (d *InDoubt) SessionBegan(asked boottime.Instant) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for inode, at := range d.files {
 		if at.Before(asked) {
-			delete(l.files, inode)
+			delete(d.files, inode)
 		}
 	}
-	if l.addedAt.Before(asked) {
-		l.all = false
-		clear(l.finalized)
+	if d.addedAt.Before(asked) {
+		d.all = false
+		clear(d.finalized)
 	}
 }

@@ -196,14 +196,14 @@ func (l *Log) carryLocked(req *dfsv1.ChangeNamesRequest, ch *change) {
 // listDelegationsLocked adds delegations to a message. For a directory whose creation is
 // uncommitted, it also adds the delegations under which the directory was created.
 func (l *Log) listDelegationsLocked(req *dfsv1.ChangeNamesRequest, delegations []*delegation) {
-	for _, r := range delegations {
-		if slices.ContainsFunc(req.GetRights(), func(b *dfsv1.BehindRight) bool { return b.GetInode() == uint64(r.inode) }) {
+	for _, d := range delegations {
+		if slices.ContainsFunc(req.GetRights(), func(b *dfsv1.BehindRight) bool { return b.GetInode() == uint64(d.inode) }) {
 			continue
 		}
-		m := r.message()
+		m := d.message()
 		req.Rights = append(req.Rights, m)
-		if m.Untold = l.uncommittedLocked(r.made); m.GetUntold() {
-			l.listDelegationsLocked(req, r.made.delegations)
+		if m.Untold = l.uncommittedLocked(d.made); m.GetUntold() {
+			l.listDelegationsLocked(req, d.made.delegations)
 		}
 	}
 }
@@ -272,8 +272,8 @@ func (l *Log) lose(ch *change, err error) {
 	awaited, closed := ch.awaited, ch.closed
 	ch.lost = err
 	if ch.fallback == nil && !awaited && len(l.lost) < changesMax {
-		for _, r := range ch.delegations {
-			l.lost[r.inode] = err
+		for _, d := range ch.delegations {
+			l.lost[d.inode] = err
 		}
 	}
 	l.mu.Unlock()
@@ -297,8 +297,8 @@ func (l *Log) endBatch(s *masters.Session, batch []*change, sentAt time.Time, re
 	for _, ch := range batch {
 		if ch.lost == nil && !ch.void {
 			l.committedLocked(s, ch, reply)
-		} else if r := l.newestLocked(ch.inodes[0]); r != nil && r.made == ch {
-			l.endLocked(r) // the directory was never created
+		} else if d := l.newestLocked(ch.inodes[0]); d != nil && d.made == ch {
+			l.endLocked(d) // the directory was never created
 		}
 		for _, inode := range ch.inodes {
 			if l.last[inode] == ch.seq {
@@ -312,8 +312,8 @@ func (l *Log) endBatch(s *masters.Session, batch []*change, sentAt time.Time, re
 		l.unusedLocked(dfs.InodeID(f), l.queried[dfs.InodeID(f)])
 	}
 	if len(reply.GetUnused()) == 0 {
-		for _, r := range l.queried {
-			r.queryLimit = 0
+		for _, d := range l.queried {
+			d.queryLimit = 0
 		}
 	}
 	clear(l.queried)
@@ -328,9 +328,9 @@ func (l *Log) endBatch(s *masters.Session, batch []*change, sentAt time.Time, re
 		l.numbers.spare = first
 	}
 	if err != nil || reply.GetEnough() {
-		for _, r := range l.allLocked() {
-			if r.dir {
-				l.endLocked(r)
+		for _, d := range l.allLocked() {
+			if d.dir {
+				l.endLocked(d)
 			}
 		}
 	}

@@ -76,6 +76,6 @@ func (l *Log) delayLocked(now time.Time) time.Duration {
 // intent, unless the user has accepted its loss with AsyncClose. No other session may be waiting
 // for its delegations.
 func (l *Log) mayWaitLocked(ch *change) bool {
-	recalled := slices.ContainsFunc(ch.delegations, func(r *delegation) bool { return r.recalled })
+	recalled := slices.ContainsFunc(ch.delegations, func(d *delegation) bool { return d.recalled })
 	return !ch.urgent && !recalled && (ch.seq <= l.intents.logged || l.cfg.AsyncClose)
 }

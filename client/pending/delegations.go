@@ -35,19 +35,19 @@ type delegation struct {
 	queryLimit int     // how many of its files the latest request asked the leader about
 }
 
-func (r *delegation) message() *dfsv1.BehindRight {
-	return &dfsv1.BehindRight{Inode: uint64(r.inode), Number: r.number}
+func (d *delegation) message() *dfsv1.BehindRight {
+	return &dfsv1.BehindRight{Inode: uint64(d.inode), Number: d.number}
 }
 
-// usableLocked reports whether new write-back may start under r, which may be nil.
-func (l *Log) usableLocked(r *delegation) bool {
-	return r != nil && r.state == active && l.confirmedLocked(r)
+// usableLocked reports whether new write-back may start under d, which may be nil.
+func (l *Log) usableLocked(d *delegation) bool {
+	return d != nil && d.state == active && l.confirmedLocked(d)
 }
 
 // confirmedLocked reports whether the leader cannot have revoked a delegation.
-func (l *Log) confirmedLocked(r *delegation) bool {
+func (l *Log) confirmedLocked(d *delegation) bool {
 	gen, ok := l.cfg.Tree.Trusted()
-	return ok && gen == r.gen && r.state != lost
+	return ok && gen == d.gen && d.state != lost
 }
 
 // newestLocked returns the latest delegation on an inode, or nil.
@@ -60,9 +60,9 @@ func (l *Log) newestLocked(inode dfs.InodeID) *delegation {
 
 // findLocked returns the delegation that a message names, or nil.
 func (l *Log) findLocked(m *dfsv1.BehindRight) *delegation {
-	for _, r := range l.delegations[dfs.InodeID(m.GetInode())] {
-		if r.number == m.GetNumber() {
-			return r
+	for _, d := range l.delegations[dfs.InodeID(m.GetInode())] {
+		if d.number == m.GetNumber() {
+			return d
 		}
 	}
 	return nil
@@ -78,8 +78,8 @@ func (l *Log) allLocked() (all []*delegation) {
 
 // addLocked installs a new delegation and ends the previous one on its inode. At the limit it also
 // drops an arbitrary idle one. The leader recalls that one when another session needs the inode.
-func (l *Log) addLocked(r *delegation) {
-	l.endLocked(l.newestLocked(r.inode))
+func (l *Log) addLocked(d *delegation) {
+	l.endLocked(l.newestLocked(d.inode))
 	if len(l.delegations) >= delegationsMax {
 		for _, list := range l.delegations {
 			if list[0].pending == 0 {
@@ -88,32 +88,32 @@ func (l *Log) addLocked(r *delegation) {
 			}
 		}
 	}
-	l.delegations[r.inode] = append(l.delegations[r.inode], r)
+	l.delegations[d.inode] = append(l.delegations[d.inode], d)
 }
 
-// endLocked stops new write-back under r, which may be nil. Once nothing is pending, it drops r,
+// endLocked stops new write-back under d, which may be nil. Once nothing is pending, it drops d,
 // and returns it to the leader if it was recalled.
-func (l *Log) endLocked(r *delegation) {
-	if r == nil {
+func (l *Log) endLocked(d *delegation) {
+	if d == nil {
 		return
 	}
-	if r.state = max(r.state, ending); r.pending > 0 {
+	if d.state = max(d.state, ending); d.pending > 0 {
 		return
 	}
-	if l.delegations[r.inode] = slices.DeleteFunc(l.delegations[r.inode], func(o *delegation) bool { return o == r }); len(l.delegations[r.inode]) == 0 {
-		delete(l.delegations, r.inode)
+	if l.delegations[d.inode] = slices.DeleteFunc(l.delegations[d.inode], func(o *delegation) bool { return o == d }); len(l.delegations[d.inode]) == 0 {
+		delete(l.delegations, d.inode)
 	}
-	if r.recalled {
-		r.recalled = false
-		l.giveBack(r.message())
+	if d.recalled {
+		d.recalled = false
+		l.giveBack(d.message())
 	}
 }
 
 // releaseLocked records that one change or write under these delegations has ended.
 func (l *Log) releaseLocked(delegations ...*delegation) {
-	for _, r := range delegations {
-		if r.pending--; r.state != active {
-			l.endLocked(r)
+	for _, d := range delegations {
+		if d.pending--; d.state != active {
+			l.endLocked(d)
 		}
 	}
 }
@@ -152,9 +152,9 @@ func (l *Log) askLocked(inode dfs.InodeID) *grantRequest {
 // nil if number is 0 or the delegation is not confirmed.
 func (l *Log) answeredLocked(q *grantRequest, inode dfs.InodeID, number uint64) *delegation {
 	delete(l.grantRequests, q)
-	r := &delegation{inode: inode, number: number, gen: q.gen}
-	if number == 0 || slices.Contains(q.ended, inode) || !l.confirmedLocked(r) {
+	d := &delegation{inode: inode, number: number, gen: q.gen}
+	if number == 0 || slices.Contains(q.ended, inode) || !l.confirmedLocked(d) {
 		return nil
 	}
-	return r
+	return d
 }

@@ -64,8 +64,8 @@ func (b *bench) ask(inode dfs.InodeID) *grantRequest {
 }
 
 func (b *bench) answer(f *File, q *grantRequest, number uint64) {
-	if r := b.answeredLocked(q, f.inode, number); r != nil {
-		f.grantLocked(r)
+	if d := b.answeredLocked(q, f.inode, number); d != nil {
+		f.grantLocked(d)
 	}
 }
 

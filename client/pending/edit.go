@@ -66,14 +66,14 @@ func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) 
 	e := &edit{l: l, at: l.cfg.Masters.Clock.Now()}
 	e.who.UID, e.who.GID, e.who.Groups = users.As(who.GetUid(), who.GetGid(), who.GetGroups())
 	for _, dir := range dirs {
-		r := l.newestLocked(dir)
-		if r == nil || !r.dir || r.state != active || len(e.delegations) > 0 && r.gen != e.delegations[0].gen {
+		d := l.newestLocked(dir)
+		if d == nil || !d.dir || d.state != active || len(e.delegations) > 0 && d.gen != e.delegations[0].gen {
 			return nil, nil
 		}
 		if busy := l.cfg.Tree.Changing(dir); busy != nil {
 			return nil, busy
 		}
-		e.delegations = append(e.delegations, r)
+		e.delegations = append(e.delegations, d)
 	}
 	l.uncommitted.Add(1) // before the change is visible, so that no barrier can miss it
 	l.cfg.Tree.Edit(e.delegations[0].gen, func(tree metacache.Edit[metacache.Attr]) {
@@ -93,8 +93,8 @@ func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) 
 	ch.urgent = l.homes[ch.inodes[0]].older // another client may be opening the file
 	ch.msg.Caller, ch.msg.TimeNs, ch.msg.Number = who, e.at.UnixNano(), ch.seq
 	l.cfg.Masters.Permits.AttachToChange(ch.msg)
-	for _, r := range ch.delegations {
-		r.pending++
+	for _, d := range ch.delegations {
+		d.pending++
 	}
 	for _, inode := range ch.inodes {
 		l.last[inode] = ch.seq

@@ -173,24 +173,24 @@ func (f *File) askLocked(wanted bool) (stream uint64, asked func(number uint64))
 	return q.stream, func(number uint64) {
 		f.l.mu.Lock()
 		defer f.l.mu.Unlock()
-		r := f.l.answeredLocked(q, f.inode, number)
+		d := f.l.answeredLocked(q, f.inode, number)
 		if number == 0 {
 			f.l.endLocked(f.delegation)
 			return
 		}
-		if f.l.freeSpaceAt = time.Now(); r != nil && f.writers > 0 {
-			f.grantLocked(r)
+		if f.l.freeSpaceAt = time.Now(); d != nil && f.writers > 0 {
+			f.grantLocked(d)
 		}
 	}
 }
 
 // grantLocked installs a delegation, unless the file has had it before.
-func (f *File) grantLocked(r *delegation) {
+func (f *File) grantLocked(d *delegation) {
 	switch old := f.delegation; {
-	case old == nil, r.number > old.number, r.number == old.number && old.state == ending && old.pending == 0:
-		f.l.addLocked(r)
-		f.delegation = r
-	case r.number == old.number && old.state == ending && !old.recalled:
-		old.state, old.gen = active, r.gen // only the client had ended it; the leader has not recalled it
+	case old == nil, d.number > old.number, d.number == old.number && old.state == ending && old.pending == 0:
+		f.l.addLocked(d)
+		f.delegation = d
+	case d.number == old.number && old.state == ending && !old.recalled:
+		old.state, old.gen = active, d.gen // only the client had ended it; the leader has not recalled it
 	}
 }

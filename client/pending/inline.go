@@ -217,12 +217,12 @@ func (m *Move) UseFileDelegation() bool {
 	l, w := m.f.l, m.HeldWrite
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r := m.f.delegation
-	if !l.usableLocked(r) {
+	d := m.f.delegation
+	if !l.usableLocked(d) {
 		return false
 	}
-	r.pending++
+	d.pending++
 	l.releaseLocked(w.delegations...)
-	w.delegations = []*delegation{r}
+	w.delegations = []*delegation{d}
 	return true
 }

@@ -156,7 +156,7 @@ func changed(inodes []dfs.InodeID, reported []*dfsv1.Attr) []*metacache.Attr {
 func (l *Log) askDir(dir dfs.InodeID) *grantRequest {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if r := l.newestLocked(dir); l.cfg.SyncNames || l.cfg.Masters.Users().Path != "" || r != nil && (r.pending > 0 || l.confirmedLocked(r)) {
+	if d := l.newestLocked(dir); l.cfg.SyncNames || l.cfg.Masters.Users().Path != "" || d != nil && (d.pending > 0 || l.confirmedLocked(d)) {
 		return nil
 	}
 	for q := range l.grantRequests {
@@ -201,14 +201,14 @@ func (l *Log) grantDir(q *grantRequest, dir dfs.InodeID, g grant) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	take := func(dir dfs.InodeID, unused []uint64) {
-		r, old := l.answeredLocked(q, dir, g.GetNames()), l.newestLocked(dir)
-		if r == nil || g.GetNamesLevel() > namespace.Level || old != nil && (old.pending > 0 || old.number > r.number) {
+		d, old := l.answeredLocked(q, dir, g.GetNames()), l.newestLocked(dir)
+		if d == nil || g.GetNamesLevel() > namespace.Level || old != nil && (old.pending > 0 || old.number > d.number) {
 			return
 		}
-		r.dir = true
-		l.addLocked(r)
+		d.dir = true
+		l.addLocked(d)
 		for _, f := range unused {
-			l.unusedLocked(dfs.InodeID(f), r)
+			l.unusedLocked(dfs.InodeID(f), d)
 		}
 		if l.numbers.low() {
 			l.Hurry()
@@ -217,8 +217,8 @@ func (l *Log) grantDir(q *grantRequest, dir dfs.InodeID, g grant) {
 	}
 	removal, _ := g.(*dfsv1.RemoveReply)
 	take(dir, removal.GetUnused())
-	for _, d := range removal.GetGranted() {
-		take(dfs.InodeID(d.GetInode()), d.GetUnused())
+	for _, next := range removal.GetGranted() {
+		take(dfs.InodeID(next.GetInode()), next.GetUnused())
 	}
 }
 

@@ -69,17 +69,17 @@ func (l *Log) expose(inodes ...dfs.InodeID) {
 // changePrivate is change for a private inode, under the delegation on its home.
 func (l *Log) changePrivate(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, fn func(e *edit) *change) *change {
 	l.mu.Lock()
-	r := l.homeLocked(inode)
+	d := l.homeLocked(inode)
 	l.mu.Unlock()
-	if r == nil {
+	if d == nil {
 		return nil
 	}
-	return l.change(ctx, who, []dfs.InodeID{r.inode}, func(e *edit) (ch *change) {
+	return l.change(ctx, who, []dfs.InodeID{d.inode}, func(e *edit) (ch *change) {
 		if e.isPrivate(inode) {
 			ch = fn(e)
 		}
 		if ch != nil {
-			ch.inodes, ch.msg.Home = []dfs.InodeID{inode}, uint64(r.inode)
+			ch.inodes, ch.msg.Home = []dfs.InodeID{inode}, uint64(d.inode)
 		}
 		return ch
 	})
@@ -93,13 +93,13 @@ func (e *edit) isPrivate(inode dfs.InodeID) bool {
 // othersMaySee reports whether other sessions may observe the link count and ctime of a file in the
 // first directory. If so, usageQueries lists files of that directory to ask the leader about.
 func (e *edit) othersMaySee(a *metacache.Attr) (may bool, usageQueries []dfs.InodeID) {
-	r := e.delegations[0]
-	if h := e.l.homes[a.ID]; h.delegation == r && (!h.older || a.Nlink == 1) {
+	d := e.delegations[0]
+	if h := e.l.homes[a.ID]; h.delegation == d && (!h.older || a.Nlink == 1) {
 		return false, nil
 	}
-	r.queryLimit = min(max(4*r.queryLimit, firstQueried), dfs.FilesAsked)
-	if usageQueries = e.l.filesOfOthersLocked(e.tree, r.inode, r.queryLimit); len(usageQueries) == 0 {
-		r.queryLimit = 0
+	d.queryLimit = min(max(4*d.queryLimit, firstQueried), dfs.FilesAsked)
+	if usageQueries = e.l.filesOfOthersLocked(e.tree, d.inode, d.queryLimit); len(usageQueries) == 0 {
+		d.queryLimit = 0
 	}
 	return true, usageQueries
 }
@@ -124,10 +124,10 @@ func (l *Log) filesToAskFor(q *grantRequest) (files []uint64) {
 	return files
 }
 
-// unusedLocked records that the leader found an older file unused, under delegation r on its
+// unusedLocked records that the leader found an older file unused, under delegation d on its
 // directory.
-func (l *Log) unusedLocked(inode dfs.InodeID, r *delegation) {
-	if r != nil && r.state == active {
-		l.setHomeLocked(inode, home{r, true})
+func (l *Log) unusedLocked(inode dfs.InodeID, d *delegation) {
+	if d != nil && d.state == active {
+		l.setHomeLocked(inode, home{d, true})
 	}
 }

@@ -21,11 +21,11 @@ func (l *Log) Begin(giveBack func(*dfsv1.BehindRight)) (inUse []*dfsv1.BehindRig
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.giveBack = giveBack
-	for _, r := range l.allLocked() {
-		if r.recalled = r.pending > 0 && r.state != lost; r.recalled {
-			inUse = append(inUse, r.message())
+	for _, d := range l.allLocked() {
+		if d.recalled = d.pending > 0 && d.state != lost; d.recalled {
+			inUse = append(inUse, d.message())
 		}
-		l.endLocked(r)
+		l.endLocked(d)
 	}
 	return inUse
 }
@@ -36,8 +36,8 @@ func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRigh
 	l.mu.Lock()
 	gen, ok := l.cfg.Tree.Trusted()
 	for _, m := range inUse {
-		if r := l.findLocked(m); r != nil && ok {
-			r.gen = gen
+		if d := l.findLocked(m); d != nil && ok {
+			d.gen = gen
 		}
 	}
 	var failed []*File
@@ -45,9 +45,9 @@ func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRigh
 		// The leader also refuses the delegation on a directory whose creation is uncommitted. Each
 		// change under a directory delegation gets its own result, so only file delegations fail
 		// here.
-		if r := l.findLocked(m); r != nil && !r.dir {
-			if r.state = lost; r.pending > 0 {
-				failed = append(failed, l.files[r.inode])
+		if d := l.findLocked(m); d != nil && !d.dir {
+			if d.state = lost; d.pending > 0 {
+				failed = append(failed, l.files[d.inode])
 			}
 		}
 	}
@@ -60,9 +60,9 @@ func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRigh
 func (l *Log) Lose() {
 	l.mu.Lock()
 	l.numbers, l.dirs, l.oldDirs = inodeNumbers{}, false, false
-	for _, r := range l.allLocked() {
-		r.state, r.recalled = lost, false
-		l.endLocked(r)
+	for _, d := range l.allLocked() {
+		d.state, d.recalled = lost, false
+		l.endLocked(d)
 	}
 	var failed []*File
 	for _, f := range l.files {
@@ -100,7 +100,7 @@ func (l *Log) Trusted(asked boottime.Instant) bool {
 func (l *Log) hasFileWriteBack() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.inFlight.Load() > 0 || slices.ContainsFunc(l.allLocked(), func(r *delegation) bool { return !r.dir })
+	return l.inFlight.Load() > 0 || slices.ContainsFunc(l.allLocked(), func(d *delegation) bool { return !d.dir })
 }
 
 // RecallDelegations implements masters.Cache.
@@ -114,18 +114,18 @@ func (l *Log) RecallDelegations(delegations []*dfsv1.BehindRight) {
 				q.ended = append(q.ended, inode)
 			}
 		}
-		r := l.findLocked(m)
+		d := l.findLocked(m)
 		switch {
-		case r == nil:
+		case d == nil:
 			l.giveBack(m)
 			continue
-		case r.dir:
+		case d.dir:
 			l.Hurry()
 		default:
 			files = append(files, inode)
 		}
-		r.recalled = true
-		l.endLocked(r)
+		d.recalled = true
+		l.endLocked(d)
 	}
 	l.mu.Unlock()
 	if len(files) > 0 {

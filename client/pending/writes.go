@@ -87,8 +87,8 @@ func (f *File) beginWriteLocked(from, to int64, delegations ...*delegation) *Wri
 	l := f.l
 	l.writeSeq++
 	w := &Write{f: f, number: l.writeSeq, from: from, to: to, delegations: delegations, done: make(chan struct{})}
-	for _, r := range delegations {
-		r.pending++
+	for _, d := range delegations {
+		d.pending++
 	}
 	if f.inFlight == nil {
 		f.inFlight = map[*Write]struct{}{}
@@ -124,10 +124,10 @@ func (w *Write) MaySend() (wake <-chan struct{}, err error) {
 	l := w.f.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch r := w.delegations[0]; {
-	case r.state == lost:
-		return nil, errLost(r.inode)
-	case l.confirmedLocked(r):
+	switch d := w.delegations[0]; {
+	case d.state == lost:
+		return nil, errLost(d.inode)
+	case l.confirmedLocked(d):
 		return nil, nil
 	}
 	return l.changed, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the write delegation is unconfirmed", w.f.inode)

@@ -79,57 +79,57 @@ func NewFailureDetector(ping func(ctx context.Context, id dfs.ServerID) error) *
 }
 
 // Close stops all watching. Stopped and Late return false from then on.
-func (v *FailureDetector) Close() {
-	v.mu.Lock()
-	v.closed = true
-	v.mu.Unlock()
-	v.cancel()
-	v.wg.Wait()
+func (d *FailureDetector) Close() {
+	d.mu.Lock()
+	d.closed = true
+	d.mu.Unlock()
+	d.cancel()
+	d.wg.Wait()
 }
 
 // Stopped reports whether a server has ignored pings for so long that it counts as stopped. It is
 // for callers that have no alternative to this server. The first call starts the pings, and they
 // continue as long as calls do.
-func (v *FailureDetector) Stopped(id dfs.ServerID) bool { return v.timedOut(id, dfs.SilentAfter) }
+func (d *FailureDetector) Stopped(id dfs.ServerID) bool { return d.timedOut(id, dfs.SilentAfter) }
 
 // Late is like Stopped with a shorter timeout, for callers that can also try another server.
-func (v *FailureDetector) Late(id dfs.ServerID) bool { return v.timedOut(id, dfs.ReadLateAfter) }
+func (d *FailureDetector) Late(id dfs.ServerID) bool { return d.timedOut(id, dfs.ReadLateAfter) }
 
-func (v *FailureDetector) timedOut(id dfs.ServerID, timeout time.Duration) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	w := v.watchLocked(id)
+func (d *FailureDetector) timedOut(id dfs.ServerID, timeout time.Duration) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	w := d.watchLocked(id)
 	return w != nil && w.timedOut(timeout)
 }
 
 // Avoid reports whether a server was late when a caller last waited for it, and has been silent
 // since. It starts no pings.
-func (v *FailureDetector) Avoid(id dfs.ServerID) bool {
-	if v.busy.Load() == 0 {
+func (d *FailureDetector) Avoid(id dfs.ServerID) bool {
+	if d.busy.Load() == 0 {
 		return false
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	w := v.peers[id]
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	w := d.peers[id]
 	return w != nil && w.timedOut(dfs.ReadLateAfter)
 }
 
 // Heard records that a message has arrived from the server.
-func (v *FailureDetector) Heard(id dfs.ServerID) {
-	if v.busy.Load() == 0 {
+func (d *FailureDetector) Heard(id dfs.ServerID) {
+	if d.busy.Load() == 0 {
 		return
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if w := v.peers[id]; w != nil {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if w := d.peers[id]; w != nil {
 		w.silence = 0
 	}
 }
 
 // Over wraps a connection so that its unary calls fail with ErrUnavailable when the server has
 // stopped.
-func (v *FailureDetector) Over(cc grpc.ClientConnInterface, id dfs.ServerID) grpc.ClientConnInterface {
-	return watchedConn{cc, v, id}
+func (d *FailureDetector) Over(cc grpc.ClientConnInterface, id dfs.ServerID) grpc.ClientConnInterface {
+	return watchedConn{cc, d, id}
 }
 
 type watchedConn struct {
@@ -146,28 +146,28 @@ func (c watchedConn) Invoke(ctx context.Context, method string, args, reply any,
 
 // Try makes a call for which the caller has a fallback. If the server is late, Try cancels the call
 // and returns an error for which IsSilent is true.
-func (v *FailureDetector) Try(ctx context.Context, id dfs.ServerID, call func(context.Context) error) error {
-	return v.call(ctx, id, dfs.ReadAskAfter, &watchedCall{timeout: dfs.ReadLateAfter}, call)
+func (d *FailureDetector) Try(ctx context.Context, id dfs.ServerID, call func(context.Context) error) error {
+	return d.call(ctx, id, dfs.ReadAskAfter, &watchedCall{timeout: dfs.ReadLateAfter}, call)
 }
 
-func (v *FailureDetector) call(ctx context.Context, id dfs.ServerID, askAfter time.Duration, c *watchedCall, call func(context.Context) error) error {
+func (d *FailureDetector) call(ctx context.Context, id dfs.ServerID, askAfter time.Duration, c *watchedCall, call func(context.Context) error) error {
 	ctx, c.end = context.WithCancelCause(ctx)
 	defer c.end(nil)
 	timer := time.AfterFunc(askAfter, func() {
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		if w := v.watchLocked(id); w != nil && !c.done {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if w := d.watchLocked(id); w != nil && !c.done {
 			w.calls[c] = struct{}{}
 		}
 	})
 	err := call(ctx)
 	timer.Stop()
-	v.mu.Lock()
+	d.mu.Lock()
 	c.done = true
-	if w := v.peers[id]; w != nil {
+	if w := d.peers[id]; w != nil {
 		delete(w.calls, c)
 	}
-	v.mu.Unlock()
+	d.mu.Unlock()
 	if cause := context.Cause(ctx); err != nil && errors.Is(cause, errSilent) {
 		return cause
 	}
@@ -181,16 +181,16 @@ var errSilent = dfserr.Errorf(dfserr.ErrUnavailable, "not responding")
 func IsSilent(err error) bool { return errors.Is(err, errSilent) }
 
 // watchLocked starts or extends the watch on a server. It returns nil after Close.
-func (v *FailureDetector) watchLocked(id dfs.ServerID) *watched {
-	if v.closed {
+func (d *FailureDetector) watchLocked(id dfs.ServerID) *watched {
+	if d.closed {
 		return nil
 	}
-	w := v.peers[id]
+	w := d.peers[id]
 	if w == nil {
 		w = &watched{calls: map[*watchedCall]struct{}{}}
-		v.peers[id] = w
-		v.busy.Add(1)
-		v.wg.Go(func() { v.watch(id, w) })
+		d.peers[id] = w
+		d.busy.Add(1)
+		d.wg.Go(func() { d.watch(id, w) })
 	}
 	w.wantedAt = time.Now()
 	return w
@@ -203,8 +203,8 @@ func (w *watched) timedOut(timeout time.Duration) bool {
 }
 
 // watch pings a server repeatedly until no caller waits for it.
-func (v *FailureDetector) watch(id dfs.ServerID, w *watched) {
-	ctx, cancel := context.WithCancel(v.ctx)
+func (d *FailureDetector) watch(id dfs.ServerID, w *watched) {
+	ctx, cancel := context.WithCancel(d.ctx)
 	defer cancel()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -216,7 +216,7 @@ func (v *FailureDetector) watch(id dfs.ServerID, w *watched) {
 		// as silence.
 		step := min(now.Sub(last), wait+pollStep)
 		last = now
-		v.mu.Lock()
+		d.mu.Lock()
 		if w.pinging {
 			w.silence += step
 		} else {
@@ -235,15 +235,15 @@ func (v *FailureDetector) watch(id dfs.ServerID, w *watched) {
 		if w.silence > 0 {
 			kept = watchSilentFor
 		}
-		if now.Sub(w.wantedAt) > kept || v.closed {
-			delete(v.peers, id)
-			v.busy.Add(-1)
-			v.mu.Unlock()
+		if now.Sub(w.wantedAt) > kept || d.closed {
+			delete(d.peers, id)
+			d.busy.Add(-1)
+			d.mu.Unlock()
 			return
 		}
 		if !w.pinging && !now.Before(askAt) {
 			w.pinging = true
-			v.wg.Go(func() { v.pingUntilAnswered(ctx, id, w) })
+			d.wg.Go(func() { d.pingUntilAnswered(ctx, id, w) })
 			askAt = now.Add(pause)
 			pause = min(2*pause, maxPingPause)
 		}
@@ -251,7 +251,7 @@ func (v *FailureDetector) watch(id dfs.ServerID, w *watched) {
 		if !w.pinging || w.silence > 2*dfs.ReadLateAfter {
 			wait = pollLongStep
 		}
-		v.mu.Unlock()
+		d.mu.Unlock()
 		timer.Reset(wait)
 		select {
 		case <-timer.C:
@@ -261,17 +261,17 @@ func (v *FailureDetector) watch(id dfs.ServerID, w *watched) {
 }
 
 // pingUntilAnswered sends a ping, and resends it until the server answers or ctx ends.
-func (v *FailureDetector) pingUntilAnswered(ctx context.Context, id dfs.ServerID, w *watched) {
+func (d *FailureDetector) pingUntilAnswered(ctx context.Context, id dfs.ServerID, w *watched) {
 	for ctx.Err() == nil {
 		begun := time.Now()
 		limited, cancel := context.WithTimeout(ctx, pingTimeout)
-		err := v.ping(limited, id)
+		err := d.ping(limited, id)
 		cancel()
 		if Answers(err) {
-			v.mu.Lock()
+			d.mu.Lock()
 			w.pinging, w.silence = false, 0
 			w.latency += (min(time.Since(begun), dfs.SilentAfter) - w.latency) / 4
-			v.mu.Unlock()
+			d.mu.Unlock()
 			return
 		}
 		pause := time.NewTimer(pingPause)

@@ -51,34 +51,34 @@ type handoffListener struct {
 
 // handOff passes a connection to the server, or closes it if the listener is closed. It returns the
 // error with which the main server's handshake must end.
-func (d *handoffListener) handOff(conn net.Conn, who credentials.AuthInfo) error {
+func (l *handoffListener) handOff(conn net.Conn, who credentials.AuthInfo) error {
 	c := &handoffConn{conn, who, time.AfterFunc(HandshakeTime, func() { _ = conn.Close() })}
 	select {
-	case d.conns <- c:
+	case l.conns <- c:
 		return credentials.ErrConnDispatched
-	case <-d.closed:
+	case <-l.closed:
 		c.late.Stop()
 		_ = conn.Close()
 		return io.EOF
 	}
 }
 
-func (d *handoffListener) Accept() (net.Conn, error) {
+func (l *handoffListener) Accept() (net.Conn, error) {
 	select {
-	case c := <-d.conns:
+	case c := <-l.conns:
 		return c, nil
-	case <-d.closed:
+	case <-l.closed:
 		return nil, net.ErrClosed
 	}
 }
 
 // Close is called once, by the server.
-func (d *handoffListener) Close() error {
-	close(d.closed)
+func (l *handoffListener) Close() error {
+	close(l.closed)
 	return nil
 }
 
-func (d *handoffListener) Addr() net.Addr { return d.addr }
+func (l *handoffListener) Addr() net.Addr { return l.addr }
 
 // handoffConn is a connection that the main server has handed off. The main server clears the
 // socket's deadline afterwards, so a timer enforces the deadline that the handoffServer sets for

@@ -25,41 +25,41 @@ type prefetched struct {
 }
 
 // reset empties the cache and binds it to gen.
-func (a *prefetchCache) reset(gen *generation) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.gen, a.keys, a.bytes = gen, make(map[string]prefetched), 0
+func (c *prefetchCache) reset(gen *generation) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.gen, c.keys, c.bytes = gen, make(map[string]prefetched), 0
 }
 
 // put adds a prefetched value, unless it comes from another generation.
-func (a *prefetchCache) put(gen *generation, key string, k prefetched) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.gen != gen {
+func (c *prefetchCache) put(gen *generation, key string, k prefetched) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.gen != gen {
 		return
 	}
-	if a.bytes > maxPrefetchBytes { // the writer has not used these values
-		clear(a.keys)
-		a.bytes = 0
+	if c.bytes > maxPrefetchBytes { // the writer has not used these values
+		clear(c.keys)
+		c.bytes = 0
 	}
-	if before, ok := a.keys[key]; ok {
-		a.bytes -= len(before.value)
+	if before, ok := c.keys[key]; ok {
+		c.bytes -= len(before.value)
 	} else {
-		a.bytes += len(key) + cachedOverhead
+		c.bytes += len(key) + cachedOverhead
 	}
-	a.bytes += len(k.value)
-	a.keys[key] = k
+	c.bytes += len(k.value)
+	c.keys[key] = k
 }
 
 // take removes and returns a key's value. It reports false unless the value was read at index since
 // or later.
-func (a *prefetchCache) take(key []byte, since dfs.Index) (cachedValue, bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	k, ok := a.keys[string(key)]
+func (c *prefetchCache) take(key []byte, since dfs.Index) (cachedValue, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k, ok := c.keys[string(key)]
 	if ok {
-		delete(a.keys, string(key))
-		a.bytes -= len(key) + cachedOverhead + len(k.value)
+		delete(c.keys, string(key))
+		c.bytes -= len(key) + cachedOverhead + len(k.value)
 	}
 	return k.cachedValue, ok && k.at >= since
 }

@@ -30,34 +30,34 @@ const workSlice = 5 * time.Millisecond
 const maxSlice = 20 * workSlice
 
 // step is called for each key.
-func (p *throttle) step(ctx context.Context) error {
-	if p.calls++; p.calls%64 != 0 {
+func (t *throttle) step(ctx context.Context) error {
+	if t.calls++; t.calls%64 != 0 {
 		return nil
 	}
-	if err := ctx.Err(); err != nil || p.sleepRatio == 0 {
+	if err := ctx.Err(); err != nil || t.sleepRatio == 0 {
 		return err
 	}
 	now := time.Now()
-	if p.since.IsZero() {
-		p.since, p.began = now, now
+	if t.since.IsZero() {
+		t.since, t.began = now, now
 	}
-	worked := now.Sub(p.since)
+	worked := now.Sub(t.since)
 	if worked < workSlice {
 		return nil
 	}
-	if err := async.Sleep(ctx, p.pause(worked, now.Sub(p.began))); err != nil {
+	if err := async.Sleep(ctx, t.pause(worked, now.Sub(t.began))); err != nil {
 		return err
 	}
-	p.since = time.Now()
+	t.since = time.Now()
 	return nil
 }
 
 // pause returns how long to sleep after a slice of work, when the scan has run for elapsed.
-func (p *throttle) pause(worked, elapsed time.Duration) time.Duration {
-	pause := min(worked, maxSlice) * time.Duration(p.sleepRatio)
-	if p.steps == 0 {
+func (t *throttle) pause(worked, elapsed time.Duration) time.Duration {
+	pause := min(worked, maxSlice) * time.Duration(t.sleepRatio)
+	if t.steps == 0 {
 		return pause
 	}
-	due := time.Duration(float64(p.within) * float64(p.calls) / float64(p.steps))
+	due := time.Duration(float64(t.within) * float64(t.calls) / float64(t.steps))
 	return max(0, min(pause, due-elapsed))
 }

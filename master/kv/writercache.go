@@ -31,27 +31,27 @@ func newWriterCache(at dfs.Index) *writerCache {
 	return &writerCache{young: make(map[string]cachedValue), now: at, rotatedAt: at, since: at}
 }
 
-func (r *writerCache) get(key []byte) (cachedValue, bool) {
-	if k, ok := r.young[string(key)]; ok {
+func (c *writerCache) get(key []byte) (cachedValue, bool) {
+	if k, ok := c.young[string(key)]; ok {
 		return k, true
 	}
-	k, ok := r.old[string(key)]
+	k, ok := c.old[string(key)]
 	if ok {
-		r.put(string(key), k)
+		c.put(string(key), k)
 	}
 	return k, ok
 }
 
-func (r *writerCache) put(key string, k cachedValue) {
-	if before, ok := r.young[key]; ok {
-		r.bytes -= len(before.value)
+func (c *writerCache) put(key string, k cachedValue) {
+	if before, ok := c.young[key]; ok {
+		c.bytes -= len(before.value)
 	} else {
-		r.bytes += len(key) + cachedOverhead
+		c.bytes += len(key) + cachedOverhead
 	}
-	r.bytes += len(k.value)
-	r.young[key] = k
-	if r.bytes > writerCacheBytes {
-		r.young, r.old, r.bytes = make(map[string]cachedValue), r.young, 0
-		r.since, r.rotatedAt = r.rotatedAt, r.now
+	c.bytes += len(k.value)
+	c.young[key] = k
+	if c.bytes > writerCacheBytes {
+		c.young, c.old, c.bytes = make(map[string]cachedValue), c.young, 0
+		c.since, c.rotatedAt = c.rotatedAt, c.now
 	}
 }

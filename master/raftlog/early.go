@@ -42,7 +42,7 @@ func (m *earlyMessage) failed() bool {
 }
 
 // recordTip records that a follower has accepted a message.
-func (o *peerTransport) recordTip(id raft.ServerID, target raft.ServerAddress, accepted *raft.AppendEntriesRequest) {
+func (t *peerTransport) recordTip(id raft.ServerID, target raft.ServerAddress, accepted *raft.AppendEntriesRequest) {
 	if lastOf(accepted) == 0 { // a heartbeat says nothing about the log
 		return
 	}
@@ -50,53 +50,53 @@ func (o *peerTransport) recordTip(id raft.ServerID, target raft.ServerAddress, a
 	if n := len(accepted.Entries); n > 0 {
 		next.PrevLogEntry, next.PrevLogTerm, next.Entries = lastOf(accepted), accepted.Entries[n-1].Term, nil
 	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.tips[id] = logTip{target, next}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.tips[id] = logTip{target, next}
 }
 
 // sendEarly sends the commands that a leader is about to append to each voter that has all earlier
 // entries. It runs on Raft's main loop, and does not block.
-func (o *peerTransport) sendEarly(logs []*raft.Log) {
-	r := o.raft.Load()
+func (t *peerTransport) sendEarly(logs []*raft.Log) {
+	r := t.raft.Load()
 	if r == nil || r.State() != raft.Leader || len(logs) == 0 ||
 		slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type != raft.LogCommand }) {
 		return
 	}
 	servers := r.GetConfiguration().Configuration().Servers
-	o.mu.Lock()
-	defer o.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for _, s := range servers {
-		tip, ok := o.tips[s.ID]
+		tip, ok := t.tips[s.ID]
 		if !ok || s.Suffrage != raft.Voter || tip.next.Term != logs[0].Term || tip.next.PrevLogEntry+1 != logs[0].Index {
 			continue
 		}
-		o.sent++
-		m := &earlyMessage{req: tip.next, number: o.sent, done: make(chan struct{})}
+		t.sent++
+		m := &earlyMessage{req: tip.next, number: t.sent, done: make(chan struct{})}
 		m.req.Entries, m.req.LeaderCommitIndex = logs, r.CommitIndex()
 		bound(&m.req)
-		o.early[s.ID] = m
-		o.send(func() {
+		t.early[s.ID] = m
+		t.send(func() {
 			defer close(m.done)
-			m.err = o.NetworkTransport.AppendEntries(s.ID, tip.target, &m.req, &m.resp)
+			m.err = t.NetworkTransport.AppendEntries(s.ID, tip.target, &m.req, &m.resp)
 		})
 	}
 }
 
 // send runs an exchange on an idle sender, or on a new one. Senders stay until the node closes,
 // because a new goroutine would have to grow its stack for every message.
-func (o *peerTransport) send(exchange func()) {
+func (t *peerTransport) send(exchange func()) {
 	select {
-	case o.idleSenders <- exchange:
+	case t.idleSenders <- exchange:
 		return
 	default:
 	}
-	o.senders.Go(func() {
+	t.senders.Go(func() {
 		for {
 			exchange()
 			select {
-			case exchange = <-o.idleSenders:
-			case <-o.ctx.Done():
+			case exchange = <-t.idleSenders:
+			case <-t.ctx.Done():
 				return
 			}
 		}
@@ -105,14 +105,14 @@ func (o *peerTransport) send(exchange func()) {
 
 // takeEarly returns the early message with which args begins, or nil. A leader creates only one
 // entry for each index in its term, so the term and the indexes identify the entries.
-func (o *peerTransport) takeEarly(id raft.ServerID, args *raft.AppendEntriesRequest) *earlyMessage {
+func (t *peerTransport) takeEarly(id raft.ServerID, args *raft.AppendEntriesRequest) *earlyMessage {
 	if len(args.Entries) == 0 {
 		return nil
 	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	m := o.early[id]
-	delete(o.early, id)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m := t.early[id]
+	delete(t.early, id)
 	if m == nil || m.req.Term != args.Term || m.req.PrevLogEntry != args.PrevLogEntry || len(m.req.Entries) > len(args.Entries) {
 		return nil
 	}
@@ -121,13 +121,13 @@ func (o *peerTransport) takeEarly(id raft.ServerID, args *raft.AppendEntriesRequ
 
 // exchange gets the reply to a message, and returns the number under which the message was sent. If
 // its first entries were sent early, exchange trims args to those, as bound does.
-func (o *peerTransport) exchange(
+func (t *peerTransport) exchange(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (number uint64, err error) {
-	m := o.takeEarly(id, args)
+	m := t.takeEarly(id, args)
 	if m == nil || m.failed() { // the follower may have returned since
-		number = o.next()
-		return number, o.NetworkTransport.AppendEntries(id, target, args, resp)
+		number = t.next()
+		return number, t.NetworkTransport.AppendEntries(id, target, args, resp)
 	}
 	<-m.done
 	args.Entries, *resp = args.Entries[:len(m.req.Entries)], m.resp

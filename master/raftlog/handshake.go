@@ -32,12 +32,12 @@ const (
 )
 
 // write sends the magic, the length (u32), the three length-prefixed strings, and the two indexes.
-func (g handshake) write(c net.Conn, timeout time.Duration) error {
+func (h handshake) write(c net.Conn, timeout time.Duration) error {
 	var body []byte
-	for _, text := range []string{g.cluster, g.from, g.to} {
+	for _, text := range []string{h.cluster, h.from, h.to} {
 		body = appendBytes(body, []byte(text))
 	}
-	body = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(body, g.calleeMinIndex), g.callerLastIndex)
+	body = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(body, h.calleeMinIndex), h.callerLastIndex)
 	if err := c.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
 		return err
 	}
@@ -79,24 +79,24 @@ func readHandshake(c net.Conn) (g handshake, err error) {
 
 // check reads a handshake, and rejects a connection that is not meant for this node or comes from
 // an outdated master.
-func (s *layer) check(c net.Conn) error {
+func (ly *layer) check(c net.Conn) error {
 	g, err := readHandshake(c)
 	switch {
 	case err != nil:
 		return err
-	case g.cluster != s.cfg.Cluster:
+	case g.cluster != ly.cfg.Cluster:
 		return dfserr.Errorf(dfserr.ErrWrongCluster, "master %s of cluster %s", g.from, g.cluster)
-	case g.to != s.cfg.ID && !planted.Bug("an emptied master votes for the one it was"):
+	case g.to != ly.cfg.ID && !planted.Bug("an emptied master votes for the one it was"):
 		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s is trying to reach master %s, which previously had this address",
 			g.from, g.to)
 	}
-	if last, alone := s.isSoleVoter(); alone && last < g.calleeMinIndex { // it would become the leader without those entries
-		return s.latch.fail(dfserr.Errorf(dfserr.ErrServerConflict,
+	if last, alone := ly.isSoleVoter(); alone && last < g.calleeMinIndex { // it would become the leader without those entries
+		return ly.latch.fail(dfserr.Errorf(dfserr.ErrServerConflict,
 			"master %s knows that this master had entries up to %d, but it has only %d, from before other masters joined",
 			g.from, g.calleeMinIndex, last))
 	}
-	s.minIndex.Store(max(s.minIndex.Load(), g.calleeMinIndex))
-	if had := uint64(s.cfg.KnownIndex(g.from)); g.callerLastIndex < had {
+	ly.minIndex.Store(max(ly.minIndex.Load(), g.calleeMinIndex))
+	if had := uint64(ly.cfg.KnownIndex(g.from)); g.callerLastIndex < had {
 		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s had entries up to %d, but connects with only %d: its disk is an old copy",
 			g.from, had, g.callerLastIndex)
 	}

@@ -10,29 +10,29 @@ import (
 // goroutine that may change the term, the role or the log.
 
 // Consumer returns the channel from which Raft's main loop takes requests.
-func (o *peerTransport) Consumer() <-chan raft.RPC { return o.rpcs }
+func (t *peerTransport) Consumer() <-chan raft.RPC { return t.rpcs }
 
 // SetHeartbeatHandler ignores Raft's handler. It would change the term on the transport's
 // goroutine, and a deposed leader's main loop would then store commands under its successor's term
 // (hashicorp/raft#695).
-func (o *peerTransport) SetHeartbeatHandler(handler func(raft.RPC)) {
+func (t *peerTransport) SetHeartbeatHandler(handler func(raft.RPC)) {
 	if !planted.Bug("heartbeats change the term beside the main loop") {
-		handler = o.heartbeat
+		handler = t.heartbeat
 	}
-	o.NetworkTransport.SetHeartbeatHandler(handler)
+	t.NetworkTransport.SetHeartbeatHandler(handler)
 }
 
 // heartbeat answers a heartbeat of the current term at once, so that a follower with a slow disk
 // still counts for the leader's quorum. It changes no state of Raft: the main loop gets a copy
 // later, to restart its election timer. Every other heartbeat waits for the main loop.
-func (o *peerTransport) heartbeat(rpc raft.RPC) {
+func (t *peerTransport) heartbeat(rpc raft.RPC) {
 	req, isAppend := rpc.Command.(*raft.AppendEntriesRequest)
 	if isAppend {
-		o.recordHeartbeat(req.Term)
+		t.recordHeartbeat(req.Term)
 	}
-	r := o.raft.Load()
+	r := t.raft.Load()
 	if !isAppend || r == nil || r.State() != raft.Follower || r.CurrentTerm() != req.Term {
-		o.deliver(rpc)
+		t.deliver(rpc)
 		return
 	}
 	rpc.Respond(&raft.AppendEntriesResponse{
@@ -40,47 +40,47 @@ func (o *peerTransport) heartbeat(rpc raft.RPC) {
 		Term:      req.Term, LastLog: r.LastIndex(), Success: true,
 	}, nil)
 	select {
-	case o.heartbeats <- raft.RPC{Command: req, RespChan: make(chan raft.RPCResponse, 1)}:
+	case t.heartbeats <- raft.RPC{Command: req, RespChan: make(chan raft.RPCResponse, 1)}:
 	default: // a heartbeat is already queued
 	}
 }
 
 // forward passes requests to the main loop until the node closes.
-func (o *peerTransport) forward() {
+func (t *peerTransport) forward() {
 	for {
 		select {
-		case rpc := <-o.heartbeats:
-			o.deliver(rpc)
-		case rpc := <-o.NetworkTransport.Consumer():
-			if err := o.inspect(&rpc); err != nil {
+		case rpc := <-t.heartbeats:
+			t.deliver(rpc)
+		case rpc := <-t.NetworkTransport.Consumer():
+			if err := t.inspect(&rpc); err != nil {
 				rpc.Respond(nil, err)
 			} else {
-				o.deliver(rpc)
+				t.deliver(rpc)
 			}
-		case <-o.ctx.Done():
+		case <-t.ctx.Done():
 			return
 		}
 	}
 }
 
-func (o *peerTransport) deliver(rpc raft.RPC) {
+func (t *peerTransport) deliver(rpc raft.RPC) {
 	select {
-	case o.rpcs <- rpc:
-	case <-o.ctx.Done():
+	case t.rpcs <- rpc:
+	case <-t.ctx.Done():
 	}
 }
 
 // inspect refuses a request that this node must not act on, and corrects one that Raft would
 // misread.
-func (o *peerTransport) inspect(rpc *raft.RPC) error {
+func (t *peerTransport) inspect(rpc *raft.RPC) error {
 	switch req := rpc.Command.(type) {
 	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest, *raft.TimeoutNowRequest:
-		return o.mayVote()
+		return t.mayVote()
 	case *raft.AppendEntriesRequest:
 		// Raft would commit up to the end of this log, whose tail may be a deposed leader's.
 		req.LeaderCommitIndex = min(req.LeaderCommitIndex, lastOf(req))
 	case *raft.InstallSnapshotRequest:
-		rpc.Reader = snapshotStream{rpc.Reader, o, req.Term}
+		rpc.Reader = snapshotStream{rpc.Reader, t, req.Term}
 	}
 	return nil
 }

@@ -67,20 +67,20 @@ const (
 
 // AppendEntries sends a message, and retries while this node is the leader. Raft itself would back
 // off for up to ten seconds after a few failures, even if the follower has returned.
-func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	bound(args)
 	for failed := false; ; failed = true {
 		sentAt := time.Now()
-		message, err := o.exchange(id, target, args, resp)
+		message, err := t.exchange(id, target, args, resp)
 		if err == nil {
 			if failed {
-				o.logger.Info("another master is reachable again", "master", id, "addr", target)
+				t.logger.Info("another master is reachable again", "master", id, "addr", target)
 			}
 			if resp.Term == args.Term { // otherwise it does not follow this leader
 				if lastOf(args) == 0 {
-					o.recordEcho(id, echo{target, *args, time.Since(sentAt)})
+					t.recordEcho(id, echo{target, *args, time.Since(sentAt)})
 				}
-				o.recordAck(id, args.Term, message, func(matched uint64) uint64 {
+				t.recordAck(id, args.Term, message, func(matched uint64) uint64 {
 					if resp.Success {
 						return max(matched, lastOf(args))
 					}
@@ -88,27 +88,27 @@ func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 				})
 			}
 			if resp.Success {
-				o.recordTip(id, target, args)
+				t.recordTip(id, target, args)
 			}
 			return nil
 		}
-		if !failed && o.leads(id, args.Term) {
-			o.logger.Warn("cannot reach another master", "master", id, "addr", target, "error", err)
+		if !failed && t.leads(id, args.Term) {
+			t.logger.Warn("cannot reach another master", "master", id, "addr", target, "error", err)
 		}
 		select {
 		case <-time.After(redialPause):
-		case <-o.ctx.Done():
+		case <-t.ctx.Done():
 			return err
 		}
-		if !o.leads(id, args.Term) {
+		if !t.leads(id, args.Term) {
 			return err
 		}
 	}
 }
 
 // leads reports whether this node is the leader in term and id is a member of the group.
-func (o *peerTransport) leads(id raft.ServerID, term uint64) bool {
-	r := o.raft.Load()
+func (t *peerTransport) leads(id raft.ServerID, term uint64) bool {
+	r := t.raft.Load()
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term &&
 		slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id })
 }
@@ -126,18 +126,18 @@ func bound(args *raft.AppendEntriesRequest) {
 }
 
 // next returns the next sequence number. A message with a higher number is sent after this call.
-func (o *peerTransport) next() uint64 {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.sent++
-	return o.sent
+func (t *peerTransport) next() uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.sent++
+	return t.sent
 }
 
 // recordAck records a follower's reply to a message. match updates how far its log matches.
-func (o *peerTransport) recordAck(id raft.ServerID, term, message uint64, match func(before uint64) uint64) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	h := o.acks[id]
+func (t *peerTransport) recordAck(id raft.ServerID, term, message uint64, match func(before uint64) uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.acks[id]
 	switch {
 	case term < h.term:
 		return
@@ -145,29 +145,29 @@ func (o *peerTransport) recordAck(id raft.ServerID, term, message uint64, match 
 		h = ack{term: term}
 	}
 	h.message, h.at, h.matched = max(h.message, message), time.Now(), dfs.Index(match(uint64(h.matched)))
-	o.acks[id] = h
-	async.Wake(o.acked)
+	t.acks[id] = h
+	async.Wake(t.acked)
 }
 
-func (o *peerTransport) lastAck(id raft.ServerID) ack {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.acks[id]
+func (t *peerTransport) lastAck(id raft.ServerID) ack {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.acks[id]
 }
 
 // confirm reports whether a quorum has acknowledged messages of term that were sent after
 // requestSeq. self counts if it is a voter. None of these voters can have voted for a newer leader
 // before requestSeq was issued.
-func (o *peerTransport) confirm(requestSeq, term uint64, self raft.ServerID) bool {
+func (t *peerTransport) confirm(requestSeq, term uint64, self raft.ServerID) bool {
 	voters, yes := 0, 0
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, s := range o.raft.Load().GetConfiguration().Configuration().Servers {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, s := range t.raft.Load().GetConfiguration().Configuration().Servers {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
-		if h := o.acks[s.ID]; s.ID == self || h.term == term && (h.message > requestSeq || planted.Bug("answers from before the question count")) {
+		if h := t.acks[s.ID]; s.ID == self || h.term == term && (h.message > requestSeq || planted.Bug("answers from before the question count")) {
 			yes++
 		}
 	}
@@ -179,12 +179,12 @@ func (o *peerTransport) confirm(requestSeq, term uint64, self raft.ServerID) boo
 const confirmTimeout = 10 * time.Millisecond
 
 // awaitConfirm is confirm, but waits for acknowledgements in flight. Calls must not overlap.
-func (o *peerTransport) awaitConfirm(requestSeq, term uint64, self raft.ServerID, timeout time.Duration) bool {
+func (t *peerTransport) awaitConfirm(requestSeq, term uint64, self raft.ServerID, timeout time.Duration) bool {
 	late := time.NewTimer(timeout)
 	defer late.Stop()
-	for !o.confirm(requestSeq, term, self) {
+	for !t.confirm(requestSeq, term, self) {
 		select {
-		case <-o.acked:
+		case <-t.acked:
 		case <-late.C:
 			return false
 		}
@@ -197,14 +197,14 @@ const appendTimeout = 2 * time.Second
 
 // watchAppend closes the latch if an append hangs and the other masters form a quorum without this
 // node. Heartbeats need no disk, so the node would otherwise stay the leader.
-func (o *peerTransport) watchAppend(l *latch) (end func()) {
-	r := o.raft.Load()
+func (t *peerTransport) watchAppend(l *latch) (end func()) {
+	r := t.raft.Load()
 	if r == nil {
 		return func() {}
 	}
-	began, term := o.next(), r.CurrentTerm()
+	began, term := t.next(), r.CurrentTerm()
 	hangs := time.AfterFunc(appendTimeout, func() {
-		if o.confirm(began, term, "") {
+		if t.confirm(began, term, "") {
 			_ = l.fail(dfserr.Errorf(dfserr.ErrDiskFailed,
 				"raft log: an append has taken %v, and the other masters can continue without this one", appendTimeout))
 		}

@@ -29,18 +29,18 @@ const (
 
 // InstallSnapshot sends a snapshot. Raft's transport would set a deadline in proportion to the
 // snapshot's size, so each snapshot gets a connection and a transport without deadlines.
-func (o *peerTransport) InstallSnapshot(
+func (t *peerTransport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
-	message := o.next()
-	conn, err := o.layer.dial(o.layer.cfg.SnapshotNetwork, target, rpcTimeout)
+	message := t.next()
+	conn, err := t.layer.dial(t.layer.cfg.SnapshotNetwork, target, rpcTimeout)
 	if err != nil {
 		return err
 	}
 	var silent error
 	began := time.Now()
 	stop := watch(followerSilence/10, func() bool {
-		if min(time.Since(began), time.Since(o.lastAck(id).at)) < followerSilence {
+		if min(time.Since(began), time.Since(t.lastAck(id).at)) < followerSilence {
 			return true
 		}
 		silent = dfserr.Errorf(dfserr.ErrUnavailable, "master %s has not answered a heartbeat for %v", id, followerSilence)
@@ -48,16 +48,16 @@ func (o *peerTransport) InstallSnapshot(
 		return false
 	})
 	// Raft shuts down only when this call has returned.
-	defer context.AfterFunc(o.ctx, func() { _ = conn.Close() })()
+	defer context.AfterFunc(t.ctx, func() { _ = conn.Close() })()
 	own := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &oneConn{conn, make(chan struct{})}, Logger: libraryLogger{o.logger}, MsgpackUseNewTimeFormat: true,
+		Stream: &oneConn{conn, make(chan struct{})}, Logger: libraryLogger{t.logger}, MsgpackUseNewTimeFormat: true,
 	})
 	err = errors.Join(own.InstallSnapshot(id, target, args, resp, data), own.Close())
 	if stop(); err != nil {
 		return cmp.Or(silent, err)
 	}
 	if resp.Success && resp.Term == args.Term {
-		o.recordAck(id, args.Term, message, func(uint64) uint64 { return args.LastLogIndex })
+		t.recordAck(id, args.Term, message, func(uint64) uint64 { return args.LastLogIndex })
 	}
 	return nil
 }
@@ -121,25 +121,25 @@ func (r snapshotStream) Read(p []byte) (int, error) {
 }
 
 // recordHeartbeat notes a heartbeat from the leader of a term.
-func (o *peerTransport) recordHeartbeat(term uint64) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if term >= o.heardTerm {
-		o.heardTerm, o.heardAt = term, time.Now()
+func (t *peerTransport) recordHeartbeat(term uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if term >= t.heardTerm {
+		t.heardTerm, t.heardAt = term, time.Now()
 	}
 }
 
 // heardIn reports whether term is the latest in which another master has sent a heartbeat.
-func (o *peerTransport) heardIn(term uint64) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.heardTerm == term
+func (t *peerTransport) heardIn(term uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.heardTerm == term
 }
 
 // heardWithin reports whether the leader of term has sent a heartbeat within d, and no successor of
 // it has sent any.
-func (o *peerTransport) heardWithin(d time.Duration, term uint64) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.heardTerm == term && time.Since(o.heardAt) < d
+func (t *peerTransport) heardWithin(d time.Duration, term uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.heardTerm == term && time.Since(t.heardAt) < d
 }

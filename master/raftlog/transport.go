@@ -56,68 +56,68 @@ func listen(ctx context.Context, cfg Config, l *latch) (*layer, error) {
 
 // Addr returns this node's id, which Raft uses as its address. Config.Address maps ids to network
 // addresses, so that masters can move.
-func (s *layer) Addr() net.Addr { return address(s.cfg.ID) }
+func (ly *layer) Addr() net.Addr { return address(ly.cfg.ID) }
 
 // Accept returns the next connection.
-func (s *layer) Accept() (net.Conn, error) {
-	c, err := s.Listener.Accept()
+func (ly *layer) Accept() (net.Conn, error) {
+	c, err := ly.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return s.track(c, true)
+	return ly.track(c, true)
 }
 
 // track wraps a connection and remembers it, so that Close can end it: Raft leaves accepted ones
 // open until the other side closes them.
-func (s *layer) track(c net.Conn, accepted bool) (net.Conn, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
+func (ly *layer) track(c net.Conn, accepted bool) (net.Conn, error) {
+	ly.mu.Lock()
+	defer ly.mu.Unlock()
+	if ly.closed {
 		return nil, errors.Join(net.ErrClosed, c.Close())
 	}
-	l := &latchedConn{Conn: c, layer: s, accepted: accepted, handshakeDone: !accepted}
-	s.conns[l] = struct{}{}
+	l := &latchedConn{Conn: c, layer: ly, accepted: accepted, handshakeDone: !accepted}
+	ly.conns[l] = struct{}{}
 	if accepted {
-		s.served.Add(1)
+		ly.served.Add(1)
 	}
 	return l, nil
 }
 
 // Dial connects to the master with an id, and sends the handshake.
-func (s *layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	return s.dial(s.cfg.Network, id, timeout)
+func (ly *layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	return ly.dial(ly.cfg.Network, id, timeout)
 }
 
-func (s *layer) dial(network Network, id raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	if err := s.latch.err(); err != nil {
+func (ly *layer) dial(network Network, id raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	if err := ly.latch.err(); err != nil {
 		return nil, err
 	}
-	addr := s.Listener.Addr().String()
-	if string(id) != s.cfg.ID {
-		addr = s.cfg.Address(string(id))
+	addr := ly.Listener.Addr().String()
+	if string(id) != ly.cfg.ID {
+		addr = ly.cfg.Address(string(id))
 	}
 	if addr == "" {
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "master %s has not been found yet", id)
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, timeout)
+	ctx, cancel := context.WithTimeout(ly.ctx, timeout)
 	defer cancel()
 	c, err := network.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
-	last, _ := s.isSoleVoter()
-	g := handshake{callerLastIndex: last, cluster: s.cfg.Cluster, from: s.cfg.ID, to: string(id), calleeMinIndex: uint64(s.cfg.KnownIndex(string(id)))}
+	last, _ := ly.isSoleVoter()
+	g := handshake{callerLastIndex: last, cluster: ly.cfg.Cluster, from: ly.cfg.ID, to: string(id), calleeMinIndex: uint64(ly.cfg.KnownIndex(string(id)))}
 	if err := g.write(c, timeout); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	return s.track(c, false)
+	return ly.track(c, false)
 }
 
 // closeInbound closes the connections that other masters have made.
-func (s *layer) closeInbound() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c := range s.conns {
+func (ly *layer) closeInbound() {
+	ly.mu.Lock()
+	defer ly.mu.Unlock()
+	for c := range ly.conns {
 		if c.accepted {
 			_ = c.Conn.Close() // the connection's user sees the error
 		}
@@ -126,16 +126,16 @@ func (s *layer) closeInbound() {
 
 // Close stops listening and dialling, closes all connections, and waits until Raft has released the
 // accepted ones.
-func (s *layer) Close() error {
-	s.stop()
-	err := s.Listener.Close()
-	s.mu.Lock()
-	s.closed = true
-	for c := range s.conns {
+func (ly *layer) Close() error {
+	ly.stop()
+	err := ly.Listener.Close()
+	ly.mu.Lock()
+	ly.closed = true
+	for c := range ly.conns {
 		_ = c.Conn.Close() // the connection's user sees the error
 	}
-	s.mu.Unlock()
-	s.served.Wait()
+	ly.mu.Unlock()
+	ly.served.Wait()
 	return err
 }
 

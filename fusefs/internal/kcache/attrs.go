@@ -61,7 +61,7 @@ type attrShard struct {
 // instant is a time since AttrTracker.epoch, at a third of the size of a time.Time. 0 is long ago.
 type instant = time.Duration
 
-func (h *AttrTracker) now() instant { return time.Since(h.epoch) }
+func (t *AttrTracker) now() instant { return time.Since(t.epoch) }
 
 // trackedInode is the kernel's state for one inode. There may be millions, so it is kept small.
 type trackedInode struct {
@@ -84,55 +84,55 @@ func NewAttrTracker(root dfs.InodeID, notify func(dfs.InodeID) error, refers fun
 }
 
 // SetRoot sets the root directory. It must precede the first request.
-func (h *AttrTracker) SetRoot(root dfs.InodeID) { h.root = root }
+func (t *AttrTracker) SetRoot(root dfs.InodeID) { t.root = root }
 
 // Count returns the number of inodes that the kernel references.
-func (h *AttrTracker) Count() int64 { return h.count.Load() }
+func (t *AttrTracker) Count() int64 { return t.count.Load() }
 
 // Close records that serving has ended. It ends waiting invalidations and Evictor.Run.
-func (h *AttrTracker) Close() { close(h.done) }
+func (t *AttrTracker) Close() { close(t.done) }
 
 // Done returns a channel that Close closes.
-func (h *AttrTracker) Done() <-chan struct{} { return h.done }
+func (t *AttrTracker) Done() <-chan struct{} { return t.done }
 
-func (h *AttrTracker) shard(inode dfs.InodeID) *attrShard { return &h.shards[inode%attrShards] }
+func (t *AttrTracker) shard(inode dfs.InodeID) *attrShard { return &t.shards[inode%attrShards] }
 
 // Ref counts a reference that the mount is about to give to the kernel. It reports whether it is
 // the only one, in which case the kernel has nothing cached for the inode.
-func (h *AttrTracker) Ref(inode dfs.InodeID) (first bool) {
-	s := h.shard(inode)
+func (t *AttrTracker) Ref(inode dfs.InodeID) (first bool) {
+	s := t.shard(inode)
 	s.mu.Lock()
 	e := s.inodes[inode]
-	if e.lookups++; e.lookups == 1 && inode != h.root {
-		h.count.Add(1)
-		h.added.Add(1)
+	if e.lookups++; e.lookups == 1 && inode != t.root {
+		t.count.Add(1)
+		t.added.Add(1)
 	}
-	e.usedAt = h.added.Load()
+	e.usedAt = t.added.Load()
 	s.inodes[inode] = e
 	s.mu.Unlock()
 	if e.lookups == 1 {
-		h.onRef(inode, true)
+		t.onRef(inode, true)
 	}
 	return e.lookups == 1
 }
 
 // Unref drops n references.
-func (h *AttrTracker) Unref(inode dfs.InodeID, n uint64) {
-	s := h.shard(inode)
+func (t *AttrTracker) Unref(inode dfs.InodeID, n uint64) {
+	s := t.shard(inode)
 	s.mu.Lock()
 	e, ok := s.inodes[inode]
-	last := ok && inode != h.root && e.lookups <= n // the kernel always references the root
+	last := ok && inode != t.root && e.lookups <= n // the kernel always references the root
 	switch {
 	case last:
 		delete(s.inodes, inode)
-		h.count.Add(-1)
-	case ok && inode != h.root:
+		t.count.Add(-1)
+	case ok && inode != t.root:
 		e.lookups -= n
 		s.inodes[inode] = e
 	}
 	s.mu.Unlock()
 	if last {
-		h.onRef(inode, false)
+		t.onRef(inode, false)
 	}
 }
 
@@ -140,14 +140,14 @@ func (h *AttrTracker) Unref(inode dfs.InodeID, n uint64) {
 // whether they may have validity. The caller must then check that they are still current. If they
 // are, any invalidation comes later and finds the record. first means that they come with the
 // kernel's only reference.
-func (h *AttrTracker) Grant(inode dfs.InodeID, lease uint64, first bool) bool {
-	s := h.shard(inode)
+func (t *AttrTracker) Grant(inode dfs.InodeID, lease uint64, first bool) bool {
+	s := t.shard(inode)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e, ok := s.inodes[inode]
-	now := h.now()
+	now := t.now()
 	switch {
-	case !ok && inode != h.root:
+	case !ok && inode != t.root:
 		return false
 	case first:
 		e.lease, e.since = lease, 0
@@ -166,17 +166,17 @@ func (h *AttrTracker) Grant(inode dfs.InodeID, lease uint64, first bool) bool {
 
 // LeasedFor reports whether the kernel has had an inode's attributes under this lease for at least
 // d, or never under another.
-func (h *AttrTracker) LeasedFor(inode dfs.InodeID, lease uint64, d time.Duration) bool {
-	s := h.shard(inode)
+func (t *AttrTracker) LeasedFor(inode dfs.InodeID, lease uint64, d time.Duration) bool {
+	s := t.shard(inode)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.inodes[inode]
-	return lease != 0 && e.lease == lease && h.now()-e.since >= d
+	return lease != 0 && e.lease == lease && t.now()-e.since >= d
 }
 
 // Referenced reports whether the kernel references an inode.
-func (h *AttrTracker) Referenced(inode dfs.InodeID) bool {
-	s := h.shard(inode)
+func (t *AttrTracker) Referenced(inode dfs.InodeID) bool {
+	s := t.shard(inode)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.inodes[inode].lookups > 0
@@ -185,8 +185,8 @@ func (h *AttrTracker) Referenced(inode dfs.InodeID) bool {
 // Created records the lease of an inode in a reply that the kernel applies regardless of
 // invalidations, such as that to CREATE or MKDIR. The next reply under the same lease may have
 // validity at once, because there is no change by another client that the kernel must see first.
-func (h *AttrTracker) Created(inode dfs.InodeID, lease uint64) {
-	s := h.shard(inode)
+func (t *AttrTracker) Created(inode dfs.InodeID, lease uint64) {
+	s := t.shard(inode)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, ok := s.inodes[inode]; ok {
@@ -197,8 +197,8 @@ func (h *AttrTracker) Created(inode dfs.InodeID, lease uint64) {
 
 // Invalidate returns once the kernel no longer uses attributes of the inode that it got before the
 // call. Readers must not call it, because the kernel may first need the reply to another request.
-func (h *AttrTracker) Invalidate(inode dfs.InodeID) {
-	s := h.shard(inode)
+func (t *AttrTracker) Invalidate(inode dfs.InodeID) {
+	s := t.shard(inode)
 	for {
 		s.mu.Lock()
 		e := s.inodes[inode]
@@ -206,7 +206,7 @@ func (h *AttrTracker) Invalidate(inode dfs.InodeID) {
 		if e.grantedAt == 0 {
 			return
 		}
-		if err := h.notify(inode); !errors.Is(err, fuse.ErrNotCached) || e.lookups == 0 {
+		if err := t.notify(inode); !errors.Is(err, fuse.ErrNotCached) || e.lookups == 0 {
 			// Any other error means that the mount is gone.
 			s.mu.Lock()
 			if now, ok := s.inodes[inode]; ok && now.grantedAt == e.grantedAt {
@@ -220,7 +220,7 @@ func (h *AttrTracker) Invalidate(inode dfs.InodeID) {
 		timer := time.NewTimer(time.Millisecond)
 		select {
 		case <-timer.C:
-		case <-h.done:
+		case <-t.done:
 			timer.Stop()
 			return
 		}
@@ -228,18 +228,18 @@ func (h *AttrTracker) Invalidate(inode dfs.InodeID) {
 }
 
 // Forget implements client.Holder.
-func (h *AttrTracker) Forget(inodes ...dfs.InodeID) {
+func (t *AttrTracker) Forget(inodes ...dfs.InodeID) {
 	for _, inode := range inodes {
-		h.Invalidate(inode)
+		t.Invalidate(inode)
 	}
 }
 
 // ForgetAll implements client.Holder. The client cannot switch to a new leader before it returns,
 // so it invalidates only the inodes whose validity may not have expired.
-func (h *AttrTracker) ForgetAll() {
-	horizon := h.now() - validityHorizon
-	for i := range h.shards {
-		s := &h.shards[i]
+func (t *AttrTracker) ForgetAll() {
+	horizon := t.now() - validityHorizon
+	for i := range t.shards {
+		s := &t.shards[i]
 		var granted []dfs.InodeID
 		s.mu.Lock()
 		if s.grantedAt > horizon {
@@ -250,13 +250,13 @@ func (h *AttrTracker) ForgetAll() {
 			}
 		}
 		s.mu.Unlock()
-		h.Forget(granted...)
+		t.Forget(granted...)
 	}
 }
 
 // MarkRemoved keeps the attributes of a removed directory, if the kernel references it.
-func (h *AttrTracker) MarkRemoved(a wire.Attr) {
-	s := h.shard(a.Inode)
+func (t *AttrTracker) MarkRemoved(a wire.Attr) {
+	s := t.shard(a.Inode)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, ok := s.inodes[a.Inode]; ok {
@@ -267,8 +267,8 @@ func (h *AttrTracker) MarkRemoved(a wire.Attr) {
 }
 
 // RemovedAttr returns the attributes of a directory that this mount has removed.
-func (h *AttrTracker) RemovedAttr(inode dfs.InodeID) (a wire.Attr, ok bool) {
-	s := h.shard(inode)
+func (t *AttrTracker) RemovedAttr(inode dfs.InodeID) (a wire.Attr, ok bool) {
+	s := t.shard(inode)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e := s.inodes[inode]; e.removed != nil {

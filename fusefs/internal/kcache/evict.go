@@ -103,18 +103,18 @@ func (e *Evictor) round() error {
 
 // leastRecentlyUsed returns the n inodes that should be evicted first; those in spared come last.
 // It marks them as used, so that inodes that the kernel keeps do not block the next round.
-func (h *AttrTracker) leastRecentlyUsed(n int64, spared map[dfs.InodeID]bool) []dfs.InodeID {
+func (t *AttrTracker) leastRecentlyUsed(n int64, spared map[dfs.InodeID]bool) []dfs.InodeID {
 	type candidate struct {
 		inode dfs.InodeID
 		rank  uint64
 	}
-	all, now := make([]candidate, 0, h.count.Load()+h.count.Load()/16), h.added.Load()
-	for i := range h.shards {
-		s := &h.shards[i]
+	all, now := make([]candidate, 0, t.count.Load()+t.count.Load()/16), t.added.Load()
+	for i := range t.shards {
+		s := &t.shards[i]
 		s.mu.Lock()
 		for inode, e := range s.inodes {
 			switch {
-			case inode == h.root:
+			case inode == t.root:
 			case spared[inode]:
 				all = append(all, candidate{inode, e.usedAt + now})
 			default:
@@ -128,7 +128,7 @@ func (h *AttrTracker) leastRecentlyUsed(n int64, spared map[dfs.InodeID]bool) []
 	for i := range oldest {
 		inode := all[i].inode
 		oldest[i] = inode
-		s := h.shard(inode)
+		s := t.shard(inode)
 		s.mu.Lock()
 		if e, ok := s.inodes[inode]; ok {
 			e.usedAt = now
