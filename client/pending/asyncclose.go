@@ -23,7 +23,6 @@ const (
 
 // asyncCloses is the state of the closes that have returned early.
 type asyncCloses struct {
-	running    int                   // in the background
 	seq        uint64                // changes up to this seq may belong to closed files
 	lost       int                   // closed files that have ever been lost
 	unreported map[dfs.InodeID]error // those of them that TakeLoss has not returned
@@ -44,11 +43,11 @@ func (f *File) BeginClose() (c *Close, ok bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	home := l.homeLocked(f.inode)
-	if f.creation == nil || !l.usableLocked(home) || len(f.inFlight) > 0 && l.closes.running >= closesMax {
+	home := l.delegations.homeLocked(f.inode)
+	if f.creation == nil || !l.delegations.usableLocked(home) || len(f.inFlight) > 0 && l.writes.closes >= closesMax {
 		return nil, false
 	}
-	f.closedEarly, l.closes.seq = true, l.seq
+	f.closedEarly, l.queue.closes.seq = true, l.queue.seq
 	if len(f.inFlight) == 0 {
 		return nil, true
 	}
@@ -56,9 +55,9 @@ func (f *File) BeginClose() (c *Close, ok bool) {
 	for w := range f.inFlight {
 		c.after = append(c.after, w)
 	}
-	c.write = f.beginWriteLocked(0, 0, home)
+	c.write = l.writes.addLocked(f, 0, 0, home)
 	c.write.closes, c.write.awaited = true, true
-	l.closes.running++
+	l.writes.closes++
 	return c, true
 }
 
@@ -69,40 +68,40 @@ func (c *Close) Wait(ctx context.Context) error { return awaitDone(ctx, c.after)
 func (c *Close) Finish(err error) {
 	f, l := c.write.f, c.write.f.l
 	if err != nil {
-		l.loseClosed(f, err)
+		l.queue.loseClosed(f, err)
 	}
 	l.mu.Lock()
-	l.closes.running--
+	l.writes.closes--
 	l.mu.Unlock()
 	c.write.Finish(err)
 }
 
 // awaitCloses waits for the closes that run in the background.
-func (l *Log) awaitCloses(ctx context.Context) error {
-	if !l.cfg.AsyncClose {
+func (s *writeSet) awaitCloses(ctx context.Context) error {
+	if !s.cfg.AsyncClose {
 		return nil
 	}
-	return l.awaitWrites(ctx, slices.DeleteFunc(l.writesOf(nil), func(w *Write) bool { return !w.closes }))
+	return s.await(ctx, slices.DeleteFunc(s.of(nil), func(w *Write) bool { return !w.closes }))
 }
 
 // loseClosed records that some of a file is lost, if its close has returned early. No handle may be
 // left to report that.
-func (l *Log) loseClosed(f *File, err error) {
-	l.mu.Lock()
+func (q *changeQueue) loseClosed(f *File, err error) {
+	q.mu.Lock()
 	if !f.closedEarly || f.lostClosed {
-		l.mu.Unlock()
+		q.mu.Unlock()
 		return
 	}
 	f.lostClosed = true
 	dir, name := f.creation.delegations[0].inode, string(f.creation.msg.GetCreate().GetName())
-	if l.closes.lost++; len(l.closes.unreported) < lostFilesMax {
-		l.closes.unreported[f.inode] = err
+	if q.closes.lost++; len(q.closes.unreported) < lostFilesMax {
+		q.closes.unreported[f.inode] = err
 	}
-	if len(l.lost) < changesMax {
-		l.lost[dir] = err
+	if len(q.lost) < changesMax {
+		q.lost[dir] = err
 	}
-	l.mu.Unlock()
-	l.cfg.Logger.Error("a closed file is lost or incomplete", "name", name, "directory", dir, "inode", f.inode, "error", err)
+	q.mu.Unlock()
+	q.cfg.Logger.Error("a closed file is lost or incomplete", "name", name, "directory", dir, "inode", f.inode, "error", err)
 }
 
 // TakeLoss returns the error by which a file was lost after its close had returned, once. It
@@ -113,7 +112,7 @@ func (l *Log) TakeLoss(inode dfs.InodeID) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	err := l.closes.unreported[inode]
-	delete(l.closes.unreported, inode)
+	err := l.queue.closes.unreported[inode]
+	delete(l.queue.closes.unreported, inode)
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -58,9 +59,44 @@ type change struct {
 	lost    error // why the change failed
 }
 
+// changeQueue holds the uncommitted changes, and commits them. Log.mu guards it, except for the
+// atomic counter and the two signals. Its invariants are:
+//   - committing, followed by unsent, holds exactly the changes from doneSeq+1 to seq, in order.
+//   - One batch is in flight at a time, so the leader applies the changes in that order.
+//   - The send goroutine runs while any change is uncommitted.
+//   - Each change counts as pending in its delegations until its batch has ended.
+//   - uncommitted counts a change from before the cache shows it until its batch has ended, so a
+//     barrier that reads 0 needs no lock.
+type changeQueue struct {
+	*shared
+	delegations *delegationTable
+	uncommitted atomic.Int64
+	hurry       chan struct{} // signals that a call waits for queued changes
+	closing     chan struct{} // signals that a close does
+
+	unsent     []*change
+	committing []*change                   // sent, and not answered yet
+	sending    bool                        // the send goroutine is running
+	seq        uint64                      // number of the latest change
+	doneSeq    uint64                      // changes up to this seq are committed or lost
+	answer     chan struct{}               // closed and replaced when doneSeq grows
+	last       map[dfs.InodeID]uint64      // seq of each inode's latest uncommitted change
+	queried    map[dfs.InodeID]*delegation // the usage queries of the batch in committing
+	intents    intents
+	gathering  gathering
+
+	// What the leader's replies have allowed in this session.
+	numbers inodeNumbers
+	dirs    bool // write-back creation of directories
+	oldDirs bool // write-back removal of older directories
+
+	closes asyncCloses
+	lost   map[dfs.InodeID]error // directories with lost changes, until SyncDir reports them; at most changesMax
+}
+
 // uncommittedLocked reports whether a change is neither committed nor lost. ch may be nil.
-func (l *Log) uncommittedLocked(ch *change) bool {
-	return ch != nil && ch.seq > l.doneSeq && ch.lost == nil
+func (q *changeQueue) uncommittedLocked(ch *change) bool {
+	return ch != nil && ch.seq > q.doneSeq && ch.lost == nil
 }
 
 // inodeNumbers are the inode numbers that the leader has reserved for a session's new files.
@@ -86,70 +122,70 @@ func (n *inodeNumbers) low() bool { return n.spare == 0 && n.end-n.next < dfs.In
 
 // awaitCommit waits until all changes up to seq are committed or lost, for at most the operation
 // timeout. If hurried is set, their batch leaves without the usual delay.
-func (l *Log) awaitCommit(ctx context.Context, seq uint64, hurried bool) error {
+func (q *changeQueue) awaitCommit(ctx context.Context, seq uint64, hurried bool) error {
 	missing := func() <-chan struct{} {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if l.doneSeq >= seq {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if q.doneSeq >= seq {
 			return nil
 		}
-		return l.answer
+		return q.answer
 	}
 	wake := missing()
 	if wake == nil {
 		return nil
 	}
-	ctx, cancel := l.cfg.Tasks.Op(ctx)
+	ctx, cancel := q.cfg.Tasks.Op(ctx)
 	defer cancel()
 	for ; wake != nil; wake = missing() {
 		if hurried {
-			l.Hurry()
+			q.sendNow()
 		}
 		select {
 		case <-wake:
 		case <-ctx.Done():
-			return l.cfg.Masters.GaveUp(ctx.Err(), dfserr.Errorf(dfserr.ErrUnavailable, "earlier write-back changes have not reached a master yet"))
+			return q.cfg.Masters.GaveUp(ctx.Err(), dfserr.Errorf(dfserr.ErrUnavailable, "earlier write-back changes have not reached a master yet"))
 		}
 	}
 	return nil
 }
 
 // sendLocked starts the send goroutine, unless it is running.
-func (l *Log) sendLocked() {
-	if !l.sending {
-		l.sending = true
-		l.cfg.Tasks.Go(l.send)
+func (q *changeQueue) sendLocked() {
+	if !q.sending {
+		q.sending = true
+		q.cfg.Tasks.Go(q.send)
 	}
 }
 
 // send commits the queued changes in order and reserves inode numbers, until nothing is left to do.
-func (l *Log) send() {
+func (q *changeQueue) send() {
 	for {
-		l.awaitBatch()
-		l.mu.Lock()
-		req, batch, sent := l.batchLocked()
-		l.sending = len(batch) > 0 || req.GetReserve()
-		done := !l.sending
-		l.mu.Unlock()
+		q.awaitBatch()
+		q.mu.Lock()
+		req, batch, sent := q.batchLocked()
+		q.sending = len(batch) > 0 || req.GetReserve()
+		done := !q.sending
+		q.mu.Unlock()
 		if done {
 			return
 		}
-		s, sentAt := l.cfg.Masters.Session(), time.Now()
+		s, sentAt := q.cfg.Masters.Session(), time.Now()
 		var reply *dfsv1.ChangeNamesReply
 		var err error
 		if len(sent) > 0 || req.GetReserve() {
-			reply, err = l.call(s, req, sent)
+			reply, err = q.call(s, req, sent)
 		}
-		l.takeAnswer(sent, reply, err)
-		l.endBatch(s, batch, sentAt, reply, err)
+		q.takeAnswer(sent, reply, err)
+		q.endBatch(s, batch, sentAt, reply, err)
 	}
 }
 
 // batchLocked takes one message's worth of changes off the queue. sent omits the void ones.
-func (l *Log) batchLocked() (req *dfsv1.ChangeNamesRequest, batch, sent []*change) {
-	req = &dfsv1.ChangeNamesRequest{Reserve: l.numbers.low() && l.anyDirLocked()}
+func (q *changeQueue) batchLocked() (req *dfsv1.ChangeNamesRequest, batch, sent []*change) {
+	req = &dfsv1.ChangeNamesRequest{Reserve: q.numbers.low() && q.delegations.anyDirLocked()}
 	bytes := 0
-	for _, ch := range l.queue {
+	for _, ch := range q.unsent {
 		if bytes += proto.Size(ch.msg); len(batch) > 0 && full(req, len(batch), ch, bytes) {
 			break
 		}
@@ -162,24 +198,14 @@ func (l *Log) batchLocked() (req *dfsv1.ChangeNamesRequest, batch, sent []*chang
 			r.Open, r.Handle = false, 0
 		}
 		sent = append(sent, ch)
-		l.carryLocked(req, ch)
+		q.carryLocked(req, ch)
 		for _, inode := range ch.usageQueries[:min(len(ch.usageQueries), dfs.FilesAsked-len(req.GetFiles()))] {
 			req.Files = append(req.Files, uint64(inode))
-			l.queried[inode] = ch.delegations[0]
+			q.queried[inode] = ch.delegations[0]
 		}
 	}
-	l.queue, l.committing = l.queue[len(batch):], batch
+	q.unsent, q.committing = q.unsent[len(batch):], batch
 	return req, batch, sent
-}
-
-// anyDirLocked reports whether the client holds a directory delegation.
-func (l *Log) anyDirLocked() bool {
-	for _, list := range l.delegations {
-		if list[0].dir {
-			return true
-		}
-	}
-	return false
 }
 
 // full reports whether a message with n changes is too full for ch. bytes is its size including ch.
@@ -188,22 +214,22 @@ func full(req *dfsv1.ChangeNamesRequest, n int, ch *change, bytes int) bool {
 }
 
 // carryLocked adds a change and its delegations to a message.
-func (l *Log) carryLocked(req *dfsv1.ChangeNamesRequest, ch *change) {
+func (q *changeQueue) carryLocked(req *dfsv1.ChangeNamesRequest, ch *change) {
 	req.Changes = append(req.Changes, proto.CloneOf(ch.msg)) // a copy, because permits are attached to each message
-	l.listDelegationsLocked(req, ch.delegations)
+	q.listDelegationsLocked(req, ch.delegations)
 }
 
 // listDelegationsLocked adds delegations to a message. For a directory whose creation is
 // uncommitted, it also adds the delegations under which the directory was created.
-func (l *Log) listDelegationsLocked(req *dfsv1.ChangeNamesRequest, delegations []*delegation) {
+func (q *changeQueue) listDelegationsLocked(req *dfsv1.ChangeNamesRequest, delegations []*delegation) {
 	for _, d := range delegations {
 		if slices.ContainsFunc(req.GetRights(), func(b *dfsv1.BehindRight) bool { return b.GetInode() == uint64(d.inode) }) {
 			continue
 		}
 		m := d.message()
 		req.Rights = append(req.Rights, m)
-		if m.Untold = l.uncommittedLocked(d.made); m.GetUntold() {
-			l.listDelegationsLocked(req, d.made.delegations)
+		if m.Untold = q.uncommittedLocked(d.made); m.GetUntold() {
+			q.listDelegationsLocked(req, d.made.delegations)
 		}
 	}
 }
@@ -211,29 +237,29 @@ func (l *Log) listDelegationsLocked(req *dfsv1.ChangeNamesRequest, delegations [
 // call sends a batch, and retries for as long as the client lives: changes that have returned to
 // the application are not dropped because no master answers. Nor is a closed file dropped because
 // the leader's disk has filled since the close.
-func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*change) (reply *dfsv1.ChangeNamesReply, err error) {
+func (q *changeQueue) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*change) (reply *dfsv1.ChangeNamesReply, err error) {
 	if s == nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnknownSession, "the session was lost")
 	}
-	m := l.cfg.Masters
+	m := q.cfg.Masters
 	notice := time.AfterFunc(changesNotice, func() {
-		l.cfg.Logger.Warn("no master has accepted the pending metadata changes yet; retrying",
-			"changes", l.uncommitted.Load(), "error", m.LastFailure())
+		q.cfg.Logger.Warn("no master has accepted the pending metadata changes yet; retrying",
+			"changes", q.uncommitted.Load(), "error", m.LastFailure())
 	})
 	defer notice.Stop()
 	stream := m.Stream()
 	for {
-		err = s.ChangeNames(l.cfg.Tasks.Life, func(ctx context.Context, c dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+		err = s.ChangeNames(q.cfg.Tasks.Life, func(ctx context.Context, c dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 			h.Cache, req.Header = stream, h
 			reply, err = c.ChangeNames(ctx, req)
 			return err
 		})
-		if !errors.Is(err, dfserr.ErrNoSpace) || len(sent) == 0 || !l.mayBeClosed(sent[0]) {
+		if !errors.Is(err, dfserr.ErrNoSpace) || len(sent) == 0 || !q.mayBeClosed(sent[0]) {
 			break
 		}
 		select {
 		case <-time.After(fullMasterPause):
-		case <-l.cfg.Tasks.Life.Done():
+		case <-q.cfg.Tasks.Life.Done():
 			return nil, err
 		}
 	}
@@ -247,104 +273,104 @@ func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, sent []*ch
 }
 
 // takeAnswer records the outcome of each change that was sent.
-func (l *Log) takeAnswer(sent []*change, reply *dfsv1.ChangeNamesReply, err error) {
+func (q *changeQueue) takeAnswer(sent []*change, reply *dfsv1.ChangeNamesReply, err error) {
 	made := reply.GetChunks()
 	for _, ch := range sent {
 		if err != nil {
-			l.lose(ch, err)
+			q.lose(ch, err)
 		} else if len(made) > 0 && made[0].GetChunk().GetInode() == uint64(ch.inodes[0]) && ch.msg.GetCreate() != nil {
 			ch.chunk, made = made[0], made[1:]
 		}
 	}
 	for _, r := range reply.GetRefused() {
-		l.lose(sent[r.GetAt()], dfserr.FromReason(r.GetErrorReason(), r.GetErrorText()))
+		q.lose(sent[r.GetAt()], dfserr.FromReason(r.GetErrorReason(), r.GetErrorText()))
 	}
 	for _, inode := range reply.GetUnleased() {
-		l.cfg.Tree.Drop(dfs.InodeID(inode))
+		q.cfg.Tree.Drop(dfs.InodeID(inode))
 	}
 }
 
 // lose handles a write-back change that failed. The affected file and directories report the error
 // later.
-func (l *Log) lose(ch *change, err error) {
-	l.cfg.Tree.Drop(ch.inodes...)
-	l.mu.Lock()
+func (q *changeQueue) lose(ch *change, err error) {
+	q.cfg.Tree.Drop(ch.inodes...)
+	q.mu.Lock()
 	awaited, closed := ch.awaited, ch.closed
 	ch.lost = err
-	if ch.fallback == nil && !awaited && len(l.lost) < changesMax {
+	if ch.fallback == nil && !awaited && len(q.lost) < changesMax {
 		for _, d := range ch.delegations {
-			l.lost[d.inode] = err
+			q.lost[d.inode] = err
 		}
 	}
-	l.mu.Unlock()
+	q.mu.Unlock()
 	if ch.fallback != nil {
-		l.cfg.Tasks.Go(func() { ch.fallback(closed) })
+		q.cfg.Tasks.Go(func() { ch.fallback(closed) })
 		return
 	}
 	if !awaited {
-		l.cfg.Logger.Warn("write-back directory operation failed and is lost", "change", ch.msg.String(), "error", err)
+		q.cfg.Logger.Warn("write-back directory operation failed and is lost", "change", ch.msg.String(), "error", err)
 	}
 	if ch.file != nil {
 		ch.file.User.Lost(err)
-		l.loseClosed(ch.file, err)
+		q.loseClosed(ch.file, err)
 	}
 }
 
 // endBatch applies the reply to a batch, and wakes the calls that wait for it.
-func (l *Log) endBatch(s *masters.Session, batch []*change, sentAt time.Time, reply *dfsv1.ChangeNamesReply, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (q *changeQueue) endBatch(s *masters.Session, batch []*change, sentAt time.Time, reply *dfsv1.ChangeNamesReply, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	for _, ch := range batch {
 		if ch.lost == nil && !ch.void {
-			l.committedLocked(s, ch, reply)
-		} else if d := l.newestLocked(ch.inodes[0]); d != nil && d.made == ch {
-			l.endLocked(d) // the directory was never created
+			q.committedLocked(s, ch, reply)
+		} else if d := q.delegations.newestLocked(ch.inodes[0]); d != nil && d.made == ch {
+			q.delegations.endLocked(d) // the directory was never created
 		}
 		for _, inode := range ch.inodes {
-			if l.last[inode] == ch.seq {
-				delete(l.last, inode)
+			if q.last[inode] == ch.seq {
+				delete(q.last, inode)
 			}
 		}
-		l.releaseLocked(ch.delegations...)
-		l.doneSeq = ch.seq
+		q.delegations.releaseLocked(ch.delegations...)
+		q.doneSeq = ch.seq
 	}
 	for _, f := range reply.GetUnused() {
-		l.unusedLocked(dfs.InodeID(f), l.queried[dfs.InodeID(f)])
+		q.delegations.unusedLocked(dfs.InodeID(f), q.queried[dfs.InodeID(f)])
 	}
 	if len(reply.GetUnused()) == 0 {
-		for _, d := range l.queried {
+		for _, d := range q.queried {
 			d.queryLimit = 0
 		}
 	}
-	clear(l.queried)
-	present := l.cfg.Masters.Session() == s // otherwise the reply's grants have ended, or are about to (Lose)
+	clear(q.queried)
+	present := q.cfg.Masters.Session() == s // otherwise the reply's grants have ended, or are about to (Lose)
 	if present {
-		l.dirs, l.oldDirs = l.dirs || reply.GetDirs(), l.oldDirs || reply.GetOldDirs()
+		q.dirs, q.oldDirs = q.dirs || reply.GetDirs(), q.oldDirs || reply.GetOldDirs()
 	}
 	switch first := dfs.InodeID(reply.GetReserved()); {
 	case err != nil:
-		l.numbers = inodeNumbers{} // the leader may have reserved more, which invalidates the oldest range
+		q.numbers = inodeNumbers{} // the leader may have reserved more, which invalidates the oldest range
 	case first != 0 && present:
-		l.numbers.spare = first
+		q.numbers.spare = first
 	}
 	if err != nil || reply.GetEnough() {
-		for _, d := range l.allLocked() {
+		for _, d := range q.delegations.allLocked() {
 			if d.dir {
-				l.endLocked(d)
+				q.delegations.endLocked(d)
 			}
 		}
 	}
-	l.committing = nil
-	l.gathering.committed(closesOf(batch), sentAt, time.Now())
-	l.uncommitted.Add(-int64(len(batch)))
-	close(l.answer)
-	l.answer = make(chan struct{})
+	q.committing = nil
+	q.gathering.committed(closesOf(batch), sentAt, time.Now())
+	q.uncommitted.Add(-int64(len(batch)))
+	close(q.answer)
+	q.answer = make(chan struct{})
 }
 
 // committedLocked updates the handle counts and the cache for a committed change.
-func (l *Log) committedLocked(s *masters.Session, ch *change, reply *dfsv1.ChangeNamesReply) {
+func (q *changeQueue) committedLocked(s *masters.Session, ch *change, reply *dfsv1.ChangeNamesReply) {
 	inode, index := ch.inodes[0], dfs.Index(reply.GetIndex())
-	commit, handles := ch.msg.GetCommit(), l.cfg.Masters.Handles
+	commit, handles := ch.msg.GetCommit(), q.cfg.Masters.Handles
 	switch made := ch.msg.GetCreate(); {
 	case commit != nil && ch.closed:
 		handles.ClosedSoon(s, inode, ch.handle)
@@ -354,7 +380,7 @@ func (l *Log) committedLocked(s *masters.Session, ch *change, reply *dfsv1.Chang
 		handles.Opened(inode)
 		handles.ClosedSoon(s, inode, ch.handle)
 	}
-	l.cfg.Tree.Revise(inode, func(a *metacache.Attr) {
+	q.cfg.Tree.Revise(inode, func(a *metacache.Attr) {
 		if a.Version != ch.attr.Version {
 			return // a later change has superseded it
 		}

@@ -16,43 +16,51 @@ const (
 	longDelay = 100 * time.Millisecond
 )
 
-// enqueueLocked adds a change to the queue. It discards a Hurry that found the queue empty, which
+// sendNow ends the wait of the next batch.
+func (q *changeQueue) sendNow() {
+	select {
+	case q.hurry <- struct{}{}:
+	default:
+	}
+}
+
+// enqueueLocked adds a change to the queue. It discards a sendNow that found the queue empty, which
 // would send the change alone: a new file would be committed without its bytes or its chunk.
-func (l *Log) enqueueLocked(ch *change) {
-	if len(l.queue) == 0 {
+func (q *changeQueue) enqueueLocked(ch *change) {
+	if len(q.unsent) == 0 {
 		select {
-		case <-l.hurry:
+		case <-q.hurry:
 		default:
 		}
 	}
-	if l.queue = append(l.queue, ch); len(l.queue) >= batchChanges {
-		l.Hurry()
+	if q.unsent = append(q.unsent, ch); len(q.unsent) >= batchChanges {
+		q.sendNow()
 	}
-	l.sendLocked()
+	q.sendLocked()
 }
 
 // awaitBatch returns when the next batch is due.
-func (l *Log) awaitBatch() {
+func (q *changeQueue) awaitBatch() {
 	for due := time.Now().Add(changesDelay); ; {
-		l.mu.Lock()
+		q.mu.Lock()
 		now := time.Now()
 		if !now.Before(due) {
-			due = now.Add(l.delayLocked(now))
+			due = now.Add(q.delayLocked(now))
 		}
 		wait := due.Sub(now)
-		if closesOf(l.queue) > 0 {
-			wait = min(wait, l.gathering.delay(now))
+		if closesOf(q.unsent) > 0 {
+			wait = min(wait, q.gathering.delay(now))
 		}
-		l.mu.Unlock()
+		q.mu.Unlock()
 		if wait <= 0 {
 			return
 		}
 		select {
-		case <-l.hurry:
+		case <-q.hurry:
 			return
-		case <-l.cfg.Tasks.Life.Done():
+		case <-q.cfg.Tasks.Life.Done():
 			return
-		case <-l.closing:
+		case <-q.closing:
 		case <-time.After(wait):
 		}
 	}
@@ -61,13 +69,13 @@ func (l *Log) awaitBatch() {
 // delayLocked returns how much longer the queue may wait after its first changesDelay, which may
 // have begun before the oldest change was made. The result is at most changesDelay, so that a
 // change that arrives meanwhile is not late.
-func (l *Log) delayLocked(now time.Time) time.Duration {
-	if len(l.queue) == 0 || len(l.queue) >= batchChanges {
+func (q *changeQueue) delayLocked(now time.Time) time.Duration {
+	if len(q.unsent) == 0 || len(q.unsent) >= batchChanges {
 		return 0
 	}
-	wait := min(changesDelay, longDelay-now.Sub(l.queue[0].queuedAt))
-	if i := slices.IndexFunc(l.queue, func(ch *change) bool { return !l.mayWaitLocked(ch) }); i >= 0 {
-		wait = min(wait, changesDelay-now.Sub(l.queue[i].queuedAt))
+	wait := min(changesDelay, longDelay-now.Sub(q.unsent[0].queuedAt))
+	if i := slices.IndexFunc(q.unsent, func(ch *change) bool { return !q.mayWaitLocked(ch) }); i >= 0 {
+		wait = min(wait, changesDelay-now.Sub(q.unsent[i].queuedAt))
 	}
 	return max(wait, 0)
 }
@@ -75,7 +83,7 @@ func (l *Log) delayLocked(now time.Time) time.Duration {
 // mayWaitLocked reports whether a change may wait for longDelay. The leader must have it as an
 // intent, unless the user has accepted its loss with AsyncClose. No other session may be waiting
 // for its delegations.
-func (l *Log) mayWaitLocked(ch *change) bool {
+func (q *changeQueue) mayWaitLocked(ch *change) bool {
 	recalled := slices.ContainsFunc(ch.delegations, func(d *delegation) bool { return d.recalled })
-	return !ch.urgent && !recalled && (ch.seq <= l.intents.logged || l.cfg.AsyncClose)
+	return !ch.urgent && !recalled && (ch.seq <= q.intents.logged || q.cfg.AsyncClose)
 }

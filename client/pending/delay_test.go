@@ -35,11 +35,11 @@ func TestBatchDelay(t *testing.T) {
 		{name: "a full batch", queue: full, intents: batchChanges},
 	} {
 		l := New(Config{AsyncClose: c.async})
-		l.queue, l.intents.logged = c.queue, c.intents
+		l.queue.unsent, l.queue.intents.logged = c.queue, c.intents
 		for i, ch := range c.queue {
 			ch.seq = uint64(i + 1)
 		}
-		if got := l.delayLocked(now); got != c.want {
+		if got := l.queue.delayLocked(now); got != c.want {
 			t.Errorf("%s: the queue waits %v more, want %v", c.name, got, c.want)
 		}
 	}

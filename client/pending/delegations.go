@@ -2,6 +2,7 @@ package pending
 
 import (
 	"slices"
+	"time"
 
 	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -39,28 +40,45 @@ func (d *delegation) message() *dfsv1.BehindRight {
 	return &dfsv1.BehindRight{Inode: uint64(d.inode), Number: d.number}
 }
 
+// delegationTable holds the client's delegations, its requests for more, and the files that they
+// keep private (private.go). Log.mu guards it. Its invariants are:
+//   - Of an inode's delegations, only the newest can be active.
+//   - A delegation stays in the table while anything is pending under it, so that a recall or a new
+//     stream finds it.
+//   - A recalled delegation is returned only when nothing is pending under it.
+type delegationTable struct {
+	*shared
+	byInode       map[dfs.InodeID][]*delegation // active, or with pending write-back; oldest first
+	grantRequests map[*grantRequest]struct{}
+	giveBack      func(*dfsv1.BehindRight) // returns a delegation on the latest stream
+	homes         map[dfs.InodeID]home     // may include files whose delegation has ended
+
+	removed   *dfsv1.Removed // the directory that was removed last; see askTree
+	removedAt time.Time
+}
+
 // usableLocked reports whether new write-back may start under d, which may be nil.
-func (l *Log) usableLocked(d *delegation) bool {
-	return d != nil && d.state == active && l.confirmedLocked(d)
+func (t *delegationTable) usableLocked(d *delegation) bool {
+	return d != nil && d.state == active && t.confirmedLocked(d)
 }
 
 // confirmedLocked reports whether the leader cannot have revoked a delegation.
-func (l *Log) confirmedLocked(d *delegation) bool {
-	gen, ok := l.cfg.Tree.Trusted()
+func (t *delegationTable) confirmedLocked(d *delegation) bool {
+	gen, ok := t.cfg.Tree.Trusted()
 	return ok && gen == d.gen && d.state != lost
 }
 
 // newestLocked returns the latest delegation on an inode, or nil.
-func (l *Log) newestLocked(inode dfs.InodeID) *delegation {
-	if list := l.delegations[inode]; len(list) > 0 {
+func (t *delegationTable) newestLocked(inode dfs.InodeID) *delegation {
+	if list := t.byInode[inode]; len(list) > 0 {
 		return list[len(list)-1]
 	}
 	return nil
 }
 
 // findLocked returns the delegation that a message names, or nil.
-func (l *Log) findLocked(m *dfsv1.BehindRight) *delegation {
-	for _, d := range l.delegations[dfs.InodeID(m.GetInode())] {
+func (t *delegationTable) findLocked(m *dfsv1.BehindRight) *delegation {
+	for _, d := range t.byInode[dfs.InodeID(m.GetInode())] {
 		if d.number == m.GetNumber() {
 			return d
 		}
@@ -69,51 +87,61 @@ func (l *Log) findLocked(m *dfsv1.BehindRight) *delegation {
 }
 
 // allLocked returns a snapshot of all delegations, so the caller may end them while it iterates.
-func (l *Log) allLocked() (all []*delegation) {
-	for _, list := range l.delegations {
+func (t *delegationTable) allLocked() (all []*delegation) {
+	for _, list := range t.byInode {
 		all = append(all, list...)
 	}
 	return all
 }
 
+// anyDirLocked reports whether the client holds a directory delegation.
+func (t *delegationTable) anyDirLocked() bool {
+	for _, list := range t.byInode {
+		if list[0].dir {
+			return true
+		}
+	}
+	return false
+}
+
 // addLocked installs a new delegation and ends the previous one on its inode. At the limit it also
 // drops an arbitrary idle one. The leader recalls that one when another session needs the inode.
-func (l *Log) addLocked(d *delegation) {
-	l.endLocked(l.newestLocked(d.inode))
-	if len(l.delegations) >= delegationsMax {
-		for _, list := range l.delegations {
+func (t *delegationTable) addLocked(d *delegation) {
+	t.endLocked(t.newestLocked(d.inode))
+	if len(t.byInode) >= delegationsMax {
+		for _, list := range t.byInode {
 			if list[0].pending == 0 {
-				l.endLocked(list[0])
+				t.endLocked(list[0])
 				break
 			}
 		}
 	}
-	l.delegations[d.inode] = append(l.delegations[d.inode], d)
+	t.byInode[d.inode] = append(t.byInode[d.inode], d)
 }
 
 // endLocked stops new write-back under d, which may be nil. Once nothing is pending, it drops d,
 // and returns it to the leader if it was recalled.
-func (l *Log) endLocked(d *delegation) {
+func (t *delegationTable) endLocked(d *delegation) {
 	if d == nil {
 		return
 	}
 	if d.state = max(d.state, ending); d.pending > 0 {
 		return
 	}
-	if l.delegations[d.inode] = slices.DeleteFunc(l.delegations[d.inode], func(o *delegation) bool { return o == d }); len(l.delegations[d.inode]) == 0 {
-		delete(l.delegations, d.inode)
+	if t.byInode[d.inode] = slices.DeleteFunc(t.byInode[d.inode], func(o *delegation) bool { return o == d }); len(t.byInode[d.inode]) == 0 {
+		delete(t.byInode, d.inode)
 	}
 	if d.recalled {
 		d.recalled = false
-		l.giveBack(d.message())
+		t.giveBack(d.message())
 	}
 }
 
 // releaseLocked records that one change or write under these delegations has ended.
-func (l *Log) releaseLocked(delegations ...*delegation) {
+func (t *delegationTable) releaseLocked(delegations ...*delegation) {
 	for _, d := range delegations {
 		if d.pending--; d.state != active {
-			l.endLocked(d)
+			t.endLocked(d)
 		}
 	}
 }
@@ -129,31 +157,31 @@ type grantRequest struct {
 
 // askLocked registers a grantRequest, or returns nil if a delegation would be unusable now. The
 // caller must call answeredLocked.
-func (l *Log) askLocked(inode dfs.InodeID) *grantRequest {
-	if !l.cfg.Caches {
+func (t *delegationTable) askLocked(inode dfs.InodeID) *grantRequest {
+	if !t.cfg.Caches {
 		return nil
 	}
-	l.cfg.Masters.Wake()
-	gen, ok := l.cfg.Tree.Trusted()
-	q := &grantRequest{inode: inode, gen: gen, stream: l.cfg.Masters.Stream()}
+	t.cfg.Masters.Wake()
+	gen, ok := t.cfg.Tree.Trusted()
+	q := &grantRequest{inode: inode, gen: gen, stream: t.cfg.Masters.Stream()}
 	if !ok || q.stream == 0 {
 		return nil
 	}
-	for other := range l.grantRequests {
+	for other := range t.grantRequests {
 		if other.tree {
 			other.ended = append(other.ended, inode)
 		}
 	}
-	l.grantRequests[q] = struct{}{}
+	t.grantRequests[q] = struct{}{}
 	return q
 }
 
 // answeredLocked unregisters a grantRequest and returns the delegation granted on inode. It returns
 // nil if number is 0 or the delegation is not confirmed.
-func (l *Log) answeredLocked(q *grantRequest, inode dfs.InodeID, number uint64) *delegation {
-	delete(l.grantRequests, q)
+func (t *delegationTable) answeredLocked(q *grantRequest, inode dfs.InodeID, number uint64) *delegation {
+	delete(t.grantRequests, q)
 	d := &delegation{inode: inode, number: number, gen: q.gen}
-	if number == 0 || slices.Contains(q.ended, inode) || !l.confirmedLocked(d) {
+	if number == 0 || slices.Contains(q.ended, inode) || !t.confirmedLocked(d) {
 		return nil
 	}
 	return d

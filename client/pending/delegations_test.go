@@ -42,7 +42,7 @@ func newBench() *bench {
 		Masters: masters.New(masters.Config{}), Tree: metacache.NewInodes(b.boot),
 		Copies: &user{}, Tasks: async.NewGroup(time.Minute), Caches: true,
 	})
-	b.numbers.spare = 100 // so that it asks for none
+	b.queue.numbers.spare = 100 // so that it asks for none
 	b.Resumed(b.boot.Now(), b.begin(), nil)
 	return b
 }
@@ -59,12 +59,12 @@ func (b *bench) open(inode dfs.InodeID) *File {
 func (b *bench) ask(inode dfs.InodeID) *grantRequest {
 	gen, _ := b.cfg.Tree.Trusted()
 	q := &grantRequest{inode: inode, gen: gen}
-	b.grantRequests[q] = struct{}{}
+	b.delegations.grantRequests[q] = struct{}{}
 	return q
 }
 
 func (b *bench) answer(f *File, q *grantRequest, number uint64) {
-	if d := b.answeredLocked(q, f.inode, number); d != nil {
+	if d := b.delegations.answeredLocked(q, f.inode, number); d != nil {
 		f.grantLocked(d)
 	}
 }
@@ -141,8 +141,8 @@ func TestReturningDelegations(t *testing.T) {
 				t.Errorf("%s: gave back %v, want %v", step.what, b.back, step.want)
 			}
 		}
-		if len(b.delegations) > 0 || beginWrite(t, f) != nil {
-			t.Errorf("rights are left: %v", b.delegations)
+		if len(b.delegations.byInode) > 0 || beginWrite(t, f) != nil {
+			t.Errorf("rights are left: %v", b.delegations.byInode)
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestReturningDelegations(t *testing.T) {
 func TestDelegationOnUncommittedDirectory(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBench()
-		b.addLocked(&delegation{inode: 5, number: 7, dir: true, pending: 1})
+		b.delegations.addLocked(&delegation{inode: 5, number: 7, dir: true, pending: 1})
 		for stream := range 2 {
 			inUse := b.begin()
 			if len(inUse) != 1 {
@@ -202,7 +202,7 @@ func TestDelegationApplyLevel(t *testing.T) {
 		for level, want := range map[uint32]bool{0: true, namespace.Level: true, namespace.Level + 1: false} {
 			b := newBench()
 			b.grantDir(b.ask(1), 1, &dfsv1.OpenReply{Names: 7, NamesLevel: level})
-			if got := b.usableLocked(b.newestLocked(1)); got != want {
+			if got := b.delegations.usableLocked(b.delegations.newestLocked(1)); got != want {
 				t.Errorf("a right of level %d is usable: %v", level, got)
 			}
 		}
@@ -218,7 +218,7 @@ func TestMoveBesideChanges(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for range times {
-			b.change(t.Context(), nil, []dfs.InodeID{1}, nil) // there is no delegation, so it has no effect
+			b.queue.change(t.Context(), nil, []dfs.InodeID{1}, nil) // there is no delegation, so it has no effect
 		}
 	})
 	for range times {
@@ -227,7 +227,7 @@ func TestMoveBesideChanges(t *testing.T) {
 			t.Error("the file is not made together with a chunk")
 			break
 		}
-		b.sendIntents(t.Context(), f.creation.seq) // there is no session, so nothing is sent
+		b.queue.sendIntents(t.Context(), f.creation.seq) // there is no session, so nothing is sent
 	}
 	wg.Wait()
 }

@@ -28,15 +28,15 @@ const (
 // change makes a write-back change under the delegations on dirs. fn applies it to the cache and
 // returns the change to commit, or nil if write-back is not possible. If fn returns nil or a
 // delegation is missing, change returns nil, and the caller must ask the leader.
-func (l *Log) change(ctx context.Context, who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) *change) *change {
-	if !l.cfg.Caches || len(who.GetGroups()) > groupsMax {
+func (q *changeQueue) change(ctx context.Context, who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) *change) *change {
+	if !q.cfg.Caches || len(who.GetGroups()) > groupsMax {
 		return nil
 	}
 	var timeout <-chan time.Time
 	for {
-		ch, busy := l.tryChange(who, dirs, fn)
+		ch, busy := q.tryChange(who, dirs, fn)
 		if ch != nil {
-			l.cfg.Copies.Forget(ch.inodes...)
+			q.cfg.Copies.Forget(ch.inodes...)
 		}
 		if busy == nil {
 			return ch
@@ -56,27 +56,27 @@ func (l *Log) change(ctx context.Context, who *dfsv1.Caller, dirs []dfs.InodeID,
 
 // tryChange is one attempt of change. If a synchronous change of one of the directories is in
 // flight, it returns a channel that is closed when it is time to retry.
-func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) *change) (ch *change, busy <-chan struct{}) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	users := l.cfg.Masters.Users()
-	if l.uncommitted.Load() >= changesMax || users.ReadOnly { // a read-only client gets the leader's refusal
+func (q *changeQueue) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) *change) (ch *change, busy <-chan struct{}) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	users := q.cfg.Masters.Users()
+	if q.uncommitted.Load() >= changesMax || users.ReadOnly { // a read-only client gets the leader's refusal
 		return nil, nil
 	}
-	e := &edit{l: l, at: l.cfg.Masters.Clock.Now()}
+	e := &edit{q: q, at: q.cfg.Masters.Clock.Now()}
 	e.who.UID, e.who.GID, e.who.Groups = users.As(who.GetUid(), who.GetGid(), who.GetGroups())
 	for _, dir := range dirs {
-		d := l.newestLocked(dir)
+		d := q.delegations.newestLocked(dir)
 		if d == nil || !d.dir || d.state != active || len(e.delegations) > 0 && d.gen != e.delegations[0].gen {
 			return nil, nil
 		}
-		if busy := l.cfg.Tree.Changing(dir); busy != nil {
+		if busy := q.cfg.Tree.Changing(dir); busy != nil {
 			return nil, busy
 		}
 		e.delegations = append(e.delegations, d)
 	}
-	l.uncommitted.Add(1) // before the change is visible, so that no barrier can miss it
-	l.cfg.Tree.Edit(e.delegations[0].gen, func(tree metacache.Edit[metacache.Attr]) {
+	q.uncommitted.Add(1) // before the change is visible, so that no barrier can miss it
+	q.cfg.Tree.Edit(e.delegations[0].gen, func(tree metacache.Edit[metacache.Attr]) {
 		e.tree = tree
 		if ch = fn(e); ch != nil {
 			ch.attr, _ = tree.Attr(ch.inodes[0])
@@ -84,25 +84,25 @@ func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) 
 		}
 	})
 	if ch == nil {
-		l.uncommitted.Add(-1)
+		q.uncommitted.Add(-1)
 		return nil, nil
 	}
-	l.cfg.Masters.WakeIfIdle() // see UsedSince
-	l.seq++
-	ch.seq, ch.delegations, ch.queuedAt = l.seq, e.delegations, time.Now()
-	ch.urgent = l.homes[ch.inodes[0]].older // another client may be opening the file
+	q.cfg.Masters.WakeIfIdle() // see UsedSince
+	q.seq++
+	ch.seq, ch.delegations, ch.queuedAt = q.seq, e.delegations, time.Now()
+	ch.urgent = q.delegations.homes[ch.inodes[0]].older // another client may be opening the file
 	ch.msg.Caller, ch.msg.TimeNs, ch.msg.Number = who, e.at.UnixNano(), ch.seq
-	l.cfg.Masters.Permits.AttachToChange(ch.msg)
+	q.cfg.Masters.Permits.AttachToChange(ch.msg)
 	for _, d := range ch.delegations {
 		d.pending++
 	}
 	for _, inode := range ch.inodes {
-		l.last[inode] = ch.seq
+		q.last[inode] = ch.seq
 	}
 	if e.then != nil {
 		e.then(ch)
 	}
-	l.enqueueLocked(ch)
+	q.enqueueLocked(ch)
 	return ch, nil
 }
 
@@ -110,7 +110,7 @@ func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) 
 // namespace.Txn on the cache, so the client applies the same rules as the master will at the
 // commit.
 type edit struct {
-	l           *Log
+	q           *changeQueue
 	tree        metacache.Edit[metacache.Attr]
 	who         namespace.Caller
 	at          time.Time
@@ -121,7 +121,7 @@ type edit struct {
 }
 
 // version returns a provisional version for uncommitted attributes.
-func (e *edit) version() dfs.Index { return 1<<63 | dfs.Index(e.l.seq+1) }
+func (e *edit) version() dfs.Index { return 1<<63 | dfs.Index(e.q.seq+1) }
 
 // env returns the environment for a rule that changes an inode (0 for a new one) and the entries of
 // dirs. The timestamp is later than the ctime of each, whichever clock set that.

@@ -60,11 +60,11 @@ func (l *Log) Open(inode dfs.InodeID, writes bool, first NewUser) *File {
 }
 
 func (l *Log) openLocked(inode dfs.InodeID, writes bool, first NewUser) *File {
-	f := l.files[inode]
+	f := l.writes.files[inode]
 	if f == nil {
 		f = &File{l: l, inode: inode}
 		f.User = first(inode, f)
-		l.files[inode] = f
+		l.writes.files[inode] = f
 		l.cfg.Masters.Permits.Keep(inode)
 	}
 	if f.handles++; writes {
@@ -77,7 +77,7 @@ func (l *Log) openLocked(inode dfs.InodeID, writes bool, first NewUser) *File {
 func (l *Log) UserOf(inode dfs.InodeID) User {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if f := l.files[inode]; f != nil {
+	if f := l.writes.files[inode]; f != nil {
 		return f.User
 	}
 	return nil
@@ -96,7 +96,7 @@ func (f *File) Closing() (last bool) {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
 	if f.writers--; f.writers == 0 {
-		f.l.endLocked(f.delegation)
+		f.l.delegations.endLocked(f.delegation)
 	}
 	return f.writers == 0
 }
@@ -106,7 +106,7 @@ func (f *File) Closing() (last bool) {
 func (f *File) Release(ctx context.Context, handle uint64, writes bool) {
 	f.l.mu.Lock()
 	for _, ch := range []*change{f.creation, f.recording} {
-		if f.l.uncommittedLocked(ch) && ch.handle == handle {
+		if f.l.queue.uncommittedLocked(ch) && ch.handle == handle {
 			ch.closed = true
 			f.l.mu.Unlock()
 			return
@@ -125,8 +125,8 @@ func (f *File) Close() {
 }
 
 func (f *File) dropIdleLocked() {
-	if f.handles == 0 && len(f.inFlight) == 0 && f.l.files[f.inode] == f {
-		delete(f.l.files, f.inode)
+	if f.handles == 0 && len(f.inFlight) == 0 && f.l.writes.files[f.inode] == f {
+		delete(f.l.writes.files, f.inode)
 		f.User.Gone()
 		f.l.cfg.Masters.Permits.Drop(f.inode)
 	}
@@ -136,7 +136,7 @@ func (f *File) dropIdleLocked() {
 func (f *File) Finalized() {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
-	f.l.endLocked(f.delegation)
+	f.l.delegations.endLocked(f.delegation)
 }
 
 // TimeSet reports whether write-back has set the modification time of the open file. The leader
@@ -150,7 +150,7 @@ func (f *File) TimeReplaced() { f.timeSet.Store(false) }
 func (f *File) DueToAsk() bool {
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
-	return !f.l.usableLocked(f.delegation) && time.Since(f.askedAt) >= askEvery
+	return !f.l.delegations.usableLocked(f.delegation) && time.Since(f.askedAt) >= askEvery
 }
 
 // Ask prepares an RPC whose reply may grant a delegation on the file, if one is wanted. The caller
@@ -164,7 +164,7 @@ func (f *File) Ask(wanted bool) (stream uint64, asked func(number uint64)) {
 func (f *File) askLocked(wanted bool) (stream uint64, asked func(number uint64)) {
 	var q *grantRequest
 	if wanted {
-		q = f.l.askLocked(f.inode)
+		q = f.l.delegations.askLocked(f.inode)
 	}
 	if q == nil {
 		return 0, func(uint64) {}
@@ -173,12 +173,12 @@ func (f *File) askLocked(wanted bool) (stream uint64, asked func(number uint64))
 	return q.stream, func(number uint64) {
 		f.l.mu.Lock()
 		defer f.l.mu.Unlock()
-		d := f.l.answeredLocked(q, f.inode, number)
+		d := f.l.delegations.answeredLocked(q, f.inode, number)
 		if number == 0 {
-			f.l.endLocked(f.delegation)
+			f.l.delegations.endLocked(f.delegation)
 			return
 		}
-		if f.l.freeSpaceAt = time.Now(); d != nil && f.writers > 0 {
+		if f.l.writes.freeSpaceAt = time.Now(); d != nil && f.writers > 0 {
 			f.grantLocked(d)
 		}
 	}
@@ -188,7 +188,7 @@ func (f *File) askLocked(wanted bool) (stream uint64, asked func(number uint64))
 func (f *File) grantLocked(d *delegation) {
 	switch old := f.delegation; {
 	case old == nil, d.number > old.number, d.number == old.number && old.state == ending && old.pending == 0:
-		f.l.addLocked(d)
+		f.l.delegations.addLocked(d)
 		f.delegation = d
 	case d.number == old.number && old.state == ending && !old.recalled:
 		old.state, old.gen = active, d.gen // only the client had ended it; the leader has not recalled it

@@ -54,16 +54,16 @@ func closesOf(changes []*change) (n int) {
 }
 
 // awaitCommitToClose is awaitCommit for a close, whose batch may wait for other closes.
-func (l *Log) awaitCommitToClose(ctx context.Context, seq uint64) error {
-	l.mu.Lock()
-	if i := slices.IndexFunc(l.queue, func(ch *change) bool { return ch.seq == seq }); i >= 0 && !l.queue[i].closing {
-		l.queue[i].closing = true
-		l.gathering.arrive(time.Now())
+func (q *changeQueue) awaitCommitToClose(ctx context.Context, seq uint64) error {
+	q.mu.Lock()
+	if i := slices.IndexFunc(q.unsent, func(ch *change) bool { return ch.seq == seq }); i >= 0 && !q.unsent[i].closing {
+		q.unsent[i].closing = true
+		q.gathering.arrive(time.Now())
 		select {
-		case l.closing <- struct{}{}:
+		case q.closing <- struct{}{}:
 		default:
 		}
 	}
-	l.mu.Unlock()
-	return l.awaitCommit(ctx, seq, false)
+	q.mu.Unlock()
+	return q.awaitCommit(ctx, seq, false)
 }

@@ -51,7 +51,7 @@ func overlaid(data, p []byte, off int64) []byte {
 // WriteInline makes a write-back write to the inline bytes, at the end of the file if appends is
 // set. It returns the offset, or false if the caller must ask the leader.
 func (f *File) WriteInline(ctx context.Context, who *dfsv1.Caller, p []byte, off int64, appends bool) (at int64, ok bool) {
-	ch := f.l.changePrivate(ctx, who, f.inode, func(e *edit) *change {
+	ch := f.l.queue.changePrivate(ctx, who, f.inode, func(e *edit) *change {
 		n, _, err := e.Inode(f.inode)
 		if appends {
 			off = n.Length
@@ -79,9 +79,9 @@ func (f *File) WriteInline(ctx context.Context, who *dfsv1.Caller, p []byte, off
 // the caller must ask the leader. If the leader later refuses the change, the Log calls fallback,
 // passing whether the handle has been closed.
 func (f *File) Record(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CommitLengthRequest, fallback func(closed bool)) bool {
-	return nil != f.l.changePrivate(ctx, who, f.inode, func(e *edit) *change {
+	return nil != f.l.queue.changePrivate(ctx, who, f.inode, func(e *edit) *change {
 		n, _, err := e.Inode(f.inode)
-		if err != nil || n.Holes != 0 || f.l.uncommittedLocked(f.recording) {
+		if err != nil || n.Holes != 0 || f.l.queue.uncommittedLocked(f.recording) {
 			return nil
 		}
 		n.Mtime, n.Ctime, n.Version = r.GetModifiedNs(), max(n.Ctime, r.GetModifiedNs()), e.env(f.inode).Index
@@ -122,11 +122,11 @@ func (f *File) Move(writeBack bool, p []byte, off int64) *Move {
 		return nil
 	}
 	var writes []*change
-	for _, ch := range l.queue {
+	for _, ch := range l.queue.unsent {
 		if !ch.void && ch.file == f && ch.msg.GetWrite() != nil {
 			// The master may apply a write that it has as an intent, whatever has become of the
 			// file by then. A write that a close or an fsync waits for must reach the master too.
-			if ch.seq <= max(l.intents.sent, f.awaited) {
+			if ch.seq <= max(l.queue.intents.sent, f.awaited) {
 				return nil
 			}
 			writes = append(writes, ch)
@@ -141,7 +141,7 @@ func (f *File) Move(writeBack bool, p []byte, off int64) *Move {
 			ch.void = true
 		}
 		m.Held = overlaid(data, p, off)
-		m.HeldWrite = f.beginWriteLocked(0, int64(len(m.Held)), f.creation.delegations...)
+		m.HeldWrite = l.writes.addLocked(f, 0, int64(len(m.Held)), f.creation.delegations...)
 	}
 	if m.whole {
 		f.chunked()
@@ -168,7 +168,7 @@ func (f *File) takesWholeLocked() bool {
 // chunkservers' free space allow a small file.
 func (f *File) mayHoldLocked() bool {
 	l, now := f.l, time.Now()
-	return l.bytes+dfs.SmallMax <= inFlightMax && now.Sub(l.freeSpaceAt) < freeSpaceTTL && !now.Before(l.noSpaceUntil) && l.usableLocked(l.homeLocked(f.inode))
+	return l.writes.bytes+dfs.SmallMax <= inFlightMax && now.Sub(l.writes.freeSpaceAt) < freeSpaceTTL && !now.Before(l.writes.noSpaceUntil) && l.delegations.usableLocked(l.delegations.homeLocked(f.inode))
 }
 
 // Extend appends a write to Held if possible, and reports whether it did. tar, for example, writes
@@ -183,7 +183,7 @@ func (m *Move) Extend(p []byte, off int64) bool {
 	}
 	m.Held, m.HeldWrite.to = append(m.Held, p...), off+n
 	f.bytes += n
-	l.bytes += n
+	l.writes.bytes += n
 	l.cfg.Tree.Accepted(f.inode, off+n)
 	return true
 }
@@ -198,7 +198,7 @@ func (f *File) chunked() {
 func (m *Move) Chunk(ctx context.Context) (*dfsv1.ChunkConfig, error) {
 	f := m.f
 	var made *dfsv1.MadeChunk
-	err := f.l.awaitCommit(ctx, f.creation.seq, !m.whole)
+	err := f.l.queue.awaitCommit(ctx, f.creation.seq, !m.whole)
 	if err == nil {
 		made = f.creation.chunk
 	}
@@ -218,11 +218,11 @@ func (m *Move) UseFileDelegation() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	d := m.f.delegation
-	if !l.usableLocked(d) {
+	if !l.delegations.usableLocked(d) {
 		return false
 	}
 	d.pending++
-	l.releaseLocked(w.delegations...)
+	l.delegations.releaseLocked(w.delegations...)
 	w.delegations = []*delegation{d}
 	return true
 }

@@ -23,25 +23,25 @@ type intents struct {
 
 // awaitLogged waits until all changes up to seq would survive this client's death, because the
 // leader has committed them or logged them as intents.
-func (l *Log) awaitLogged(ctx context.Context, seq uint64) error {
+func (q *changeQueue) awaitLogged(ctx context.Context, seq uint64) error {
 	for {
-		l.mu.Lock()
-		logged, logging := max(l.doneSeq, l.intents.logged) >= seq, l.intents.logging
+		q.mu.Lock()
+		logged, logging := max(q.doneSeq, q.intents.logged) >= seq, q.intents.logging
 		if !logged && logging == nil {
-			l.intents.logging = make(chan struct{})
+			q.intents.logging = make(chan struct{})
 		}
-		l.mu.Unlock()
+		q.mu.Unlock()
 		switch {
 		case logged:
 			return nil
 		case logging == nil:
-			ok := l.sendIntents(ctx, seq)
-			l.mu.Lock()
-			close(l.intents.logging)
-			l.intents.logging = nil
-			l.mu.Unlock()
+			ok := q.sendIntents(ctx, seq)
+			q.mu.Lock()
+			close(q.intents.logging)
+			q.intents.logging = nil
+			q.mu.Unlock()
 			if !ok {
-				return l.awaitCommitToClose(ctx, seq)
+				return q.awaitCommitToClose(ctx, seq)
 			}
 			return nil
 		}
@@ -55,30 +55,30 @@ func (l *Log) awaitLogged(ctx context.Context, seq uint64) error {
 
 // mayBeClosed reports whether a close that depends on an uncommitted change may have succeeded: the
 // close did not wait, or the master has accepted the change as an intent, or may be doing so now.
-func (l *Log) mayBeClosed(ch *change) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return ch.seq <= max(l.intents.logged, l.closes.seq) || l.intents.logging != nil
+func (q *changeQueue) mayBeClosed(ch *change) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return ch.seq <= max(q.intents.logged, q.closes.seq) || q.intents.logging != nil
 }
 
 // sendIntents logs the changes up to seq at the leader, and reports whether that succeeded.
-func (l *Log) sendIntents(ctx context.Context, seq uint64) bool {
-	s := l.cfg.Masters.Session()
-	req, upTo := l.intentsFor(s, seq)
+func (q *changeQueue) sendIntents(ctx context.Context, seq uint64) bool {
+	s := q.cfg.Masters.Session()
+	req, upTo := q.intentsFor(s, seq)
 	if req == nil {
 		return false
 	}
 	req.Header = &dfsv1.MutationHeader{Session: s.ID}
-	err := l.cfg.Masters.NoBarrier().Once(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
+	err := q.cfg.Masters.NoBarrier().Once(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
 		_, err := m.ChangeNames(ctx, req)
 		return err
 	})
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	if err == nil {
-		l.intents.logged = max(l.intents.logged, upTo)
+		q.intents.logged = max(q.intents.logged, upTo)
 	} else if errors.Is(err, dfserr.ErrInvalid) {
-		l.intents.unsupportedIn = s
+		q.intents.unsupportedIn = s
 	}
 	return err == nil
 }
@@ -86,26 +86,26 @@ func (l *Log) sendIntents(ctx context.Context, seq uint64) bool {
 // intentsFor returns a request with the changes that are neither committed nor logged, as many as
 // fit, and the seq of the last. It returns nil if the leader takes no intents in this session, or
 // if the request would not reach seq.
-func (l *Log) intentsFor(s *masters.Session, seq uint64) (req *dfsv1.ChangeNamesRequest, upTo uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if s == nil || l.intents.unsupportedIn == s {
+func (q *changeQueue) intentsFor(s *masters.Session, seq uint64) (req *dfsv1.ChangeNamesRequest, upTo uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if s == nil || q.intents.unsupportedIn == s {
 		return nil, 0
 	}
 	req = &dfsv1.ChangeNamesRequest{Intents: true}
 	bytes := 0
-	for _, ch := range slices.Concat(l.committing, l.queue) {
-		if ch.seq > l.intents.logged && !ch.void {
+	for _, ch := range slices.Concat(q.committing, q.unsent) {
+		if ch.seq > q.intents.logged && !ch.void {
 			if bytes += proto.Size(ch.msg); full(req, len(req.GetChanges()), ch, bytes) {
 				break
 			}
-			l.carryLocked(req, ch)
+			q.carryLocked(req, ch)
 		}
 		upTo = ch.seq
 	}
-	if max(upTo, l.doneSeq, l.intents.logged) < seq {
+	if max(upTo, q.doneSeq, q.intents.logged) < seq {
 		return nil, 0
 	}
-	l.intents.sent = max(l.intents.sent, upTo)
+	q.intents.sent = max(q.intents.sent, upTo)
 	return req, upTo
 }

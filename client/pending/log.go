@@ -10,13 +10,16 @@
 // This package sends no chunk data. Package files does, and registers each write-back write here as
 // a [Write].
 //
+// A [Log] has three parts: the delegations (delegationTable), the queue of changes (changeQueue),
+// and the writes in flight (writeSet). Each type's comment gives its invariants.
+//
 // # Adding an operation by inode
 //
 // Add a method of Log to names.go, and a method of client.Inodes that builds its request.
 //
 //  1. For the synchronous path, describe its effect on the cache and call mutate, which waits
 //     for earlier changes of those inodes and hides them from readers meanwhile.
-//  2. To support write-back too, call change first. Its function applies the rule of package
+//  2. To support write-back too, call changeQueue.change first. Its function applies the rule of package
 //     namespace to the cache, as the master will at the commit (master/fsm, changeName). A
 //     cache miss is an error there, and the operation then takes the synchronous path.
 //
@@ -33,8 +36,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -69,103 +70,83 @@ type Copies interface {
 	ForgetName(dir dfs.InodeID)
 }
 
-// Log holds a client's delegations and pending write-back. It implements masters.Cache.
+// shared is what a Log and its three parts have in common.
+type shared struct {
+	cfg Config
+	mu  sync.Mutex
+}
+
+// Log holds a client's delegations and pending write-back. Its methods are the operations that
+// other packages call, and it implements masters.Cache.
+//
+// Its three parts share one mutex, because these invariants span them:
+//   - A change or a Write is counted in its delegations in the critical section that finds them
+//     active. A recall therefore either prevents it or waits for it.
+//   - A Move replaces queued changes by a Write in one step, so their bytes are always pending in
+//     one of the two forms.
 type Log struct {
-	cfg         Config
-	inFlight    atomic.Int64  // writes in flight, in all files
-	uncommitted atomic.Int64  // changes not committed yet
-	hurry       chan struct{} // signals that a call waits for queued changes
-	closing     chan struct{} // signals that a close does
-
-	mu      sync.Mutex
-	changed chan struct{} // closed and replaced when writes end, or delegations are confirmed or lost
-
-	delegations   map[dfs.InodeID][]*delegation // active, or with pending write-back; oldest first
-	grantRequests map[*grantRequest]struct{}
-	giveBack      func(*dfsv1.BehindRight) // returns a delegation on the latest stream
-
-	files        map[dfs.InodeID]*File       // open, or with writes in flight
-	writeSeq     uint64                      // number of the latest Write
-	bytes        int64                       // in flight
-	noSpaceUntil time.Time                   // write-back of chunk data is suspended until then
-	freeSpaceAt  time.Time                   // latest grant of a file delegation, which implies free space
-	homes        map[dfs.InodeID]home        // may include files whose delegation has ended
-	queried      map[dfs.InodeID]*delegation // files that the batch in committing asks the leader about
-	numbers      inodeNumbers
-	dirs         bool // the leader accepts write-back creation of directories
-	oldDirs      bool // it also accepts write-back removal of older directories
-
-	removed   *dfsv1.Removed // the directory that was removed last
-	removedAt time.Time
-
-	queue      []*change              // not sent yet
-	committing []*change              // sent, and not answered yet
-	sending    bool                   // the send goroutine is running
-	seq        uint64                 // number of the latest change
-	doneSeq    uint64                 // changes up to this seq are committed or lost
-	answer     chan struct{}          // closed and replaced when doneSeq grows
-	last       map[dfs.InodeID]uint64 // seq of each inode's latest uncommitted change
-	intents    intents
-	gathering  gathering
-	closes     asyncCloses
-	lost       map[dfs.InodeID]error // directories with lost changes, until SyncDir reports them; at most changesMax
+	shared
+	delegations *delegationTable
+	queue       *changeQueue
+	writes      *writeSet
 }
 
 // New returns an empty Log.
 func New(cfg Config) *Log {
-	return &Log{
-		cfg: cfg, hurry: make(chan struct{}, 1), closing: make(chan struct{}, 1),
-		changed: make(chan struct{}), answer: make(chan struct{}),
-		delegations: map[dfs.InodeID][]*delegation{}, grantRequests: map[*grantRequest]struct{}{},
-		giveBack: func(*dfsv1.BehindRight) {}, files: map[dfs.InodeID]*File{}, homes: map[dfs.InodeID]home{}, queried: map[dfs.InodeID]*delegation{},
-		last: map[dfs.InodeID]uint64{}, lost: map[dfs.InodeID]error{}, closes: asyncCloses{unreported: map[dfs.InodeID]error{}},
+	l := &Log{shared: shared{cfg: cfg}}
+	l.delegations = &delegationTable{
+		shared: &l.shared, byInode: map[dfs.InodeID][]*delegation{}, grantRequests: map[*grantRequest]struct{}{},
+		giveBack: func(*dfsv1.BehindRight) {}, homes: map[dfs.InodeID]home{},
 	}
-}
-
-func (l *Log) broadcastLocked() {
-	close(l.changed)
-	l.changed = make(chan struct{})
+	l.queue = &changeQueue{
+		shared: &l.shared, delegations: l.delegations, hurry: make(chan struct{}, 1), closing: make(chan struct{}, 1),
+		answer: make(chan struct{}),
+		last:   map[dfs.InodeID]uint64{}, queried: map[dfs.InodeID]*delegation{}, lost: map[dfs.InodeID]error{},
+		closes: asyncCloses{unreported: map[dfs.InodeID]error{}},
+	}
+	l.writes = &writeSet{shared: &l.shared, queue: l.queue, files: map[dfs.InodeID]*File{}, changed: make(chan struct{})}
+	return l
 }
 
 // Await waits until all earlier changes to the given inodes have passed barrier p. With no inodes,
 // it covers all changes. It does not report lost changes: User.Lost and SyncDir do.
 func (l *Log) Await(ctx context.Context, p masters.Barrier, inodes ...dfs.InodeID) error {
-	if p != masters.Replicated && p.Includes(masters.Replicated) && l.uncommitted.Load() > 0 {
-		l.pinWrites(inodes)
+	if p != masters.Replicated && p.Includes(masters.Replicated) && l.queue.uncommitted.Load() > 0 {
+		l.queue.pinWrites(inodes)
 	}
-	if p.Includes(masters.Replicated) && l.inFlight.Load() > 0 {
-		if err := l.awaitWrites(ctx, l.writesOf(inodes)); err != nil {
+	if p.Includes(masters.Replicated) && l.writes.count.Load() > 0 {
+		if err := l.writes.await(ctx, l.writes.of(inodes)); err != nil {
 			return err
 		}
 	}
-	if p == masters.Replicated || l.uncommitted.Load() == 0 {
+	if p == masters.Replicated || l.queue.uncommitted.Load() == 0 {
 		return nil
 	}
 	l.mu.Lock()
 	seq := uint64(0)
 	if len(inodes) == 0 {
-		seq = l.seq
+		seq = l.queue.seq
 	}
 	for _, inode := range inodes {
 		if p.Includes(masters.Committed) {
-			seq = max(seq, l.last[inode])
-		} else if f := l.files[inode]; f != nil {
+			seq = max(seq, l.queue.last[inode])
+		} else if f := l.writes.files[inode]; f != nil {
 			seq = max(seq, f.written) // not its latest change, or every touch would cost an RPC
 		}
 	}
 	l.mu.Unlock()
 	if p.Includes(masters.Committed) {
-		return l.awaitCommit(ctx, seq, true)
+		return l.queue.awaitCommit(ctx, seq, true)
 	}
-	return l.awaitLogged(ctx, seq)
+	return l.queue.awaitLogged(ctx, seq)
 }
 
 // pinWrites keeps the queued writes to some inodes, or to all if none is named, in the queue. Move
 // could otherwise turn them into a chunk write after Await has waited for those in flight.
-func (l *Log) pinWrites(inodes []dfs.InodeID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, ch := range l.queue {
+func (q *changeQueue) pinWrites(inodes []dfs.InodeID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, ch := range q.unsent {
 		if f := ch.file; f != nil && (len(inodes) == 0 || slices.Contains(inodes, f.inode)) {
 			f.awaited = f.written
 		}
@@ -186,17 +167,17 @@ func (l *Log) Status() Status {
 	files := l.Written()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return Status{Changes: int(l.uncommitted.Load()), Files: files, Bytes: l.bytes, Lost: maps.Clone(l.lost), LostFiles: l.closes.lost}
+	return Status{Changes: int(l.queue.uncommitted.Load()), Files: files, Bytes: l.writes.bytes, Lost: maps.Clone(l.queue.lost), LostFiles: l.queue.closes.lost}
 }
 
 // Written returns the files with writes in flight.
 func (l *Log) Written() (files []dfs.InodeID) {
-	if l.inFlight.Load() == 0 {
+	if l.writes.count.Load() == 0 {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for inode, f := range l.files {
+	for inode, f := range l.writes.files {
 		if len(f.inFlight) > 0 {
 			files = append(files, inode)
 		}
@@ -207,7 +188,7 @@ func (l *Log) Written() (files []dfs.InodeID) {
 // SyncDir waits until a directory's entries are durable. If write-back changes in the directory
 // were lost, it returns their error, once.
 func (l *Log) SyncDir(ctx context.Context, dir dfs.InodeID) error {
-	if err := l.awaitCloses(ctx); err != nil {
+	if err := l.writes.awaitCloses(ctx); err != nil {
 		return err
 	}
 	if err := l.Await(ctx, masters.Committed); err != nil {
@@ -215,15 +196,10 @@ func (l *Log) SyncDir(ctx context.Context, dir dfs.InodeID) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	err := l.lost[dir]
-	delete(l.lost, dir)
+	err := l.queue.lost[dir]
+	delete(l.queue.lost, dir)
 	return err
 }
 
 // Hurry sends the queued changes without waiting for the batch to fill.
-func (l *Log) Hurry() {
-	select {
-	case l.hurry <- struct{}{}:
-	default:
-	}
-}
+func (l *Log) Hurry() { l.queue.sendNow() }

@@ -27,7 +27,7 @@ type Request = func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.Mutation
 // ByPath makes a change that may affect any inode, so it waits for barrier p on all of them. who is
 // as in ByInode.
 func (l *Log) ByPath(ctx context.Context, who *dfsv1.Caller, p masters.Barrier, do masters.Change) error {
-	l.expose()
+	l.delegations.expose()
 	r, err := l.cfg.Masters.Await(ctx, p)
 	if err != nil {
 		return err
@@ -93,7 +93,7 @@ func (l *Log) mutate(ctx context.Context, who *dfsv1.Caller, e effect, do master
 	}
 	change := begin(e.attrs, e.names...)
 	if len(e.names) > 0 {
-		l.expose(concerned...)
+		l.delegations.expose(concerned...)
 	}
 	r, err := conn.Await(ctx, masters.Committed, concerned...) // after Begin, which blocks write-back on these inodes
 	if err != nil {
@@ -153,18 +153,18 @@ func changed(inodes []dfs.InodeID, reported []*dfsv1.Attr) []*metacache.Attr {
 
 // askDir prepares a request for a delegation on dir, or on the directory to be created if dir is 0.
 // It returns nil if none is wanted. Otherwise the caller must call grantDir.
-func (l *Log) askDir(dir dfs.InodeID) *grantRequest {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if d := l.newestLocked(dir); l.cfg.SyncNames || l.cfg.Masters.Users().Path != "" || d != nil && (d.pending > 0 || l.confirmedLocked(d)) {
+func (t *delegationTable) askDir(dir dfs.InodeID) *grantRequest {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if d := t.newestLocked(dir); t.cfg.SyncNames || t.cfg.Masters.Users().Path != "" || d != nil && (d.pending > 0 || t.confirmedLocked(d)) {
 		return nil
 	}
-	for q := range l.grantRequests {
+	for q := range t.grantRequests {
 		if dir != 0 && q.inode == dir {
 			return nil
 		}
 	}
-	return l.askLocked(dir)
+	return t.askLocked(dir)
 }
 
 // grant is a reply that may grant a directory delegation.
@@ -178,19 +178,19 @@ const treePause = time.Second
 
 // askTree widens a request to the directories that follow the last removed one, which it returns.
 // It returns nil unless a tree seems to be being removed.
-func (l *Log) askTree(q *grantRequest) *dfsv1.Removed {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if time.Since(l.removedAt) > treePause {
+func (t *delegationTable) askTree(q *grantRequest) *dfsv1.Removed {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if time.Since(t.removedAt) > treePause {
 		return nil
 	}
 	q.tree = true
-	for other := range l.grantRequests {
+	for other := range t.grantRequests {
 		if other != q {
 			q.ended = append(q.ended, other.inode)
 		}
 	}
-	return l.removed
+	return t.removed
 }
 
 // grantDir installs the delegations in a reply, and records the unused files in their directories.
@@ -201,18 +201,18 @@ func (l *Log) grantDir(q *grantRequest, dir dfs.InodeID, g grant) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	take := func(dir dfs.InodeID, unused []uint64) {
-		d, old := l.answeredLocked(q, dir, g.GetNames()), l.newestLocked(dir)
+		d, old := l.delegations.answeredLocked(q, dir, g.GetNames()), l.delegations.newestLocked(dir)
 		if d == nil || g.GetNamesLevel() > namespace.Level || old != nil && (old.pending > 0 || old.number > d.number) {
 			return
 		}
 		d.dir = true
-		l.addLocked(d)
+		l.delegations.addLocked(d)
 		for _, f := range unused {
-			l.unusedLocked(dfs.InodeID(f), d)
+			l.delegations.unusedLocked(dfs.InodeID(f), d)
 		}
-		if l.numbers.low() {
+		if l.queue.numbers.low() {
 			l.Hurry()
-			l.sendLocked()
+			l.queue.sendLocked()
 		}
 	}
 	removal, _ := g.(*dfsv1.RemoveReply)
@@ -227,9 +227,9 @@ func (l *Log) grantDir(q *grantRequest, dir dfs.InodeID, g grant) {
 // changes, Look waits for all changes and repeats the call.
 func (l *Log) Look(ctx context.Context, dir dfs.InodeID, call masters.Call, found func() []uint64) error {
 	var uncommitted map[dfs.InodeID]uint64
-	if l.uncommitted.Load() > 0 {
+	if l.queue.uncommitted.Load() > 0 {
 		l.mu.Lock()
-		uncommitted = maps.Clone(l.last)
+		uncommitted = maps.Clone(l.queue.last)
 		l.mu.Unlock()
 	}
 	err := l.cfg.Masters.Ask(ctx, masters.Committed, call, dir)

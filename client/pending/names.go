@@ -58,10 +58,10 @@ func (l *Log) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequ
 // delegation on it.
 func (l *Log) makeWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest, first NewUser) *change {
 	parent, dir := inodeOf(r.GetParent()), first == nil
-	return l.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
-		above, numbers := e.delegations[0], l.numbers
+	return l.queue.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
+		above, numbers := e.delegations[0], l.queue.numbers
 		id := numbers.take()
-		if id == 0 || dir && (!l.dirs || above.below == dfs.WriteBackDepth) {
+		if id == 0 || dir && (!l.queue.dirs || above.below == dfs.WriteBackDepth) {
 			return nil
 		}
 		if _, err := namespace.Create(e, e.env(0, parent), namespace.CreateArgs{
@@ -69,15 +69,15 @@ func (l *Log) makeWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Cre
 		}); err != nil {
 			return nil
 		}
-		l.numbers = numbers
+		l.queue.numbers = numbers
 		masked := uint32(0)
 		if a, _ := e.tree.Attr(parent); a.DefaultACL != "" {
 			masked = r.GetMasked()
 		}
-		l.setHomeLocked(id, home{delegation: above})
+		l.delegations.setHomeLocked(id, home{delegation: above})
 		e.then = func(ch *change) {
 			if dir {
-				l.addLocked(&delegation{inode: id, number: above.number, gen: above.gen, dir: true, made: ch, below: above.below + 1})
+				l.delegations.addLocked(&delegation{inode: id, number: above.number, gen: above.gen, dir: true, made: ch, below: above.below + 1})
 				return
 			}
 			ch.file = l.openLocked(id, true, first)
@@ -101,7 +101,7 @@ func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Crea
 	if r.GetMode()&namespace.TypeMask == namespace.TypeDir {
 		used = 0
 	}
-	q, e := l.askDir(used), effect{attrs: []dfs.InodeID{parent}}
+	q, e := l.delegations.askDir(used), effect{attrs: []dfs.InodeID{parent}}
 	old, known := e.name(l.cfg.Tree, r.GetParent(), r.GetName())
 	e.outcome = func(m metacache.Mark) ([]dfs.InodeID, []*metacache.Attr) {
 		a, after := metacache.AttrOf(reply.GetAttr()), changed(e.attrs, reply.GetChanged())
@@ -138,14 +138,14 @@ func (l *Log) Remove(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequ
 	if dir {
 		writeBack = l.rmdirWriteBack
 	}
-	done, err := l.outcome(ctx, writeBack(ctx, who, r))
+	done, err := l.queue.outcome(ctx, writeBack(ctx, who, r))
 	if !done {
 		err = l.removeAtMaster(ctx, who, r)
 	}
 	if dir && err == nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.removed, l.removedAt = &dfsv1.Removed{Parent: r.GetParent().GetInode(), Name: bytes.Clone(r.GetName())}, time.Now()
+		l.delegations.removed, l.delegations.removedAt = &dfsv1.Removed{Parent: r.GetParent().GetInode(), Name: bytes.Clone(r.GetName())}, time.Now()
 	}
 	return err
 }
@@ -154,9 +154,9 @@ func (l *Log) removeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Re
 	parent := inodeOf(r.GetParent())
 	e := effect{attrs: []dfs.InodeID{parent}, unlinks: true}
 	target, _ := e.name(l.cfg.Tree, r.GetParent(), r.GetName())
-	q := l.askDir(parent)
+	q := l.delegations.askDir(parent)
 	if q != nil {
-		r.Files, r.Removed = l.filesToAskFor(q), l.askTree(q)
+		r.Files, r.Removed = l.delegations.filesToAskFor(q), l.delegations.askTree(q)
 	}
 	var reply *dfsv1.RemoveReply
 	e.outcome = func(metacache.Mark) ([]dfs.InodeID, []*metacache.Attr) {
@@ -173,14 +173,14 @@ func (l *Log) removeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Re
 	} else if r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.endLocked(l.newestLocked(target))
+		l.delegations.endLocked(l.delegations.newestLocked(target))
 	}
 	return err
 }
 
 func (l *Log) unlinkWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
 	parent := inodeOf(r.GetParent())
-	return l.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
+	return l.queue.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
 		a, ok := e.file(parent, r.GetName())
 		if !ok || l.cfg.Masters.Handles.HasUnreported(a.ID) { // the leader must know all handles before the file loses a name
 			return nil
@@ -197,8 +197,8 @@ func (l *Log) unlinkWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.R
 func (l *Log) rmdirWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
 	name := metacache.Name{Dir: inodeOf(r.GetParent()), Name: string(r.GetName())}
 	dir, _ := l.cfg.Tree.Target(name)
-	ch := l.change(ctx, who, []dfs.InodeID{name.Dir, dir}, func(e *edit) *change {
-		if now, _ := e.tree.Target(name); now != dir || !l.oldDirs && !e.isPrivate(dir) || !e.tree.Empty(dir) {
+	ch := l.queue.change(ctx, who, []dfs.InodeID{name.Dir, dir}, func(e *edit) *change {
+		if now, _ := e.tree.Target(name); now != dir || !l.queue.oldDirs && !e.isPrivate(dir) || !e.tree.Empty(dir) {
 			return nil
 		}
 		if e.empty = dir; namespace.Remove(e, e.env(dir, name.Dir), namespace.Ref{Inode: name.Dir}, r.GetName(), namespace.Directory) != nil {
@@ -216,13 +216,13 @@ func (l *Log) rmdirWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Re
 // outcome waits for the commit of a change to a file that other sessions may have open, because
 // they can see its link count and ctime. done is false if ch is nil, or if the leader refused it
 // because the delegation had ended. The caller then takes the synchronous path.
-func (l *Log) outcome(ctx context.Context, ch *change) (done bool, err error) {
+func (q *changeQueue) outcome(ctx context.Context, ch *change) (done bool, err error) {
 	if ch == nil || !ch.awaited {
 		return ch != nil, nil
 	}
-	waited := l.awaitCommit(ctx, ch.seq, true) == nil
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	waited := q.awaitCommit(ctx, ch.seq, true) == nil
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	switch {
 	case !waited && ch.lost == nil:
 		ch.awaited = false
@@ -238,7 +238,7 @@ func (l *Log) Rename(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequ
 	dirs := []dfs.InodeID{inodeOf(r.GetOldParent())}
 	if to := inodeOf(r.GetNewParent()); to != dirs[0] {
 		dirs = append(dirs, to)
-		if err := l.awaitCloses(ctx); err != nil { // other sessions can find the file in its new directory
+		if err := l.writes.awaitCloses(ctx); err != nil { // other sessions can find the file in its new directory
 			return err
 		}
 	}
@@ -246,14 +246,14 @@ func (l *Log) Rename(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequ
 	if ch != nil && len(dirs) > 1 {
 		// The leader refuses the change if it brings the file under a quota, so it must not be
 		// reported as done before its commit.
-		if err := l.awaitCommit(ctx, ch.seq, true); err != nil {
+		if err := l.queue.awaitCommit(ctx, ch.seq, true); err != nil {
 			return err
 		}
 	}
-	if done, err := l.outcome(ctx, ch); done {
+	if done, err := l.queue.outcome(ctx, ch); done {
 		return err
 	}
-	if err := l.awaitCloses(ctx); err != nil { // a closed file must be whole before it replaces another
+	if err := l.writes.awaitCloses(ctx); err != nil { // a closed file must be whole before it replaces another
 		return err
 	}
 	e := effect{attrs: dirs, unlinks: !r.GetExchange()}
@@ -288,7 +288,7 @@ func (l *Log) Rename(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequ
 // renameWriteBack renames a file to a name that is free.
 func (l *Log) renameWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequest, dirs []dfs.InodeID) *change {
 	from, to := namespace.Ref{Inode: dirs[0]}, namespace.Ref{Inode: dirs[len(dirs)-1]}
-	return l.change(ctx, who, dirs, func(e *edit) *change {
+	return l.queue.change(ctx, who, dirs, func(e *edit) *change {
 		a, ok := e.file(from.Inode, r.GetOldName())
 		if _, taken, err := e.Dentry(to.Inode, r.GetNewName()); !ok || taken || err != nil || r.GetExchange() {
 			return nil
@@ -303,7 +303,7 @@ func (l *Log) renameWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.R
 			// Another client may remove the source tree without ever looking at the directory to
 			// which the file has moved. The caller must therefore wait for the commit.
 			awaited = true
-			delete(l.homes, a.ID)
+			delete(l.delegations.homes, a.ID)
 		}
 		return &change{
 			awaited: awaited, usageQueries: usageQueries, inodes: append([]dfs.InodeID{a.ID}, dirs...),
@@ -320,7 +320,7 @@ func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest)
 		return metacache.Attr{}, err
 	}
 	both := []dfs.InodeID{inode, parent}
-	if ch := l.change(ctx, who, both[1:], func(e *edit) *change {
+	if ch := l.queue.change(ctx, who, both[1:], func(e *edit) *change {
 		if !e.isPrivate(inode) {
 			return nil
 		}
@@ -369,10 +369,10 @@ func (l *Log) SetAttrWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.
 			return metacache.Attr{}, false, err
 		}
 	}
-	if ch := l.changePrivate(ctx, who, inode, func(e *edit) *change { return e.setAttr(r) }); ch != nil {
+	if ch := l.queue.changePrivate(ctx, who, inode, func(e *edit) *change { return e.setAttr(r) }); ch != nil {
 		if r.MtimeNs != nil || r.GetMtimeNow() {
 			l.mu.Lock()
-			if f := l.files[inode]; f != nil {
+			if f := l.writes.files[inode]; f != nil {
 				f.timeSet.Store(true)
 			}
 			l.mu.Unlock()
@@ -398,7 +398,7 @@ func (e *edit) setAttr(r *dfsv1.SetAttrRequest) *change {
 // Go's build cache does this after writing each entry. KeepLength returns false if the caller must
 // ask the leader.
 func (l *Log) KeepLength(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, length int64) (metacache.Attr, bool) {
-	ch := l.changePrivate(ctx, who, inode, func(e *edit) *change {
+	ch := l.queue.changePrivate(ctx, who, inode, func(e *edit) *change {
 		if a, ok := e.tree.Attr(inode); !ok || !a.InInode() || a.Length != length {
 			return nil
 		}

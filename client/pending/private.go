@@ -31,16 +31,16 @@ type home struct {
 	older bool
 }
 
-func (l *Log) setHomeLocked(inode dfs.InodeID, h home) {
-	if len(l.homes) >= homesMax {
-		clear(l.homes)
+func (t *delegationTable) setHomeLocked(inode dfs.InodeID, h home) {
+	if len(t.homes) >= homesMax {
+		clear(t.homes)
 	}
-	l.homes[inode] = h
+	t.homes[inode] = h
 }
 
 // homeLocked returns the delegation that keeps an inode private, or nil if it is not private.
-func (l *Log) homeLocked(inode dfs.InodeID) *delegation {
-	if h := l.homes[inode]; h.delegation != nil && h.state == active && !h.older {
+func (t *delegationTable) homeLocked(inode dfs.InodeID) *delegation {
+	if h := t.homes[inode]; h.delegation != nil && h.state == active && !h.older {
 		return h.delegation
 	}
 	return nil
@@ -50,31 +50,31 @@ func (l *Log) homeLocked(inode dfs.InodeID) *delegation {
 func (l *Log) Private(inode dfs.InodeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.homeLocked(inode) != nil
+	return l.delegations.homeLocked(inode) != nil
 }
 
 // expose records that files stop being private, because an upcoming request may reveal them to
 // other sessions. With no arguments, it applies to all files.
-func (l *Log) expose(inodes ...dfs.InodeID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (t *delegationTable) expose(inodes ...dfs.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for _, inode := range inodes {
-		delete(l.homes, inode)
+		delete(t.homes, inode)
 	}
 	if len(inodes) == 0 {
-		clear(l.homes)
+		clear(t.homes)
 	}
 }
 
 // changePrivate is change for a private inode, under the delegation on its home.
-func (l *Log) changePrivate(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, fn func(e *edit) *change) *change {
-	l.mu.Lock()
-	d := l.homeLocked(inode)
-	l.mu.Unlock()
+func (q *changeQueue) changePrivate(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, fn func(e *edit) *change) *change {
+	q.mu.Lock()
+	d := q.delegations.homeLocked(inode)
+	q.mu.Unlock()
 	if d == nil {
 		return nil
 	}
-	return l.change(ctx, who, []dfs.InodeID{d.inode}, func(e *edit) (ch *change) {
+	return q.change(ctx, who, []dfs.InodeID{d.inode}, func(e *edit) (ch *change) {
 		if e.isPrivate(inode) {
 			ch = fn(e)
 		}
@@ -87,37 +87,37 @@ func (l *Log) changePrivate(ctx context.Context, who *dfsv1.Caller, inode dfs.In
 
 // isPrivate reports whether the delegation on the first directory keeps an inode private.
 func (e *edit) isPrivate(inode dfs.InodeID) bool {
-	return e.l.homes[inode] == home{delegation: e.delegations[0]}
+	return e.q.delegations.homes[inode] == home{delegation: e.delegations[0]}
 }
 
 // othersMaySee reports whether other sessions may observe the link count and ctime of a file in the
 // first directory. If so, usageQueries lists files of that directory to ask the leader about.
 func (e *edit) othersMaySee(a *metacache.Attr) (may bool, usageQueries []dfs.InodeID) {
 	d := e.delegations[0]
-	if h := e.l.homes[a.ID]; h.delegation == d && (!h.older || a.Nlink == 1) {
+	if h := e.q.delegations.homes[a.ID]; h.delegation == d && (!h.older || a.Nlink == 1) {
 		return false, nil
 	}
 	d.queryLimit = min(max(4*d.queryLimit, firstQueried), dfs.FilesAsked)
-	if usageQueries = e.l.filesOfOthersLocked(e.tree, d.inode, d.queryLimit); len(usageQueries) == 0 {
+	if usageQueries = e.q.delegations.filesOfOthersLocked(e.tree, d.inode, d.queryLimit); len(usageQueries) == 0 {
 		d.queryLimit = 0
 	}
 	return true, usageQueries
 }
 
 // filesOfOthersLocked returns up to limit files in a directory that other sessions may be using.
-func (l *Log) filesOfOthersLocked(tree metacache.Edit[metacache.Attr], dir dfs.InodeID, limit int) []dfs.InodeID {
+func (t *delegationTable) filesOfOthersLocked(tree metacache.Edit[metacache.Attr], dir dfs.InodeID, limit int) []dfs.InodeID {
 	return tree.Some(dir, limit, func(inode dfs.InodeID, a metacache.Attr) bool {
-		h := l.homes[inode]
+		h := t.homes[inode]
 		return a.Nlink == 1 && !a.IsDir() && (h.delegation == nil || h.state != active)
 	})
 }
 
 // filesToAskFor returns the files to ask about in a request for a delegation on their directory.
-func (l *Log) filesToAskFor(q *grantRequest) (files []uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.cfg.Tree.Edit(q.gen, func(tree metacache.Edit[metacache.Attr]) {
-		for _, inode := range l.filesOfOthersLocked(tree, q.inode, firstQueried) {
+func (t *delegationTable) filesToAskFor(q *grantRequest) (files []uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.cfg.Tree.Edit(q.gen, func(tree metacache.Edit[metacache.Attr]) {
+		for _, inode := range t.filesOfOthersLocked(tree, q.inode, firstQueried) {
 			files = append(files, uint64(inode))
 		}
 	})
@@ -126,8 +126,8 @@ func (l *Log) filesToAskFor(q *grantRequest) (files []uint64) {
 
 // unusedLocked records that the leader found an older file unused, under delegation d on its
 // directory.
-func (l *Log) unusedLocked(inode dfs.InodeID, d *delegation) {
+func (t *delegationTable) unusedLocked(inode dfs.InodeID, d *delegation) {
 	if d != nil && d.state == active {
-		l.setHomeLocked(inode, home{d, true})
+		t.setHomeLocked(inode, home{d, true})
 	}
 }

@@ -20,12 +20,12 @@ func (l *Log) Begin(giveBack func(*dfsv1.BehindRight)) (inUse []*dfsv1.BehindRig
 	l.cfg.Copies.ForgetAll()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.giveBack = giveBack
-	for _, d := range l.allLocked() {
+	l.delegations.giveBack = giveBack
+	for _, d := range l.delegations.allLocked() {
 		if d.recalled = d.pending > 0 && d.state != lost; d.recalled {
 			inUse = append(inUse, d.message())
 		}
-		l.endLocked(d)
+		l.delegations.endLocked(d)
 	}
 	return inUse
 }
@@ -36,7 +36,7 @@ func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRigh
 	l.mu.Lock()
 	gen, ok := l.cfg.Tree.Trusted()
 	for _, m := range inUse {
-		if d := l.findLocked(m); d != nil && ok {
+		if d := l.delegations.findLocked(m); d != nil && ok {
 			d.gen = gen
 		}
 	}
@@ -45,13 +45,13 @@ func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRigh
 		// The leader also refuses the delegation on a directory whose creation is uncommitted. Each
 		// change under a directory delegation gets its own result, so only file delegations fail
 		// here.
-		if d := l.findLocked(m); d != nil && !d.dir {
+		if d := l.delegations.findLocked(m); d != nil && !d.dir {
 			if d.state = lost; d.pending > 0 {
-				failed = append(failed, l.files[d.inode])
+				failed = append(failed, l.writes.files[d.inode])
 			}
 		}
 	}
-	l.broadcastLocked()
+	l.writes.broadcastLocked()
 	l.mu.Unlock()
 	l.fail(failed)
 }
@@ -59,18 +59,18 @@ func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRigh
 // Lose handles the loss of the session, which ends all delegations and reserved inode numbers.
 func (l *Log) Lose() {
 	l.mu.Lock()
-	l.numbers, l.dirs, l.oldDirs = inodeNumbers{}, false, false
-	for _, d := range l.allLocked() {
+	l.queue.numbers, l.queue.dirs, l.queue.oldDirs = inodeNumbers{}, false, false
+	for _, d := range l.delegations.allLocked() {
 		d.state, d.recalled = lost, false
-		l.endLocked(d)
+		l.delegations.endLocked(d)
 	}
 	var failed []*File
-	for _, f := range l.files {
+	for _, f := range l.writes.files {
 		if len(f.inFlight) > 0 {
 			failed = append(failed, f)
 		}
 	}
-	l.broadcastLocked()
+	l.writes.broadcastLocked()
 	l.mu.Unlock()
 	l.fail(failed)
 }
@@ -100,7 +100,7 @@ func (l *Log) Trusted(asked boottime.Instant) bool {
 func (l *Log) hasFileWriteBack() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.inFlight.Load() > 0 || slices.ContainsFunc(l.allLocked(), func(d *delegation) bool { return !d.dir })
+	return l.writes.count.Load() > 0 || slices.ContainsFunc(l.delegations.allLocked(), func(d *delegation) bool { return !d.dir })
 }
 
 // RecallDelegations implements masters.Cache.
@@ -109,15 +109,15 @@ func (l *Log) RecallDelegations(delegations []*dfsv1.BehindRight) {
 	l.mu.Lock()
 	for _, m := range delegations {
 		inode := dfs.InodeID(m.GetInode())
-		for q := range l.grantRequests {
+		for q := range l.delegations.grantRequests {
 			if q.inode == 0 || q.inode == inode || q.tree {
 				q.ended = append(q.ended, inode)
 			}
 		}
-		d := l.findLocked(m)
+		d := l.delegations.findLocked(m)
 		switch {
 		case d == nil:
-			l.giveBack(m)
+			l.delegations.giveBack(m)
 			continue
 		case d.dir:
 			l.Hurry()
@@ -125,11 +125,11 @@ func (l *Log) RecallDelegations(delegations []*dfsv1.BehindRight) {
 			files = append(files, inode)
 		}
 		d.recalled = true
-		l.endLocked(d)
+		l.delegations.endLocked(d)
 	}
 	l.mu.Unlock()
 	if len(files) > 0 {
-		hurry(l.writesOf(files))
+		hurry(l.writes.of(files))
 	}
 }
 
@@ -158,7 +158,7 @@ func (l *Log) Accessed(list []*dfsv1.Access) {
 // UsedSince implements masters.Cache. Pending write-back counts as use, because the leader waits
 // for it only while the client renews its trust.
 func (l *Log) UsedSince(at boottime.Instant) bool {
-	return l.inFlight.Load() > 0 || l.uncommitted.Load() > 0 || l.cfg.Tree.UsedSince(at)
+	return l.writes.count.Load() > 0 || l.queue.uncommitted.Load() > 0 || l.cfg.Tree.UsedSince(at)
 }
 
 // Permit implements masters.Cache.

@@ -28,6 +28,32 @@ const (
 	fullPause = 30 * time.Second
 )
 
+// writeSet holds the open files and their writes in flight. Log.mu guards it, except for the atomic
+// counter. Its invariants are:
+//   - count and bytes are the totals over the writes of all files.
+//   - A File stays in files until its last write has ended, so barriers find the writes of closed
+//     files too.
+//   - Each Write counts as pending in its delegations until Finish.
+type writeSet struct {
+	*shared
+	queue *changeQueue // a write may wait for the change that creates its chunk
+	count atomic.Int64
+
+	files   map[dfs.InodeID]*File // open, or with writes in flight
+	seq     uint64                // number of the latest Write
+	bytes   int64
+	closes  int           // closes that run in the background; each has a Write
+	changed chan struct{} // closed and replaced when writes end, or delegations are confirmed or lost
+
+	noSpaceUntil time.Time // write-back of chunk data is suspended until then
+	freeSpaceAt  time.Time // latest grant of a file delegation, which implies free space
+}
+
+func (s *writeSet) broadcastLocked() {
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
 // Write is one write-back write in flight. It implements chunkio.Guard.
 type Write struct {
 	f           *File
@@ -65,15 +91,15 @@ func (f *File) Begin(ctx context.Context, from, to, window int64) (*Write, error
 	l := f.l
 	for {
 		l.mu.Lock()
-		if !l.usableLocked(f.delegation) || time.Now().Before(l.noSpaceUntil) {
+		if !l.delegations.usableLocked(f.delegation) || time.Now().Before(l.writes.noSpaceUntil) {
 			l.mu.Unlock()
 			return nil, nil
 		}
-		if n := to - from; f.bytes+n <= f.limitLocked(window) && l.bytes+n <= inFlightMax {
+		if n := to - from; f.bytes+n <= f.limitLocked(window) && l.writes.bytes+n <= inFlightMax {
 			defer l.mu.Unlock()
-			return f.beginWriteLocked(from, to, f.delegation), nil
+			return l.writes.addLocked(f, from, to, f.delegation), nil
 		}
-		wake := l.changed
+		wake := l.writes.changed
 		l.mu.Unlock()
 		select {
 		case <-wake:
@@ -83,10 +109,10 @@ func (f *File) Begin(ctx context.Context, from, to, window int64) (*Write, error
 	}
 }
 
-func (f *File) beginWriteLocked(from, to int64, delegations ...*delegation) *Write {
-	l := f.l
-	l.writeSeq++
-	w := &Write{f: f, number: l.writeSeq, from: from, to: to, delegations: delegations, done: make(chan struct{})}
+// addLocked registers a write to f under the given delegations.
+func (s *writeSet) addLocked(f *File, from, to int64, delegations ...*delegation) *Write {
+	s.seq++
+	w := &Write{f: f, number: s.seq, from: from, to: to, delegations: delegations, done: make(chan struct{})}
 	for _, d := range delegations {
 		d.pending++
 	}
@@ -95,9 +121,9 @@ func (f *File) beginWriteLocked(from, to int64, delegations ...*delegation) *Wri
 	}
 	f.inFlight[w] = struct{}{}
 	f.bytes += to - from
-	l.bytes += to - from
-	l.inFlight.Add(1)
-	l.cfg.Masters.WakeIfIdle() // see UsedSince
+	s.bytes += to - from
+	s.count.Add(1)
+	s.cfg.Masters.WakeIfIdle() // see UsedSince
 	return w
 }
 
@@ -111,7 +137,7 @@ func (w *Write) Accept() bool {
 	l := w.f.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if w.awaited = !l.confirmedLocked(w.delegations[0]); w.awaited {
+	if w.awaited = !l.delegations.confirmedLocked(w.delegations[0]); w.awaited {
 		return false
 	}
 	size, known := l.cfg.Tree.Accepted(w.f.inode, w.to)
@@ -127,10 +153,10 @@ func (w *Write) MaySend() (wake <-chan struct{}, err error) {
 	switch d := w.delegations[0]; {
 	case d.state == lost:
 		return nil, errLost(d.inode)
-	case l.confirmedLocked(d):
+	case l.delegations.confirmedLocked(d):
 		return nil, nil
 	}
-	return l.changed, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the write delegation is unconfirmed", w.f.inode)
+	return l.writes.changed, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the write delegation is unconfirmed", w.f.inode)
 }
 
 // Finish ends a write with its result.
@@ -144,17 +170,17 @@ func (w *Write) Finish(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if errors.Is(err, dfserr.ErrNoSpace) {
-		l.noSpaceUntil = time.Now().Add(fullPause)
+		l.writes.noSpaceUntil = time.Now().Add(fullPause)
 	}
 	delete(f.inFlight, w)
 	f.bytes -= w.to - w.from
-	l.bytes -= w.to - w.from
-	l.inFlight.Add(-1)
+	l.writes.bytes -= w.to - w.from
+	l.writes.count.Add(-1)
 	w.err = err
 	close(w.done)
-	l.releaseLocked(w.delegations...)
+	l.delegations.releaseLocked(w.delegations...)
 	f.dropIdleLocked()
-	l.broadcastLocked()
+	l.writes.broadcastLocked()
 }
 
 // Outcome waits for the write to end, and returns its result.
@@ -170,7 +196,7 @@ func (w *Write) Outcome(ctx context.Context) error {
 // Order waits for the earlier writes in flight that overlap the range of a new mutation. own is the
 // mutation's Write, or nil if it does not use write-back.
 func (f *File) Order(ctx context.Context, from, to int64, own *Write) error {
-	if f.l.inFlight.Load() == 0 {
+	if f.l.writes.count.Load() == 0 {
 		return nil
 	}
 	var before []*Write
@@ -181,13 +207,13 @@ func (f *File) Order(ctx context.Context, from, to int64, own *Write) error {
 		}
 	}
 	f.l.mu.Unlock()
-	return f.l.awaitWrites(ctx, before)
+	return f.l.writes.await(ctx, before)
 }
 
 // InFlight reports whether the file has writes in flight. With sparse, only those count that may
 // leave holes.
 func (f *File) InFlight(sparse bool) bool {
-	if f.l.inFlight.Load() == 0 {
+	if f.l.writes.count.Load() == 0 {
 		return false
 	}
 	f.l.mu.Lock()
@@ -200,10 +226,10 @@ func (f *File) InFlight(sparse bool) bool {
 	return false
 }
 
-// writesOf returns the writes in flight of the given files, or of all files if none is given.
-func (l *Log) writesOf(inodes []dfs.InodeID) (list []*Write) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// of returns the writes in flight of the given files, or of all files if none is given.
+func (s *writeSet) of(inodes []dfs.InodeID) (list []*Write) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	add := func(f *File) {
 		if f != nil {
 			for w := range f.inFlight {
@@ -212,10 +238,10 @@ func (l *Log) writesOf(inodes []dfs.InodeID) (list []*Write) {
 		}
 	}
 	for _, inode := range inodes {
-		add(l.files[inode])
+		add(s.files[inode])
 	}
 	if len(inodes) == 0 {
-		for _, f := range l.files {
+		for _, f := range s.files {
 			add(f)
 		}
 	}
@@ -231,16 +257,16 @@ func hurry(list []*Write) {
 	}
 }
 
-// awaitWrites waits until the given writes have ended.
-func (l *Log) awaitWrites(ctx context.Context, list []*Write) error {
+// await waits until the given writes have ended.
+func (s *writeSet) await(ctx context.Context, list []*Write) error {
 	if len(list) > 0 {
-		l.Hurry() // an uncommitted change may create their chunk
+		s.queue.sendNow() // an uncommitted change may create their chunk
 	}
 	hurry(list)
 	return awaitDone(ctx, list)
 }
 
-// awaitDone is awaitWrites without hurrying them.
+// awaitDone is writeSet.await without hurrying them.
 func awaitDone(ctx context.Context, list []*Write) error {
 	for _, w := range list {
 		select {
