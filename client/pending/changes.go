@@ -11,6 +11,7 @@ import (
 
 	"dfs/client/masters"
 	"dfs/client/metacache"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -79,7 +80,7 @@ type changeQueue struct {
 	sending    bool                        // the send goroutine is running
 	seq        uint64                      // number of the latest change
 	doneSeq    uint64                      // changes up to this seq are committed or lost
-	answer     chan struct{}               // closed and replaced when doneSeq grows
+	answer     async.Broadcast             // notified when doneSeq grows
 	last       map[dfs.InodeID]uint64      // seq of each inode's latest uncommitted change
 	queried    map[dfs.InodeID]*delegation // the usage queries of the batch in committing
 	intents    intents
@@ -129,7 +130,7 @@ func (q *changeQueue) awaitCommit(ctx context.Context, seq uint64, hurried bool)
 		if q.doneSeq >= seq {
 			return nil
 		}
-		return q.answer
+		return q.answer.Next()
 	}
 	wake := missing()
 	if wake == nil {
@@ -363,8 +364,7 @@ func (q *changeQueue) endBatch(s *masters.Session, batch []*change, sentAt time.
 	q.committing = nil
 	q.gathering.committed(closesOf(batch), sentAt, time.Now())
 	q.uncommitted.Add(-int64(len(batch)))
-	close(q.answer)
-	q.answer = make(chan struct{})
+	q.answer.Notify()
 }
 
 // committedLocked updates the handle counts and the cache for a committed change.

@@ -3,6 +3,8 @@ package pending
 import (
 	"slices"
 	"time"
+
+	"dfs/internal/async"
 )
 
 // This file decides how long queued changes wait for their batch to fill. Each batch costs a Raft
@@ -17,12 +19,7 @@ const (
 )
 
 // sendNow ends the wait of the next batch.
-func (q *changeQueue) sendNow() {
-	select {
-	case q.hurry <- struct{}{}:
-	default:
-	}
-}
+func (q *changeQueue) sendNow() { async.Wake(q.hurry) }
 
 // enqueueLocked adds a change to the queue. It discards a sendNow that found the queue empty, which
 // would send the change alone: a new file would be committed without its bytes or its chunk.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"dfs/internal/async"
 )
 
 // One batch is in flight at a time. If it left as soon as a close waited for it, threads that write
@@ -59,10 +61,7 @@ func (q *changeQueue) awaitCommitToClose(ctx context.Context, seq uint64) error 
 	if i := slices.IndexFunc(q.unsent, func(ch *change) bool { return ch.seq == seq }); i >= 0 && !q.unsent[i].closing {
 		q.unsent[i].closing = true
 		q.gathering.arrive(time.Now())
-		select {
-		case q.closing <- struct{}{}:
-		default:
-		}
+		async.Wake(q.closing)
 	}
 	q.mu.Unlock()
 	return q.awaitCommit(ctx, seq, false)

@@ -100,11 +100,10 @@ func New(cfg Config) *Log {
 	}
 	l.queue = &changeQueue{
 		shared: &l.shared, delegations: l.delegations, hurry: make(chan struct{}, 1), closing: make(chan struct{}, 1),
-		answer: make(chan struct{}),
-		last:   map[dfs.InodeID]uint64{}, queried: map[dfs.InodeID]*delegation{}, lost: map[dfs.InodeID]error{},
+		last: map[dfs.InodeID]uint64{}, queried: map[dfs.InodeID]*delegation{}, lost: map[dfs.InodeID]error{},
 		closes: asyncCloses{unreported: map[dfs.InodeID]error{}},
 	}
-	l.writes = &writeSet{shared: &l.shared, queue: l.queue, files: map[dfs.InodeID]*File{}, changed: make(chan struct{})}
+	l.writes = &writeSet{shared: &l.shared, queue: l.queue, files: map[dfs.InodeID]*File{}}
 	return l
 }
 

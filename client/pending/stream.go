@@ -51,7 +51,7 @@ func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRigh
 			}
 		}
 	}
-	l.writes.broadcastLocked()
+	l.writes.changed.Notify()
 	l.mu.Unlock()
 	l.fail(failed)
 }
@@ -70,7 +70,7 @@ func (l *Log) Lose() {
 			failed = append(failed, f)
 		}
 	}
-	l.writes.broadcastLocked()
+	l.writes.changed.Notify()
 	l.mu.Unlock()
 	l.fail(failed)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dfs/client/chunkio"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -42,16 +43,11 @@ type writeSet struct {
 	files   map[dfs.InodeID]*File // open, or with writes in flight
 	seq     uint64                // number of the latest Write
 	bytes   int64
-	closes  int           // closes that run in the background; each has a Write
-	changed chan struct{} // closed and replaced when writes end, or delegations are confirmed or lost
+	closes  int             // closes that run in the background; each has a Write
+	changed async.Broadcast // notified when writes end, or delegations are confirmed or lost
 
 	noSpaceUntil time.Time // write-back of chunk data is suspended until then
 	freeSpaceAt  time.Time // latest grant of a file delegation, which implies free space
-}
-
-func (s *writeSet) broadcastLocked() {
-	close(s.changed)
-	s.changed = make(chan struct{})
 }
 
 // Write is one write-back write in flight. It implements chunkio.Guard.
@@ -99,7 +95,7 @@ func (f *File) Begin(ctx context.Context, from, to, window int64) (*Write, error
 			defer l.mu.Unlock()
 			return l.writes.addLocked(f, from, to, f.delegation), nil
 		}
-		wake := l.writes.changed
+		wake := l.writes.changed.Next()
 		l.mu.Unlock()
 		select {
 		case <-wake:
@@ -156,7 +152,7 @@ func (w *Write) MaySend() (wake <-chan struct{}, err error) {
 	case l.delegations.confirmedLocked(d):
 		return nil, nil
 	}
-	return l.writes.changed, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the write delegation is unconfirmed", w.f.inode)
+	return l.writes.changed.Next(), dfserr.Errorf(dfserr.ErrBusy, "inode %d: the write delegation is unconfirmed", w.f.inode)
 }
 
 // Finish ends a write with its result.
@@ -180,7 +176,7 @@ func (w *Write) Finish(err error) {
 	close(w.done)
 	l.delegations.releaseLocked(w.delegations...)
 	f.dropIdleLocked()
-	l.writes.broadcastLocked()
+	l.writes.changed.Notify()
 }
 
 // Outcome waits for the write to end, and returns its result.
