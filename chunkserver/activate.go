@@ -20,12 +20,12 @@ const (
 
 // activateLocked starts an activation, or returns the one in progress.
 func (c *chunk) activateLocked() *flight {
-	if c.activating != nil {
-		c.gate.withdraw()
-		return c.activating
+	if c.primary.activating != nil {
+		c.primary.gate.withdraw()
+		return c.primary.activating
 	}
 	f := newFlight()
-	c.activating = f
+	c.primary.activating = f
 	c.srv.start(func() { c.runActivation(f) })
 	return f
 }
@@ -37,7 +37,7 @@ func (c *chunk) runActivation(f *flight) {
 	for {
 		err := copyOutcome(ctx, c.activate(ctx))
 		c.mu.Lock()
-		if err == nil && !c.ready && c.role == rolePrimary && c.faults <= maxFaults {
+		if err == nil && !c.ready && c.role == rolePrimary && c.primary.faults <= maxFaults {
 			c.mu.Unlock() // a replica has failed again already
 			continue
 		}
@@ -48,7 +48,7 @@ func (c *chunk) runActivation(f *flight) {
 		}
 		if err != nil {
 			c.srv.log.Debug("activation failed", "chunk", c.id, "error", err)
-			c.faults = 0
+			c.primary.faults = 0
 			outcome := asRefresh(err)
 			if errors.Is(err, dfserr.ErrNotExist) || errors.Is(err, dfserr.ErrNoReplica) {
 				outcome = err
@@ -61,7 +61,7 @@ func (c *chunk) runActivation(f *flight) {
 			}
 			c.refuseQueuedLocked(outcome)
 		}
-		c.activating, c.gate.wanted, f.err = nil, false, err
+		c.primary.activating, c.primary.gate.wanted, f.err = nil, false, err
 		c.mu.Unlock()
 		close(f.done)
 		c.processQueue(false, nil)
@@ -85,14 +85,14 @@ func (c *chunk) activate(ctx context.Context) error {
 	stale := 0
 	for range maxAttempts {
 		c.mu.Lock()
-		fault := c.fault
-		c.fault = nil
+		fault := c.primary.fault
+		c.primary.fault = nil
 		c.mu.Unlock()
 		if fault != nil {
 			cfg, err := c.srv.reportFailure(ctx, c.id, *fault)
 			if err != nil {
 				c.mu.Lock()
-				c.fault = fault
+				c.primary.fault = fault
 				c.mu.Unlock()
 				return err
 			}
@@ -135,8 +135,11 @@ func (c *chunk) activate(ctx context.Context) error {
 			c.srv.log.Warn("cannot synchronize replica",
 				"chunk", c.id, "version", grant.cfg.version, "server", peer.server, "error", peer.err)
 			c.mu.Lock()
-			c.fault = &failure{server: peer.server, version: grant.cfg.version, reason: peer.err.Error(), corrupt: errors.Is(peer.err, dfserr.ErrCorrupt)}
-			c.fault.noSpace = errors.Is(peer.err, dfserr.ErrNoSpace)
+			c.primary.fault = &failure{
+				server: peer.server, version: grant.cfg.version, reason: peer.err.Error(),
+				corrupt: errors.Is(peer.err, dfserr.ErrCorrupt),
+			}
+			c.primary.fault.noSpace = errors.Is(peer.err, dfserr.ErrNoSpace)
 			c.mu.Unlock()
 		default:
 			return err
@@ -178,10 +181,10 @@ func (c *chunk) tryRenew(g grantReply, period uint64) bool {
 	if g.cfg.ownerless { // the removal of a file does not change the version
 		c.cfg = g.cfg
 	}
-	c.leaseUntil, c.currentIn, c.minReplicas = g.until, period, g.minReplicas
-	c.touchedAt = c.srv.boot.Now()
-	c.end.update(g, c.touchedAt)
-	c.gate.update(g)
+	c.primary.leaseUntil, c.reader.currentIn, c.primary.minReplicas = g.until, period, g.minReplicas
+	c.primary.touchedAt = c.srv.boot.Now()
+	c.primary.end.update(g, c.primary.touchedAt)
+	c.primary.gate.update(g)
 	return true
 }
 
@@ -236,26 +239,26 @@ func (c *chunk) hasQueuedWrite() bool {
 func (c *chunk) becomeActiveLocked(a *activation, g grantReply, period uint64) {
 	c.rep = a.rep
 	last := a.own.last
-	c.minReplicas, c.leaseUntil, c.currentIn, c.touchedAt = g.minReplicas, g.until, period, c.srv.boot.Now()
+	c.primary.minReplicas, c.primary.leaseUntil, c.reader.currentIn, c.primary.touchedAt = g.minReplicas, g.until, period, c.srv.boot.Now()
 	c.run = run{
 		ready: true, began: last, localSeq: last, sentSeq: last, committed: last,
 		length: a.state.Length, commitLen: a.state.Length, introducing: a.first,
 	}
 	c.completeLocked()
 	c.linkAllLocked()
-	c.end.last = 0
-	c.end.update(g, c.touchedAt)
-	c.gate.update(g)
+	c.primary.end.last = 0
+	c.primary.end.update(g, c.primary.touchedAt)
+	c.primary.gate.update(g)
 	c.recordCommitted(a.rep, last)
 	c.dropWaitersLocked(a.kept, dfserr.Errorf(dfserr.ErrStaleVersion, "write to chunk %s", c.id))
 	if c.tooFewReplicasLocked() {
 		c.dropPendingLocked(0, dfserr.Errorf(dfserr.ErrTooFewReplicas, "write to chunk %s version %d, which has %d replicas",
 			c.id, c.promised, len(c.cfg.replicas)))
 	}
-	for i := range c.pending {
-		c.doneLocked(&c.pending[i], false)
+	for i := range c.primary.pending {
+		c.doneLocked(&c.primary.pending[i], false)
 	}
-	c.pending = nil
+	c.primary.pending = nil
 	c.wakeLocked()
 }
 

@@ -58,9 +58,9 @@ func (a *activation) begin() error {
 		return err
 	}
 	c.stopLocked()
-	c.end.mayAppend = false
+	c.primary.end.mayAppend = false
 	c.role, c.promised, c.activation, c.cfg = rolePrimary, cfg.version, a.number, cfg
-	c.currentIn, c.upstream = 0, nil
+	c.reader.currentIn, c.secondary.upstream = 0, nil
 	a.needsSeedOrTrunc = (a.own.last == 0 && len(cfg.seed) > 0) || cfg.truncVersion > a.state.TruncVersion
 	a.kept = a.own.last
 	return nil

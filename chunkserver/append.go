@@ -61,7 +61,7 @@ func (e *fileEnd) needsRecheck(now boottime.Instant, length int64) bool {
 func (c *chunk) isTail() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.end.mayAppend && c.usableLocked(c.srv.boot.Now())
+	return c.primary.end.mayAppend && c.usableLocked(c.srv.boot.Now())
 }
 
 // checkAppend refuses an append if the file does not end in this chunk. It also refuses a late
@@ -72,7 +72,7 @@ func (c *chunk) checkAppend(h *dfsv1.WriteHeader) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.end.acceptsAppends(c.length) || (h.GetWriter() != 0 && slices.Contains(c.end.refused, requestID{h.GetWriter(), h.GetRequest()})) {
+	if !c.primary.end.acceptsAppends(c.length) || (h.GetWriter() != 0 && slices.Contains(c.primary.end.refused, requestID{h.GetWriter(), h.GetRequest()})) {
 		return c.notTailLocked(h)
 	}
 	return nil
@@ -84,16 +84,16 @@ func (c *chunk) takeAppendLocked(h *dfsv1.WriteHeader, seq dfs.Seq) error {
 	if h.GetKind() != dfsv1.MutationKind_APPEND {
 		return nil
 	}
-	if !c.end.mayAppend {
+	if !c.primary.end.mayAppend {
 		return c.notTailLocked(h)
 	}
-	c.end.last = seq
+	c.primary.end.last = seq
 	return nil
 }
 
 func (c *chunk) notTailLocked(h *dfsv1.WriteHeader) error {
 	err := dfserr.Errorf(dfserr.ErrNotTail, "append to chunk %s", c.id)
-	c.end.refuse(h)
+	c.primary.end.refuse(h)
 	return err
 }
 
@@ -104,7 +104,7 @@ func (c *chunk) recordRefusal(h *dfsv1.WriteHeader, err error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.end.refuse(h)
+	c.primary.end.refuse(h)
 }
 
 func (e *fileEnd) refuse(h *dfsv1.WriteHeader) {
@@ -122,9 +122,9 @@ func (e *fileEnd) refuse(h *dfsv1.WriteHeader) {
 // accepted ones to commit.
 func (c *chunk) holdAppends(ctx context.Context, v view) error {
 	c.mu.Lock()
-	c.end.holds++
-	c.end.mayAppend = false
-	last := c.end.last
+	c.primary.end.holds++
+	c.primary.end.mayAppend = false
+	last := c.primary.end.last
 	c.mu.Unlock()
 	if last == 0 {
 		return nil

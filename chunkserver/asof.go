@@ -40,7 +40,7 @@ func (c *chunk) viewFor(ctx context.Context, want readState) (view, error) {
 		case err == nil: // the primary may have prepared this replica again, so get another view
 			confirmed = true
 			c.mu.Lock()
-			c.finalUpTo = max(c.finalUpTo, known)
+			c.reader.finalUpTo = max(c.reader.finalUpTo, known)
 			c.mu.Unlock()
 		case errors.Is(err, errPrimaryGone) || dfserr.ClassOf(err) == dfserr.Refresh:
 			if err := c.resolveAgain(ctx); err != nil {

@@ -24,6 +24,9 @@ const (
 
 // chunk is the in-memory protocol state of one replica; the store owns the log. A chunk outlives
 // changes of role, and chunkTable evicts it when it is idle.
+//
+// Every replica uses the fields of chunk itself; primary, secondary and reader hold what one role
+// adds. promised and fenced never decrease, and a replica is ready only while it has a role.
 type chunk struct {
 	id  dfs.ChunkID
 	srv *Server
@@ -50,30 +53,9 @@ type chunk struct {
 	cfg        *chunkConfig // the configuration of version promised; nil with roleNone
 	run                     // valid once the log has caught up; a primary is then active
 
-	currentIn uint64    // serving period in which the master confirmed that cfg is current; 0: none
-	finalUpTo dfs.Index // the log has every mutation of the snapshots up to this index (asof.go)
-
-	prefetched *prefetchedConfig // requested along with another chunk's, and not used yet; may be nil
-
-	// State of a primary.
-	leaseUntil  boottime.Instant
-	touchedAt   boottime.Instant // last use that needs the lease
-	minReplicas int
-	pending     []pending // ordered but not committed, ascending by seq
-	retries     []pending // retried requests that wait for the original to commit
-	waiters     []commitWaiter
-	fault       *failure // why ready became false; the next activation reports it to the master
-	faults      int      // reactivations since the last commit
-	activating  *flight  // activation in progress
-	releasing   bool     // releaseLease is running
-	toldBorn    bool     // the chunk has been queued for a heartbeat as born
-	end         fileEnd
-	gate        writeGate
-
-	// State of a secondary.
-	resolving *flight        // configuration lookup in progress
-	upstream  *forwardStream // where acknowledgements go
-	syncFor   *forwardStream // stream on which the primary requested a sync
+	primary   primaryState
+	secondary secondaryState
+	reader    readerState
 
 	syncing bool // syncOwn is running
 
@@ -91,6 +73,50 @@ type chunk struct {
 	// not nil, defers the resulting sends so that they can be batched.
 	sentTo []*downstream
 	out    *outbox
+}
+
+// primaryState is what a replica needs to become the primary and to order mutations. It outlives an
+// activation, so that the next one can answer the waiting clients. chunk.mu guards it. Its
+// invariants are:
+//   - The primary orders a mutation only while usableLocked holds.
+//   - At most one activation runs, in any role, and the chunk's queue is not drained meanwhile.
+//   - A replica that gives up the role fails everything in pending, retries and waiters.
+type primaryState struct {
+	leaseUntil  boottime.Instant
+	touchedAt   boottime.Instant // last use that needs the lease
+	releasing   bool             // releaseLease is running
+	minReplicas int
+	end         fileEnd
+	gate        writeGate
+
+	pending []pending // ordered but not committed, ascending by seq
+	retries []pending // retried requests that wait for the original to commit
+	waiters []commitWaiter
+
+	activating *flight  // activation in progress
+	fault      *failure // why ready became false; the next activation reports it to the master
+	faults     int      // reactivations since the last commit
+	toldBorn   bool     // the chunk has been queued for a heartbeat as born
+}
+
+// secondaryState holds the streams on which a secondary answers. chunk.mu guards it. Only a frame
+// of the current activation sets them, and upstream is nil from each change of role or activation
+// until the next mutation arrives.
+type secondaryState struct {
+	upstream *forwardStream // where acknowledgements go
+	syncFor  *forwardStream // stream on which the primary requested a sync
+}
+
+// readerState is what a replica needs to serve reads. Primaries and secondaries use it too, and
+// roleReader needs nothing else. chunk.mu guards it. Its invariants are:
+//   - The replica answers a read only while currentIn is the server's current serving period.
+//   - currentIn never vouches for another version than the one that the master has confirmed.
+//   - finalUpTo never decreases, and at most one lookup runs.
+type readerState struct {
+	currentIn  uint64            // serving period in which the master confirmed that cfg is current; 0: none
+	finalUpTo  dfs.Index         // the log has every mutation of the snapshots up to this index (asof.go)
+	resolving  *flight           // configuration lookup in progress
+	prefetched *prefetchedConfig // requested along with another chunk's, and not used yet; may be nil
 }
 
 // pending is a mutation that a client waits for.
@@ -216,7 +242,7 @@ func (c *chunk) enqueue(w *work) (inline bool) {
 	}
 	c.queue = append(c.queue, w)
 	c.queueBytes += n
-	idle, packed := !c.draining && c.activating == nil, c.rep != nil && c.rep.Packed()
+	idle, packed := !c.draining && c.primary.activating == nil, c.rep != nil && c.rep.Packed()
 	c.mu.Unlock()
 	switch {
 	case !idle: // the draining goroutine, or the activation when it ends, will process it
@@ -240,7 +266,7 @@ func (c *chunk) processQueue(inline bool, out *outbox) {
 	}
 	for {
 		c.mu.Lock()
-		runnable := len(c.queue) > 0 && c.activating == nil
+		runnable := len(c.queue) > 0 && c.primary.activating == nil
 		c.mu.Unlock()
 		if !runnable {
 			return
@@ -266,7 +292,7 @@ func (c *chunk) processQueue(inline bool, out *outbox) {
 func (c *chunk) drain(limit int) bool {
 	for n := 0; ; n++ {
 		c.mu.Lock()
-		if len(c.queue) == 0 || c.activating != nil {
+		if len(c.queue) == 0 || c.primary.activating != nil {
 			c.draining = false
 			c.mu.Unlock()
 			return false
@@ -329,48 +355,48 @@ func (c *chunk) advanceLocked() {
 	if to <= c.committed {
 		return
 	}
-	c.committed, c.faults, c.introducing = to, 0, false
+	c.committed, c.primary.faults, c.introducing = to, 0, false
 	n := 0
-	for n < len(c.pending) && c.pending[n].seq <= to {
-		p := &c.pending[n]
+	for n < len(c.primary.pending) && c.primary.pending[n].seq <= to {
+		p := &c.primary.pending[n]
 		c.commitLen = p.length
 		if p.ws != nil {
 			c.ackLocked(p)
 		}
 		n++
 	}
-	clear(c.pending[:n])
-	if n == len(c.pending) {
+	clear(c.primary.pending[:n])
+	if n == len(c.primary.pending) {
 		n = 0
-		c.pending = c.pending[:0]
+		c.primary.pending = c.primary.pending[:0]
 	}
-	c.pending = c.pending[n:]
+	c.primary.pending = c.primary.pending[n:]
 	c.wakeLocked()
 }
 
 // wakeLocked answers the retries and waiters whose mutation is now committed.
 func (c *chunk) wakeLocked() {
-	if len(c.retries) > 0 {
-		keep := c.retries[:0]
-		for _, p := range c.retries {
+	if len(c.primary.retries) > 0 {
+		keep := c.primary.retries[:0]
+		for _, p := range c.primary.retries {
 			if p.seq <= c.committed {
 				c.ackLocked(&p)
 			} else {
 				keep = append(keep, p)
 			}
 		}
-		c.retries = keep
+		c.primary.retries = keep
 	}
-	if len(c.waiters) > 0 {
-		keep := c.waiters[:0]
-		for _, w := range c.waiters {
+	if len(c.primary.waiters) > 0 {
+		keep := c.primary.waiters[:0]
+		for _, w := range c.primary.waiters {
 			if w.seq <= c.committed {
 				w.done <- nil
 			} else {
 				keep = append(keep, w)
 			}
 		}
-		c.waiters = keep
+		c.primary.waiters = keep
 	}
 }
 
@@ -388,21 +414,21 @@ func (c *chunk) dropPendingLocked(keep dfs.Seq, err error) {
 		}
 		return kept
 	}
-	c.pending, c.retries = drop(c.pending), drop(c.retries)
+	c.primary.pending, c.primary.retries = drop(c.primary.pending), drop(c.primary.retries)
 }
 
 // dropWaitersLocked is like dropPendingLocked, but also fails the commit waiters.
 func (c *chunk) dropWaitersLocked(keep dfs.Seq, err error) {
 	c.dropPendingLocked(keep, err)
-	kept := c.waiters[:0]
-	for _, w := range c.waiters {
+	kept := c.primary.waiters[:0]
+	for _, w := range c.primary.waiters {
 		if w.seq <= keep {
 			kept = append(kept, w)
 		} else {
 			w.done <- err
 		}
 	}
-	c.waiters = kept
+	c.primary.waiters = kept
 }
 
 // refuseQueuedLocked fails all queued frames that came from clients.
@@ -430,21 +456,21 @@ func (c *chunk) breakLocked(f *failure) {
 	if c.role != rolePrimary {
 		return
 	}
-	c.fault = f
-	c.faults++
+	c.primary.fault = f
+	c.primary.faults++
 	c.activateLocked()
 }
 
 // retireLocked drops the replica's role and fails its pending mutations and waiters with err.
 func (c *chunk) retireLocked(err error) {
 	c.stopLocked()
-	c.role, c.cfg, c.activation, c.fault = roleNone, nil, 0, nil
-	c.currentIn, c.upstream = 0, nil
-	c.end.mayAppend = false
+	c.role, c.cfg, c.activation, c.primary.fault = roleNone, nil, 0, nil
+	c.reader.currentIn, c.secondary.upstream = 0, nil
+	c.primary.end.mayAppend = false
 	c.dropWaitersLocked(0, err)
 }
 
 // usableLocked reports whether this server is the active primary and both leases are valid at now.
 func (c *chunk) usableLocked(now boottime.Instant) bool {
-	return c.role == rolePrimary && c.ready && now.Before(c.leaseUntil) && c.srv.serving.holds(c.currentIn, now)
+	return c.role == rolePrimary && c.ready && now.Before(c.primary.leaseUntil) && c.srv.serving.holds(c.reader.currentIn, now)
 }

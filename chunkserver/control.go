@@ -187,8 +187,8 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 // It first waits for a running activation, which may have prepared their previous processes.
 func (c *chunk) reactivate(ctx context.Context, version dfs.Version, restarted []uint64) {
 	c.mu.Lock()
-	f := c.activating
-	c.gate.withdraw()
+	f := c.primary.activating
+	c.primary.gate.withdraw()
 	c.mu.Unlock()
 	if f != nil {
 		select {

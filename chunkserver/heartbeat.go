@@ -378,8 +378,8 @@ func (h *heartbeat) handleReply(reply *dfsv1.HeartbeatReply) error {
 func (c *chunk) extend(until boottime.Instant, minReplicas int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.role == rolePrimary && c.ready && c.leaseUntil.Before(until) {
-		c.leaseUntil, c.minReplicas = until, cmp.Or(minReplicas, c.minReplicas)
+	if c.role == rolePrimary && c.ready && c.primary.leaseUntil.Before(until) {
+		c.primary.leaseUntil, c.primary.minReplicas = until, cmp.Or(minReplicas, c.primary.minReplicas)
 	}
 }
 
@@ -391,7 +391,8 @@ func (s *Server) leases() []*chunk {
 	var list []*chunk
 	for _, c := range s.chunks.all() {
 		c.mu.Lock()
-		if c.activating != nil || c.role == rolePrimary && c.ready && (now.Before(c.leaseUntil) || c.committed > c.syncedLocked()) {
+		if c.primary.activating != nil ||
+			c.role == rolePrimary && c.ready && (now.Before(c.primary.leaseUntil) || c.committed > c.syncedLocked()) {
 			list = append(list, c)
 		}
 		c.mu.Unlock()

@@ -20,10 +20,11 @@ func (c *chunk) tryBecomeReader(cfg *chunkConfig, period uint64) bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.role != roleNone || c.activating != nil || c.rep != rep || c.checkVersionLocked(cfg.version) != nil || !c.srv.serving.holds(period, c.srv.boot.Now()) {
+	if c.role != roleNone || c.primary.activating != nil || c.rep != rep || c.checkVersionLocked(cfg.version) != nil ||
+		!c.srv.serving.holds(period, c.srv.boot.Now()) {
 		return false
 	}
-	c.role, c.promised, c.activation, c.cfg, c.currentIn = roleReader, cfg.version, 0, cfg, period
+	c.role, c.promised, c.activation, c.cfg, c.reader.currentIn = roleReader, cfg.version, 0, cfg, period
 	c.run = run{ready: true, complete: true, localSeq: state.LastSeq, sentSeq: state.LastSeq, committed: state.LastSeq}
 	return true
 }

@@ -136,9 +136,9 @@ func (c *chunk) becomeSecondaryLocked(cfg *chunkConfig, activation uint64) {
 	c.stopLocked()
 	c.dropWaitersLocked(0, dfserr.Errorf(dfserr.ErrNotPrimary, "chunk %s", c.id))
 	if c.promised != cfg.version {
-		c.currentIn = 0
+		c.reader.currentIn = 0
 	}
-	c.role, c.promised, c.activation, c.cfg, c.fault, c.upstream = roleSecondary, cfg.version, activation, cfg, nil, nil
+	c.role, c.promised, c.activation, c.cfg, c.primary.fault, c.secondary.upstream = roleSecondary, cfg.version, activation, cfg, nil, nil
 }
 
 // CatchUp makes the local log equal to the primary's.

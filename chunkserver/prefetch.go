@@ -66,8 +66,8 @@ func (p *prefetchedConfig) usable(period uint64, now boottime.Instant) bool {
 // in flight. It returns nil if the caller must ask the master.
 func (c *chunk) takePrefetched(ctx context.Context, period uint64) *chunkConfig {
 	c.mu.Lock()
-	p := c.prefetched
-	c.prefetched = nil
+	p := c.reader.prefetched
+	c.reader.prefetched = nil
 	c.mu.Unlock()
 	if !p.usable(period, c.srv.boot.Now()) {
 		return nil
@@ -124,9 +124,9 @@ func (s *Server) expectConfig(id dfs.ChunkID, p prefetchedConfig) *prefetchedCon
 	now := s.boot.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.role == rolePrimary || c.currentIn == p.period || c.resolving != nil || c.prefetched.usable(p.period, now) {
+	if c.role == rolePrimary || c.reader.currentIn == p.period || c.reader.resolving != nil || c.reader.prefetched.usable(p.period, now) {
 		return nil
 	}
-	c.prefetched = &p
-	return c.prefetched
+	c.reader.prefetched = &p
+	return c.reader.prefetched
 }

@@ -37,22 +37,22 @@ func (c *chunk) orderLocked(w *work) {
 	}
 	// A frame that is refused below must not cost the master a commit.
 	stale := dfs.Version(h.GetVersion()) < c.cfg.version && !planted.Bug("a primary takes writes of old versions")
-	if c.gate.readOnly && !stale && !c.cfg.ownerless {
+	if c.primary.gate.readOnly && !stale && !c.cfg.ownerless {
 		c.awaitWritableLocked(w)
 		return
 	}
-	if h.GetKind() == dfsv1.MutationKind_APPEND && !w.asked && c.end.needsRecheck(now, c.length) {
+	if h.GetKind() == dfsv1.MutationKind_APPEND && !w.asked && c.primary.end.needsRecheck(now, c.length) {
 		w.asked = true
 		c.activateLocked()
 		c.mu.Unlock()
 		return
 	}
 	c.popLocked()
-	c.touchedAt = now
+	c.primary.touchedAt = now
 	cfg, rep, length, tooFew := c.cfg, c.rep, c.length, c.tooFewReplicasLocked()
 	end := length // the end of the file, as an offset in the chunk
 	if h.GetKind() == dfsv1.MutationKind_APPEND {
-		end = max(length, c.end.minOffset)
+		end = max(length, c.primary.end.minOffset)
 	}
 	c.mu.Unlock()
 
@@ -87,7 +87,7 @@ func (c *chunk) orderLocked(w *work) {
 
 // tooFewReplicasLocked reports whether the configuration is too small to acknowledge a write.
 func (c *chunk) tooFewReplicasLocked() bool {
-	return len(c.cfg.replicas) < dfs.MinReplicas(c.cfg.replication, c.minReplicas)
+	return len(c.cfg.replicas) < dfs.MinReplicas(c.cfg.replication, c.primary.minReplicas)
 }
 
 // answerRetry answers a frame whose request is already in the log, and reports whether it did.
@@ -113,7 +113,7 @@ func (c *chunk) answerRetry(w *work, rep *store.Replica) bool {
 	if seq <= c.committed {
 		c.ackLocked(&p)
 	} else if c.ready {
-		c.retries = append(c.retries, p)
+		c.primary.retries = append(c.primary.retries, p)
 	} else {
 		w.ws.fail(p.tag, dfserr.Errorf(dfserr.ErrLeaseExpired, "write to chunk %s", c.id), 0)
 	}
@@ -150,7 +150,7 @@ func (c *chunk) commitMutation(w *work, length int64) {
 		return
 	}
 	m.Seq = c.localSeq + 1
-	c.pending = append(c.pending, w.pending(length))
+	c.primary.pending = append(c.primary.pending, w.pending(length))
 	c.sendLocked(w)
 	rep, committed := c.rep, c.committed
 	c.mu.Unlock()
@@ -203,7 +203,7 @@ func (c *chunk) appendFirst(w *work, length int64) {
 		return
 	}
 	if err != nil {
-		c.pending = append(c.pending, w.pending(length))
+		c.primary.pending = append(c.primary.pending, w.pending(length))
 		c.appendFailedLocked(m.Seq, err)
 		c.mu.Unlock()
 		w.release()
@@ -214,7 +214,7 @@ func (c *chunk) appendFirst(w *work, length int64) {
 		w.refuse(0, dfserr.Errorf(dfserr.ErrLeaseExpired, "write to chunk %s", c.id))
 		return
 	}
-	c.pending = append(c.pending, w.pending(length))
+	c.primary.pending = append(c.primary.pending, w.pending(length))
 	c.sentTo = c.sentTo[:0]
 	if c.ready {
 		c.sendLocked(w)
@@ -269,9 +269,9 @@ func (c *chunk) sendLocked(w *work) {
 func (c *chunk) appendedLocked(m *store.Mutation, length int64) {
 	c.localSeq, c.length = m.Seq, length
 	c.srv.countStored(m)
-	for i := len(c.pending) - 1; i >= 0 && c.pending[i].seq >= m.Seq; i-- {
-		if c.pending[i].seq == m.Seq {
-			c.pending[i].holes = m.Holes
+	for i := len(c.primary.pending) - 1; i >= 0 && c.primary.pending[i].seq >= m.Seq; i-- {
+		if c.primary.pending[i].seq == m.Seq {
+			c.primary.pending[i].holes = m.Holes
 		}
 	}
 	if c.ready {
@@ -282,15 +282,15 @@ func (c *chunk) appendedLocked(m *store.Mutation, length int64) {
 // appendFailedLocked handles a failed local append of a mutation that secondaries may already have.
 // The local replica must leave the configuration.
 func (c *chunk) appendFailedLocked(seq dfs.Seq, err error) {
-	kept := c.pending[:0]
-	for _, p := range c.pending {
+	kept := c.primary.pending[:0]
+	for _, p := range c.primary.pending {
 		if p.seq != seq {
 			kept = append(kept, p)
 			continue
 		}
 		p.ws.fail(p.tag, asRefresh(err), c.srv.ID())
 	}
-	c.pending = kept
+	c.primary.pending = kept
 	c.srv.log.Error("append to replica failed", "chunk", c.id, "seq", seq, "error", err)
 	c.breakLocked(&failure{server: c.srv.ID(), version: c.promised, reason: err.Error(), corrupt: errors.Is(err, dfserr.ErrCorrupt)})
 }
@@ -383,7 +383,7 @@ func (c *chunk) downLostLocked(next dfs.ServerID, err error) {
 // failUpstreamLocked notifies the predecessor that mutations failed on this server or further down
 // the chain, and stops accepting mutations.
 func (c *chunk) failUpstreamLocked(err error, server dfs.ServerID) {
-	up, link := c.upstream, c.linkLocked()
+	up, link := c.secondary.upstream, c.linkLocked()
 	c.breakLocked(nil)
 	if up != nil {
 		up.fail(link, err, server)

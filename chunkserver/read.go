@@ -37,8 +37,8 @@ func (c *chunk) viewValid(v view) bool {
 	now := c.srv.boot.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.ready && c.activation == v.activation && c.currentIn == v.period && c.srv.serving.holds(v.period, now) &&
-		(!v.primary || now.Before(c.leaseUntil))
+	return c.ready && c.activation == v.activation && c.reader.currentIn == v.period && c.srv.serving.holds(v.period, now) &&
+		(!v.primary || now.Before(c.primary.leaseUntil))
 }
 
 // viewLocked returns a view if the replica may answer at now.
@@ -48,14 +48,17 @@ func (c *chunk) viewLocked(now boottime.Instant) (view, bool) {
 	case rolePrimary:
 		ok = ok && c.usableLocked(now)
 	case roleSecondary, roleReader:
-		ok = ok && c.complete && c.currentIn != 0 && c.srv.serving.holds(c.currentIn, now)
+		ok = ok && c.complete && c.reader.currentIn != 0 && c.srv.serving.holds(c.reader.currentIn, now)
 	default:
 		ok = false
 	}
 	if !ok {
 		return view{}, false
 	}
-	return view{c.rep, c.promised, c.activation, c.currentIn, c.role == rolePrimary, c.cfg.primary(), c.committed, c.cfg.ownerless, c.finalUpTo}, true
+	return view{
+		c.rep, c.promised, c.activation, c.reader.currentIn, c.role == rolePrimary, c.cfg.primary(),
+		c.committed, c.cfg.ownerless, c.reader.finalUpTo,
+	}, true
 }
 
 // Read returns bytes of a chunk.
@@ -244,7 +247,7 @@ func (c *chunk) awaitCommit(ctx context.Context, v view, seq dfs.Seq) error {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d has no mutation %d", c.id, v.version, seq)
 	}
 	w := commitWaiter{seq, make(chan error, 1)}
-	c.waiters = append(c.waiters, w)
+	c.primary.waiters = append(c.primary.waiters, w)
 	c.mu.Unlock()
 	select {
 	case err := <-w.done:
@@ -263,7 +266,7 @@ func (c *chunk) readable(ctx context.Context, version dfs.Version) (view, error)
 		v, ok := c.viewLocked(now)
 		if ok && v.version >= version {
 			if v.primary {
-				c.touchedAt = now
+				c.primary.touchedAt = now
 			}
 			c.mu.Unlock()
 			return v, nil
@@ -293,7 +296,7 @@ func (c *chunk) primaryView(ctx context.Context, version dfs.Version) (view, err
 		c.mu.Lock()
 		if c.usableLocked(now) && c.promised >= version {
 			v, _ := c.viewLocked(now)
-			c.touchedAt = now
+			c.primary.touchedAt = now
 			c.mu.Unlock()
 			return v, nil
 		}
@@ -316,17 +319,17 @@ func (c *chunk) resolveAgain(ctx context.Context) error {
 
 // resolveLocked starts resolve, or returns the one in progress.
 func (c *chunk) resolveLocked() *flight {
-	if c.resolving != nil {
-		return c.resolving
+	if c.reader.resolving != nil {
+		return c.reader.resolving
 	}
 	f := newFlight()
-	c.resolving = f
+	c.reader.resolving = f
 	c.srv.start(func() {
 		ctx, cancel := context.WithTimeout(c.srv.ctx, c.srv.cfg.CopyTimeout+2*c.srv.cfg.MasterTimeout)
 		defer cancel()
 		f.err = c.resolve(ctx)
 		c.mu.Lock()
-		c.resolving = nil
+		c.reader.resolving = nil
 		c.mu.Unlock()
 		close(f.done)
 	})
@@ -447,6 +450,6 @@ func (c *chunk) confirm(cfg *chunkConfig, period uint64) bool {
 		!c.srv.serving.holds(period, c.srv.boot.Now()) {
 		return false
 	}
-	c.currentIn = period
+	c.reader.currentIn = period
 	return true
 }

@@ -40,19 +40,19 @@ func (g *writeGate) withdraw() {
 // requestLease asks for the lease: for a writable one if a mutation waits for that.
 func (c *chunk) requestLease(ctx context.Context) (grantReply, error) {
 	c.mu.Lock()
-	appendHolds, writeHolds, forWrite := c.end.holds, c.gate.holds, c.gate.wanted
-	c.gate.wanted = false
+	appendHolds, writeHolds, forWrite := c.primary.end.holds, c.primary.gate.holds, c.primary.gate.wanted
+	c.primary.gate.wanted = false
 	asking := ctx
 	if forWrite {
-		asking, c.gate.cancel = context.WithCancel(ctx)
+		asking, c.primary.gate.cancel = context.WithCancel(ctx)
 	}
 	c.mu.Unlock()
 	grant, err := c.acquireLease(asking, forWrite)
 	if forWrite {
 		withdrawn := asking.Err() != nil && ctx.Err() == nil
 		c.mu.Lock()
-		c.gate.cancel()
-		c.gate.cancel = nil
+		c.primary.gate.cancel()
+		c.primary.gate.cancel = nil
 		c.mu.Unlock()
 		if err != nil && withdrawn {
 			return c.requestLease(ctx)
@@ -69,7 +69,7 @@ func (c *chunk) awaitWritableLocked(w *work) {
 	if w.askedToWrite < maxTries {
 		w.askedToWrite++
 		c.activateLocked()
-		c.gate.wanted = true
+		c.primary.gate.wanted = true
 		c.mu.Unlock()
 		return
 	}
@@ -83,8 +83,8 @@ func (c *chunk) awaitWritableLocked(w *work) {
 func (c *chunk) holdWrites(ctx context.Context, version dfs.Version) (err error) {
 	for range maxTries {
 		c.mu.Lock()
-		c.gate.holds++
-		c.gate.readOnly = true
+		c.primary.gate.holds++
+		c.primary.gate.readOnly = true
 		c.mu.Unlock()
 		var v view
 		if v, err = c.primaryView(ctx, version); err != nil {

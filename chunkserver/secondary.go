@@ -46,7 +46,7 @@ func (c *chunk) followLocked(w *work) {
 		c.followNoticeLocked(w) // unlocks
 		return
 	}
-	c.upstream = w.fs
+	c.secondary.upstream = w.fs
 	if seq <= c.localSeq { // a duplicate: repeat the acknowledgement
 		flush := c.ackUpstreamLocked()
 		c.mu.Unlock()
@@ -124,7 +124,7 @@ func (c *chunk) follow(w *work, m *store.Mutation) {
 			flush = c.ackUpstreamLocked()
 		}
 		if c.ready && w.link.GetSync() {
-			c.syncFor, c.syncRequested, c.syncUrgent = w.fs, m.Seq, m.Seq
+			c.secondary.syncFor, c.syncRequested, c.syncUrgent = w.fs, m.Seq, m.Seq
 			c.startSyncLocked()
 			flush = nil // sent with the sync's acknowledgement, or by maintain if the sync is slow
 		}
@@ -214,18 +214,18 @@ func (c *chunk) setChainLocked(chain []uint64) error {
 // successors have. The caller flushes the returned stream after it releases mu.
 func (c *chunk) ackUpstreamLocked() *forwardStream {
 	to := c.replicatedSeqLocked()
-	if c.upstream == nil || to == 0 {
+	if c.secondary.upstream == nil || to == 0 {
 		return nil
 	}
-	c.upstream.ack(outAck{chunk: c.id, version: c.promised, activation: c.activation, seq: to})
-	return c.upstream
+	c.secondary.upstream.ack(outAck{chunk: c.id, version: c.promised, activation: c.activation, seq: to})
+	return c.secondary.upstream
 }
 
 // repeatAckLocked queues a secondary's last acknowledgement again, if its own log is up to date.
 // That shows the predecessor that this server is waiting for a slow link, and not for its disk.
 func (c *chunk) repeatAckLocked() {
-	if c.role == roleSecondary && c.upstream != nil && c.localSeq >= c.sentSeq {
-		c.upstream.ack(outAck{chunk: c.id, version: c.promised, activation: c.activation, seq: c.replicatedSeqLocked()})
+	if c.role == roleSecondary && c.secondary.upstream != nil && c.localSeq >= c.sentSeq {
+		c.secondary.upstream.ack(outAck{chunk: c.id, version: c.promised, activation: c.activation, seq: c.replicatedSeqLocked()})
 	}
 }
 

@@ -99,8 +99,9 @@ func (t *chunkTable) evict(now time.Time) {
 			continue
 		}
 		c.mu.Lock()
-		idle := len(c.queue) == 0 && !c.draining && c.activating == nil && c.resolving == nil && !c.syncing && len(c.syncWaiters) == 0 &&
-			!(c.role == rolePrimary && c.ready) && len(c.pending) == 0 &&
+		idle := len(c.queue) == 0 && !c.draining && c.primary.activating == nil && c.reader.resolving == nil &&
+			!c.syncing && len(c.syncWaiters) == 0 &&
+			!(c.role == rolePrimary && c.ready) && len(c.primary.pending) == 0 &&
 			!(c.role == roleSecondary && c.ready && c.ownSynced < c.localSeq && c.usedAt.After(abandoned))
 		if idle {
 			c.detachLocked()
