@@ -80,6 +80,11 @@ func (c *chunk) checkAppend(h *dfsv1.WriteHeader) error {
 
 // takeAppendLocked records the seq that an append is about to get. It refuses the append if the
 // master has revoked the permission since checkAppend.
+//
+// Without this second check:
+//  1. checkAppend accepts an append, and the primary computes its checksums without holding mu.
+//  2. holdAppends revokes the permission. It does not wait for this append, which has no seq yet.
+//  3. The master lets the file end elsewhere, and the append lands in the middle of the file.
 func (c *chunk) takeAppendLocked(h *dfsv1.WriteHeader, seq dfs.Seq) error {
 	if h.GetKind() != dfsv1.MutationKind_APPEND {
 		return nil

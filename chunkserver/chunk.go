@@ -259,6 +259,11 @@ const inlineFrames = 64
 
 // processQueue drains the queue unless another goroutine holds the token. An inline caller returns
 // after inlineFrames frames. If out is not nil, it collects the resulting sends.
+//
+// Whoever releases the token looks at the queue afterwards. Otherwise:
+//  1. The token's holder finds the queue empty.
+//  2. Another goroutine queues a frame, cannot take the token, and returns.
+//  3. The holder releases the token, and the frame waits until another one arrives.
 func (c *chunk) processQueue(inline bool, out *outbox) {
 	limit := 0
 	if inline {
@@ -326,6 +331,11 @@ func (c *chunk) popLocked() {
 
 // open returns the replica, and looks it up in the store on first use. It returns ErrNotExist if
 // there is none. It may wait for the disk.
+//
+// It keeps the result only if repGen has not changed meanwhile. Otherwise:
+//  1. A read, which holds no token, gets the replica from the store.
+//  2. deleteReplica clears rep and deletes the replica.
+//  3. The read stores the deleted replica in rep, where later requests find it.
 func (c *chunk) open() (*store.Replica, error) {
 	c.mu.Lock()
 	rep, made := c.rep, c.repGen

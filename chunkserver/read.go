@@ -141,6 +141,13 @@ func (c *chunk) readFrame(ctx context.Context, want readState, off, n int64) (*s
 
 // readCommitted calls at, which examines n bytes from off, until it has seen a committed state. It
 // returns the chunk's length in that state.
+//
+// It checks the view again after it has read. Otherwise:
+//  1. A read gets a valid view, and the process is then paused.
+//  2. The serving lease expires, and the master removes this replica. The new configuration
+//     acknowledges a write.
+//  3. The process resumes, and answers from a log that no longer tells which mutations are
+//     committed.
 func (c *chunk) readCommitted(ctx context.Context, want readState, off, n int64, at func(*store.Replica) (store.Seen, error)) (int64, error) {
 	for range maxRereads {
 		v, err := c.viewFor(ctx, want)
@@ -361,6 +368,14 @@ func (c *chunk) resolve(ctx context.Context) error {
 var errPrimaryGone = dfserr.Errorf(dfserr.ErrUnavailable, "the primary cannot be reached")
 
 // resolveFromMaster implements resolve for a replica that is not known to be the primary.
+//
+// It notes the serving period before it asks the master, and the answer counts only in that period.
+// Otherwise:
+//  1. The master replies that this replica is in the configuration, and the reply is delayed.
+//  2. The serving lease expires, and the master removes the replica. The new configuration
+//     acknowledges a write.
+//  3. A new period begins, and the reply arrives. The replica serves the old bytes for that whole
+//     period.
 func (c *chunk) resolveFromMaster(ctx context.Context) error {
 	period, err := c.srv.serving.wait(ctx, c.srv.cfg.PeerTimeout)
 	if err != nil {

@@ -23,6 +23,12 @@ type writeGate struct {
 }
 
 // update stores the master's answer. A revocation that came after the request overrides it.
+//
+// Without the count in holds:
+//  1. The master grants a writable lease, and its reply is delayed.
+//  2. The master begins a snapshot. holdWrites closes the gate and answers.
+//  3. The reply arrives and opens the gate. The next mutation has a version below the snapshot's
+//     index, and so changes the snapshot.
 func (g *writeGate) update(grant grantReply) {
 	g.readOnly = grant.readOnly || g.holds != grant.writeHolds
 }
@@ -98,8 +104,14 @@ func (c *chunk) holdWrites(ctx context.Context, version dfs.Version) (err error)
 }
 
 // settle waits until everything in the log of the view's primary is committed and synced.
+//
+// It takes the token before it reads the end of the log. Otherwise:
+//  1. orderLocked finds the gate open, and releases mu to verify the checksums.
+//  2. holdWrites closes the gate, and settle waits for a log that lacks this mutation.
+//  3. The master takes the snapshot. The mutation is then appended under the old version, and
+//     changes it.
 func (c *chunk) settle(ctx context.Context, v view) error {
-	if err := c.lock(ctx); err != nil { // the token's holder may have passed the gate before it closed
+	if err := c.lock(ctx); err != nil {
 		return err
 	}
 	c.mu.Lock()

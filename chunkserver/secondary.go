@@ -175,6 +175,14 @@ func (c *chunk) recordCommitted(rep *store.Replica, seq dfs.Seq) {
 
 // checkLinkLocked refuses frames of another version or activation, and all frames until the log has
 // caught up.
+//
+// The version alone would not be enough:
+//  1. The primary sends mutation 5, and crashes before it has appended it. The frame is delayed.
+//  2. It restarts and activates the same version. All logs end at 4, so it gives seq 5 to another
+//     mutation.
+//  3. The old frame arrives first, and the secondary appends it.
+//  4. The secondary takes the new frame for a duplicate and acknowledges it. The replicas now
+//     differ.
 func (c *chunk) checkLinkLocked(l *dfsv1.ForwardHeader) error {
 	switch {
 	case c.role == roleSecondary && c.ready && c.promised == dfs.Version(l.GetVersion()) && c.activation == l.GetActivation(),

@@ -147,6 +147,13 @@ func (t *delegationTable) releaseLocked(delegations ...*delegation) {
 }
 
 // grantRequest is an RPC in flight whose reply may grant a delegation.
+//
+// A recall can overtake the reply that grants its delegation. Without ended:
+//  1. The leader grants a delegation, and its reply is delayed.
+//  2. The recall arrives on the stream. The client does not know the delegation, and returns it at
+//     once.
+//  3. The leader lets another session use the inode.
+//  4. The reply arrives, and the client starts write-back under a delegation that it has returned.
 type grantRequest struct {
 	inode  dfs.InodeID // 0 for the directory that the request creates
 	stream uint64

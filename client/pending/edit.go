@@ -56,6 +56,12 @@ func (q *changeQueue) change(ctx context.Context, who *dfsv1.Caller, dirs []dfs.
 
 // tryChange is one attempt of change. If a synchronous change of one of the directories is in
 // flight, it returns a channel that is closed when it is time to retry.
+//
+// It counts the change as uncommitted before it edits the cache. In the other order:
+//  1. One thread creates a file in the cache.
+//  2. Another thread finds the file there, which does not need Log.mu, and makes a call about it.
+//  3. That call's barrier reads a count of 0 and does not wait, so the leader is asked about an
+//     inode that it does not know.
 func (q *changeQueue) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) *change) (ch *change, busy <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -140,8 +140,14 @@ func (l *Log) Await(ctx context.Context, p masters.Barrier, inodes ...dfs.InodeI
 	return l.queue.awaitLogged(ctx, seq)
 }
 
-// pinWrites keeps the queued writes to some inodes, or to all if none is named, in the queue. Move
-// could otherwise turn them into a chunk write after Await has waited for those in flight.
+// pinWrites keeps the queued writes to some inodes, or to all if none is named, in the queue.
+//
+// Await calls it first, because a Move could otherwise carry the bytes past the barrier:
+//  1. An inline write is queued. An fsync waits for the writes in flight, and finds none.
+//  2. Another thread makes the file outgrow its inode. Move voids the queued change, and puts its
+//     bytes into a new Write.
+//  3. The fsync waits for the queue, which drops the void change. It returns although no server has
+//     the bytes.
 func (q *changeQueue) pinWrites(inodes []dfs.InodeID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -80,6 +80,14 @@ func (e *effect) name(tree *metacache.Inodes, dir *dfsv1.Ref, name []byte) (inod
 
 // mutate makes a change synchronously. The cache does not answer for the affected inodes until the
 // change ends, so the leader need not recall them from this client.
+//
+// It marks the inodes as changing, which blocks write-back on them, before it waits for their
+// earlier changes. In the other order:
+//  1. One thread is about to create a symbolic link, and finds no uncommitted change in the
+//     directory.
+//  2. Another thread creates a file of the same name by write-back, and returns.
+//  3. The RPC overtakes the queue and takes the name. Both calls have succeeded, but the leader
+//     refuses the file, which is lost.
 func (l *Log) mutate(ctx context.Context, who *dfsv1.Caller, e effect, do masters.Change) error {
 	conn, tree := l.cfg.Masters, l.cfg.Tree
 	begin, concerned := tree.Begin, e.attrs
@@ -225,6 +233,12 @@ func (l *Log) grantDir(q *grantRequest, dir dfs.InodeID, g grant) {
 // Look makes a call that reads a directory and its entries. At first it waits only for the
 // directory's own changes. found returns the inodes in the reply. If any of them had uncommitted
 // changes, Look waits for all changes and repeats the call.
+//
+// It notes which inodes have uncommitted changes before the call. If it looked afterwards:
+//  1. A chmod of a private file is queued. It is no change of the directory, so the call does not
+//     wait for it.
+//  2. The leader replies with the old mode.
+//  3. The chmod is committed. Look finds nothing uncommitted, and its caller gets the old mode.
 func (l *Log) Look(ctx context.Context, dir dfs.InodeID, call masters.Call, found func() []uint64) error {
 	var uncommitted map[dfs.InodeID]uint64
 	if l.queue.uncommitted.Load() > 0 {

@@ -129,6 +129,12 @@ func (w *Write) Sent(p *chunkio.Pending) { w.sent.Store(p) }
 // Accept reports whether a sent write may return to the application, which requires that the
 // delegation is confirmed now, after the send. If so, Accept extends the cached length. If not, the
 // writer must wait for Outcome.
+//
+// The check in Begin is not enough:
+//  1. Begin finds the delegation confirmed, and the process is then paused.
+//  2. The leader fences the file, and lets other sessions use it without a recall.
+//  3. The process resumes and sends the write. If the write returned now, another session could
+//     read the old bytes after it.
 func (w *Write) Accept() bool {
 	l := w.f.l
 	l.mu.Lock()
@@ -142,6 +148,13 @@ func (w *Write) Accept() bool {
 }
 
 // MaySend implements chunkio.Guard.
+//
+// It allows a resend only while the delegation is confirmed. Otherwise:
+//  1. A write returns, and the client is cut off before the replicas have it.
+//  2. The leader fences the file with new chunk versions, and another session writes the same
+//     range.
+//  3. The client reconnects, learns the new version, and overwrites the newer bytes with its old
+//     ones.
 func (w *Write) MaySend() (wake <-chan struct{}, err error) {
 	l := w.f.l
 	l.mu.Lock()
@@ -156,6 +169,11 @@ func (w *Write) MaySend() (wake <-chan struct{}, err error) {
 }
 
 // Finish ends a write with its result.
+//
+// It reports a loss to the User before it wakes the waiters. In the other order:
+//  1. A close waits for a write, which fails.
+//  2. The close wakes, finds no error on its handle, and succeeds.
+//  3. The error arrives when no handle is left to report it.
 func (w *Write) Finish(err error) {
 	f, l := w.f, w.f.l
 	if err != nil && !w.awaited { // before a waiting call proceeds
