@@ -20,7 +20,7 @@ import (
 // hiddenACL reports whether a directory is known to have an ACL that the kernel does not enforce.
 // The kernel must then look up every name in it, so that the mount can have the ACL checked.
 func (s *Server) hiddenACL(dir dfs.InodeID) bool {
-	if s.acl {
+	if s.opts.acl {
 		return false
 	}
 	a, _ := s.backend.Known(dir)
@@ -29,7 +29,7 @@ func (s *Server) hiddenACL(dir dfs.InodeID) bool {
 
 // mayRun returns ErrPermission if an ACL that the kernel does not enforce forbids executing a file.
 func (s *Server) mayRun(h *fuse.Header, a *Attr) error {
-	if s.acl || a.ACL == "" {
+	if s.opts.acl || a.ACL == "" {
 		return nil
 	}
 	who := s.caller(h)
@@ -39,7 +39,7 @@ func (s *Server) mayRun(h *fuse.Header, a *Attr) error {
 
 // getACL answers GETXATTR for an ACL.
 func (s *Server) getACL(ctx context.Context, r *fuse.GetxattrRequest) error {
-	if !s.acl {
+	if !s.opts.acl {
 		return dfserr.ErrUnsupported
 	}
 	ask := func(ctx context.Context) (Attr, error) { return s.backend.GetAttr(ctx, s.inodeOf(r.Node)) }
@@ -73,7 +73,7 @@ func (s *Server) setACL(ctx context.Context, h *fuse.Header, name string, value 
 	if err != nil {
 		return err
 	}
-	if !s.acl {
+	if !s.opts.acl {
 		if acl.Extended() {
 			s.aclHint.Do(func() { s.log.Warn("refused to set an ACL because the mount has the noacl option") })
 		}
@@ -93,5 +93,5 @@ func (s *Server) setACL(ctx context.Context, h *fuse.Header, name string, value 
 
 // listable removes the extended attributes that programs cannot read from a list of names.
 func (s *Server) listable(names []string) []string {
-	return slices.DeleteFunc(names, func(name string) bool { return !s.acl && namespace.IsACLName(name) })
+	return slices.DeleteFunc(names, func(name string) bool { return !s.opts.acl && namespace.IsACLName(name) })
 }

@@ -161,7 +161,7 @@ func (s *Server) answerDisconnected(r fuse.Request) bool {
 		if r.Name == flushName { // there is nothing to flush
 			return s.sendXattr(&r.Header, r.Size, nil) == nil
 		}
-		if s.acl && namespace.IsACLName(r.Name) {
+		if s.opts.acl && namespace.IsACLName(r.Name) {
 			s.sendError(r, errno(dfserr.ErrNoAttr))
 			return true
 		}

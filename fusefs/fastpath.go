@@ -61,7 +61,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		}
 	case *fuse.GetxattrRequest:
 		kind, err = opGetxattr, dfserr.ErrNoAttr
-		if !s.acl && namespace.IsACLName(r.Name) {
+		if !s.opts.acl && namespace.IsACLName(r.Name) {
 			err = dfserr.ErrUnsupported
 		} else if !s.backend.NoXattr(s.inodeOf(r.Node), r.Name) {
 			return false

@@ -18,7 +18,7 @@ import (
 // setNewOwner gives an inode that was just created on an idmapped mount to the user in the request.
 // The backend cannot do both in one step.
 func (s *Server) setNewOwner(ctx context.Context, h *fuse.Header, a Attr) (Attr, error) {
-	if !s.idmapped {
+	if !s.opts.idmapped {
 		return a, nil
 	}
 	change := client.AttrChange{UID: &h.Uid, GID: &h.Gid}

@@ -233,7 +233,7 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	lease := s.backend.Lease(h.inode)
 	// With attr_timeout the kernel may have cached a length from before the open, which must be
 	// invalidated too.
-	unchanged := s.attrValid == 0 && !shared && s.pages.Unchanged(h.inode, lease)
+	unchanged := s.opts.attrValid == 0 && !shared && s.pages.Unchanged(h.inode, lease)
 	if err != nil || !unchanged && !s.pages.UpToDate(a.raw(), shared, lease) {
 		s.dropPages(r.Node, h.inode)
 	}

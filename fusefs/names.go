@@ -21,14 +21,14 @@ const quietPeriod = time.Second
 // attributes.
 func (s *Server) nameValidity(p kcache.Location, a *Attr, first bool) time.Duration {
 	parent := s.inodeOf(p.Parent)
-	if s.attrValid == 0 && a.Mode&syscall.S_IFMT != syscall.S_IFDIR || s.hiddenACL(parent) {
+	if s.opts.attrValid == 0 && a.Mode&syscall.S_IFMT != syscall.S_IFDIR || s.hiddenACL(parent) {
 		return 0
 	}
 	if client.InSnapshot(a.Inode) && a.Mode&syscall.S_IFMT == syscall.S_IFDIR {
 		return 0 // the kernel would let every user into a snapshot that one has entered
 	}
-	if s.attrValid > 0 {
-		return s.attrValid
+	if s.opts.attrValid > 0 {
+		return s.opts.attrValid
 	}
 	if s.attrs.LeasedFor(parent, s.backend.Lease(parent), quietPeriod) &&
 		s.names.Grant(p, a.Inode, first, func() bool { return s.backend.MayKeepName(parent, p.Name, a.Inode) }) {

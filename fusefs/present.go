@@ -15,7 +15,7 @@ type versioned interface {
 
 // present turns an inode's attributes into those that programs see.
 func (s *Server) present(a *Attr) {
-	s.show.apply(a)
+	s.opts.show.apply(a)
 	if s.liveNumber != nil {
 		a.ShownInode = s.liveNumber(a.Inode)
 	}

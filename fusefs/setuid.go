@@ -42,7 +42,7 @@ func (s *Server) losesPriv(h *fuse.Header, a *Attr) bool {
 	case a.Mode&syscall.S_IXGRP != 0:
 		return true
 	}
-	return !s.idmapped && h.Gid != a.GID && !slices.Contains(s.caller(h).Groups, a.GID)
+	return !s.opts.idmapped && h.Gid != a.GID && !slices.Contains(s.caller(h).Groups, a.GID)
 }
 
 // keepsPriv reports whether the requesting process has CAP_FSETID. If /proc does not show that, it
@@ -51,7 +51,7 @@ func (s *Server) keepsPriv(h *fuse.Header) bool {
 	if c := s.processes.Capabilities(h.Pid, h.Uid, h.Gid); c != nil {
 		return c.Set&(1<<unix.CAP_FSETID) != 0 && slices.Equal(c.Users, client.AllIDs())
 	}
-	return h.Uid == 0 && !s.idmapped
+	return h.Uid == 0 && !s.opts.idmapped
 }
 
 // killCapabilities removes a file's capabilities before the first write through a handle with

@@ -41,7 +41,7 @@ func (s *Server) rulesFor(h *fileHandle, r *fuse.WriteRequest) writeRules {
 	}
 	synchronous := flags&syscall.O_DSYNC != 0 // O_SYNC includes this bit
 	w.sync = synchronous && w.direct
-	w.writeBack = !s.sync && !synchronous && !w.append && !w.direct
+	w.writeBack = !s.opts.sync && !synchronous && !w.append && !w.direct
 	return w
 }
 
