@@ -88,8 +88,8 @@ func (f *File) Borrow(ctx context.Context, p []byte, off int64, loan *Loan) (int
 	return 0, dfserr.Errorf(dfserr.ErrBusy, "the file's layout keeps changing during the operation")
 }
 
-// readOnce reads p, or the part of it before the end of the file. restart is set if the read must start over, because
-// the file has become inline or was truncated.
+// readOnce reads p, or the part of it before the end of the file. restart is set if the read must
+// start over, because the file has become inline or was truncated.
 func (f *File) readOnce(ctx context.Context, p []byte, off int64, loan *Loan) (n int, restart bool, err error) {
 	if f.isInline() {
 		if data, length, ok := f.pending.Bytes(); ok {

@@ -48,7 +48,7 @@ type change struct {
 	file     *File             // the file that it creates or writes, or nil
 	handle   uint64            // the handle that creates the file or records its length
 	closed   bool              // that handle is closed
-	fallback func(closed bool) // fallback that records the length if the leader refuses the change
+	fallback func(closed bool) // records the length if the leader refuses the change
 
 	queuedAt time.Time
 	urgent   bool // it never waits for longDelay

@@ -168,7 +168,8 @@ func (f *File) takesWholeLocked() bool {
 // chunkservers' free space allow a small file.
 func (f *File) mayHoldLocked() bool {
 	l, now := f.l, time.Now()
-	return l.writes.bytes+dfs.SmallMax <= inFlightMax && now.Sub(l.writes.freeSpaceAt) < freeSpaceTTL && !now.Before(l.writes.noSpaceUntil) && l.delegations.usableLocked(l.delegations.homeLocked(f.inode))
+	return l.writes.bytes+dfs.SmallMax <= inFlightMax && now.Sub(l.writes.freeSpaceAt) < freeSpaceTTL &&
+		!now.Before(l.writes.noSpaceUntil) && l.delegations.usableLocked(l.delegations.homeLocked(f.inode))
 }
 
 // Extend appends a write to Held if possible, and reports whether it did. tar, for example, writes

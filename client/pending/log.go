@@ -19,8 +19,8 @@
 //
 //  1. For the synchronous path, describe its effect on the cache and call mutate, which waits
 //     for earlier changes of those inodes and hides them from readers meanwhile.
-//  2. To support write-back too, call changeQueue.change first. Its function applies the rule of package
-//     namespace to the cache, as the master will at the commit (master/fsm, changeName). A
+//  2. To support write-back too, call changeQueue.change first. Its function applies the rule of
+//     package namespace to the cache, as the master will at the commit (master/fsm, changeName). A
 //     cache miss is an error there, and the operation then takes the synchronous path.
 //
 // # Concurrency

@@ -189,7 +189,10 @@ func (l *Log) unlinkWriteBack(ctx context.Context, who *dfsv1.Caller, r *dfsv1.R
 		if namespace.Remove(e, e.env(a.ID, parent), namespace.Ref{Inode: parent}, r.GetName(), namespace.File) != nil {
 			return nil
 		}
-		return &change{awaited: awaited, usageQueries: usageQueries, inodes: []dfs.InodeID{a.ID, parent}, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Remove{Remove: r}}}
+		return &change{
+			awaited: awaited, usageQueries: usageQueries, inodes: []dfs.InodeID{a.ID, parent},
+			msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Remove{Remove: r}},
+		}
 	})
 }
 

@@ -17,8 +17,8 @@ import (
 const (
 	// homesMax bounds the private and unused files that the client remembers.
 	homesMax = 1 << 16
-	// firstQueried is how many files of a directory the client first asks about, to find unused ones.
-	// The number grows with each request, as long as the leader finds some.
+	// firstQueried is how many files of a directory the client first asks about, to find unused
+	// ones. The number grows with each request, as long as the leader finds some.
 	firstQueried = 32
 )
 
