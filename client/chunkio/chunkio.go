@@ -38,8 +38,8 @@
 // Each stream has goroutines that send, receive and watch for timeouts. There is also one per
 // recovering Writer, hedged read, failure report and slow call to a primary, and one while logs are
 // open. IO.Close joins them all. Writer.mu comes before stream.mu, and uplink.mu, and logs.mu
-// before IO.mu. planner.mu, planCache.mu and turns.mu are never held with another lock. None of these is held
-// across an RPC.
+// before IO.mu. planner.mu, planCache.mu and turns.mu are never held with another lock. None of
+// these is held across an RPC.
 package chunkio
 
 import (
