@@ -29,7 +29,9 @@ package client
 //
 // The leader refuses an order that is unsafe or impossible in the cluster's present state, such as
 // the removal of a chunkserver that still has replicas. The error then matches [ErrRefused], and
-// errors.As finds a [*RefusedError] with the reason.
+// errors.As finds a [*RefusedError] with the reason. That includes a setting whose value the
+// leader does not accept. Other errors keep their own sentinels: a drain in safe mode fails with
+// [ErrSafeMode], and revoking the last administrator with [ErrInvalid].
 //
 // # Dry runs
 //

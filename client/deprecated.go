@@ -299,7 +299,7 @@ func (c *Client) SetExpiry(ctx context.Context, dir, user string, clauses ...Exp
 //
 // Deprecated: Use [Admin.SetExpiry] with DryRun.
 func (c *Client) PlanExpiry(ctx context.Context, dir string, clauses []ExpiryClause, fn func(ExpiringFile) bool) error {
-	return c.Admin().SetExpiry(ctx, dir, clauses, ExpiryOptions{DryRun: true, Due: fn})
+	return c.Admin().SetExpiry(ctx, dir, clauses, ExpiryOptions{DryRun: true, OnDue: fn})
 }
 
 // RemoveExpiry calls Admin.RemoveExpiry.

@@ -72,12 +72,13 @@ func (c *Client) aboutExpiry(ctx context.Context, op, dir string, call func(*dfs
 // ExpiryOptions configures Admin.SetExpiry.
 type ExpiryOptions struct {
 	// TrashUser names the caller's trash, /user/TrashUser/.Trash, into which the files go while the
-	// trash is on.
+	// trash is on. It is required, except in a dry run, because the trash may be turned on later.
 	TrashUser string
-	// DryRun changes nothing, and only reports to Due the files that would be due now.
+	// DryRun changes nothing, and only reports to OnDue the files that would be due now. Any user who
+	// may list the directory can make a dry run, even one who may not set its rule.
 	DryRun bool
-	// Due, if not nil, gets each of those files in a dry run, until it returns false.
-	Due func(ExpiringFile) bool
+	// OnDue, if not nil, gets each of those files in a dry run, until it returns false.
+	OnDue func(ExpiringFile) bool
 }
 
 // SetExpiry replaces the rule by which the leader deletes old files below dir. Files that are due
@@ -87,10 +88,13 @@ type ExpiryOptions struct {
 // user, login and pause as they are.
 func (a Admin) SetExpiry(ctx context.Context, dir string, clauses []ExpiryClause, o ExpiryOptions) error {
 	if o.DryRun {
-		return a.c.planExpiry(ctx, dir, clauses, o.Due)
+		return a.c.planExpiry(ctx, dir, clauses, o.OnDue)
 	}
 	if len(clauses) == 0 {
 		return explainedErr("set expiry", dir, dfserr.Errorf(dfserr.ErrInvalid, "an expiry rule needs a clause"))
+	}
+	if o.TrashUser == "" {
+		return explainedErr("set expiry", dir, dfserr.Errorf(dfserr.ErrInvalid, "an expiry rule needs the name of the user whose trash gets the files"))
 	}
 	return a.c.changeExpiry(ctx, "set expiry", dir, &dfsv1.SetExpiryRequest{Clauses: clauseMessages(clauses), Home: []byte(o.TrashUser)})
 }

@@ -203,7 +203,7 @@ func checkExpiry(ctx context.Context, sh *shell.Shell, dir shell.Operand, clause
 		}
 		return f.Spared != ""
 	}
-	err := sh.FS.Admin().SetExpiry(ctx, dir.Path, clauses, client.ExpiryOptions{DryRun: true, Due: due})
+	err := sh.FS.Admin().SetExpiry(ctx, dir.Path, clauses, client.ExpiryOptions{DryRun: true, OnDue: due})
 	if err != nil || len(reasons) == 0 {
 		return err
 	}
@@ -227,7 +227,7 @@ func planExpiry(ctx context.Context, sh *shell.Shell, dir shell.Operand, clauses
 		}
 		return true
 	}
-	err := sh.FS.Admin().SetExpiry(ctx, dir.Path, clauses, client.ExpiryOptions{DryRun: true, Due: due})
+	err := sh.FS.Admin().SetExpiry(ctx, dir.Path, clauses, client.ExpiryOptions{DryRun: true, OnDue: due})
 	if err != nil || sh.JSON {
 		return cli.Explain(dir.Shown, err)
 	}
