@@ -2,9 +2,12 @@ package chunkserver
 
 import (
 	"context"
+	"net"
 	"net/netip"
 	"sync"
 	"time"
+
+	grpcpeer "google.golang.org/grpc/peer"
 
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
@@ -16,63 +19,69 @@ import (
 const (
 	// backlogReply is the size above which a reply counts.
 	backlogReply = 64 * dfs.KiB
-	// The link counts as congested once a machine has had replies queued for congestedAfter, and
+	// The link counts as congested once a connection has had replies queued for congestedAfter, and
 	// for congestedFor after that. On a link with capacity to spare, replies leave sooner.
 	congestedAfter = 5 * time.Millisecond
 	congestedFor   = time.Second
-	// backlogExpiry is how long a machine counts as waiting while none of its replies moves. It may
-	// be frozen, and gRPC does not release the replies of a closed connection.
+	// backlogExpiry is how long a connection counts as waiting while none of its replies moves. Its
+	// client may be frozen, and gRPC does not release the replies of a closed connection.
 	backlogExpiry = 3 * time.Second
 	// maxWaiting is where counting stops.
 	maxWaiting = 64
 )
 
-// machine identifies the source of a call. The clients of one machine share its link, so they gain
-// nothing by avoiding one another.
-type machine struct {
+// source identifies the connection of a call, and the machine at its other end.
+type source struct {
+	conn net.Addr
 	ip   netip.Addr
 	host string
 }
 
-func machineOf(ctx context.Context) machine {
-	ip, host := rpc.CallerIP(ctx)
-	return machine{ip, host}
+func sourceOf(ctx context.Context) (s source) {
+	if p, ok := grpcpeer.FromContext(ctx); ok {
+		s.conn = p.Addr
+	}
+	s.ip, s.host = rpc.CallerIP(ctx)
+	return s
 }
+
+// sharesLink reports whether both are on one machine, and so gain nothing by avoiding each other.
+func (s source) sharesLink(other source) bool { return s.ip == other.ip && s.host == other.host }
 
 // backlog tracks the large replies that gRPC has not yet written to their sockets. The zero value
 // is ready, and it is safe for concurrent use.
 type backlog struct {
 	mu          sync.Mutex
-	queues      map[machine]*replyQueue // guarded by mu, as are their fields
-	congestedAt time.Time               // guarded by mu
+	queues      map[source]*replyQueue // guarded by mu, as are their fields
+	congestedAt time.Time              // guarded by mu
 }
 
-// replyQueue describes the replies for one machine.
+// replyQueue describes the replies for one connection.
 type replyQueue struct {
 	replies int
 	since   time.Time // when the first of an unbroken run of replies was queued
 	movedAt time.Time // when a reply was last queued or written
 }
 
-// add records a reply for a machine. The caller calls written at most once.
-func (b *backlog) add(m machine) (written func()) {
+// add records a reply for a connection. The caller calls written at most once.
+func (b *backlog) add(from source) (written func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	now, q := time.Now(), b.queues[m]
+	now, q := time.Now(), b.queues[from]
 	if q == nil || now.Sub(q.movedAt) > backlogExpiry {
 		if b.queues == nil {
-			b.queues = map[machine]*replyQueue{}
+			b.queues = map[source]*replyQueue{}
 		}
 		q = &replyQueue{since: now}
-		b.queues[m] = q
+		b.queues[from] = q
 	}
 	q.replies, q.movedAt = q.replies+1, now
 	return func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		q.replies, q.movedAt = q.replies-1, time.Now()
-		if b.observeLocked(q, q.movedAt); q.replies == 0 && b.queues[m] == q {
-			delete(b.queues, m)
+		if b.observeLocked(q, q.movedAt); q.replies == 0 && b.queues[from] == q {
+			delete(b.queues, from)
 		}
 	}
 }
@@ -84,17 +93,17 @@ func (b *backlog) observeLocked(q *replyQueue, now time.Time) {
 	}
 }
 
-// waiting returns how many machines other than m have replies queued, or 0 unless the link is
-// congested. Even a reply that was queued just now counts then. Otherwise readers that arrive
-// together would all find the link idle.
-func (b *backlog) waiting(m machine) (n uint32) {
+// waiting returns how many connections from other machines than from's have replies queued, or 0
+// unless the link is congested. Even a reply that was queued just now counts then. Otherwise
+// readers that arrive together would all find the link idle.
+func (b *backlog) waiting(from source) (n uint32) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
 	for other, q := range b.queues {
 		if now.Sub(q.movedAt) > backlogExpiry {
 			delete(b.queues, other)
-		} else if b.observeLocked(q, now); other != m {
+		} else if b.observeLocked(q, now); !other.sharesLink(from) {
 			if n++; n == maxWaiting {
 				break
 			}

@@ -1,6 +1,7 @@
 package chunkserver
 
 import (
+	"net"
 	"testing"
 	"time"
 
@@ -10,7 +11,7 @@ import (
 func TestBacklog(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var b backlog
-		one, two, asker := machine{host: "one"}, machine{host: "two"}, machine{host: "asker"}
+		one, two, asker := source{host: "one"}, source{host: "two"}, source{host: "asker"}
 		expect := func(when string, want uint32) {
 			t.Helper()
 			if got := b.waiting(asker); got != want {
@@ -38,7 +39,11 @@ func TestBacklog(t *testing.T) {
 		expect("its old reply has left after all", 1)
 		again()
 		b.add(one) // gRPC never releases the replies of a closed connection
-		time.Sleep(2 * backlogExpiry)
+		reconnected := source{conn: &net.TCPAddr{Port: 2}, host: one.host}
+		for range 2 * backlogExpiry / time.Second {
+			time.Sleep(time.Second)
+			b.add(reconnected)()
+		}
 		if expect("a connection was closed", 0); len(b.queues) > 0 {
 			t.Errorf("%d machines are still remembered", len(b.queues))
 		}

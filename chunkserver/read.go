@@ -71,7 +71,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	if err := s.authorizeRead(stream.Context(), dfs.ChunkID(req.GetChunk()), want.asOf, req.GetPermit()); err != nil {
 		return err
 	}
-	from := machineOf(stream.Context())
+	from := sourceOf(stream.Context())
 	if limit := req.GetDeclineAt(); limit > 0 {
 		if n := s.backlog.waiting(from); n >= limit {
 			return stream.SendMsg(&rpc.Frame{Header: &dfsv1.ReadHeader{Declined: n}})

@@ -74,8 +74,8 @@ type ExpiryOptions struct {
 	// TrashUser names the caller's trash, /user/TrashUser/.Trash, into which the files go while the
 	// trash is on. It is required, except in a dry run, because the trash may be turned on later.
 	TrashUser string
-	// DryRun changes nothing, and only reports to OnDue the files that would be due now. Any user who
-	// may list the directory can make a dry run, even one who may not set its rule.
+	// DryRun changes nothing, and only reports to OnDue the files that would be due now. Any user
+	// who may list the directory can make a dry run, even one who may not set its rule.
 	DryRun bool
 	// OnDue, if not nil, gets each of those files in a dry run, until it returns false.
 	OnDue func(ExpiringFile) bool

@@ -31,6 +31,8 @@ type Server struct {
 	OnRead  func(ctx context.Context, r *dfsv1.ReadRequest) error
 	Mangle  func(data []byte)
 	OnSync  func(r *dfsv1.SyncRequest) error
+	// Busy runs before a read that may be declined, and declines it by returning true.
+	Busy func() bool
 	// NoSync makes the server ignore the sync flag of writes.
 	NoSync atomic.Bool
 	// Tail is returned in Sync replies: the chunk is the file's last.
@@ -197,6 +199,9 @@ func checkCRCs(crcs []uint32, off int64, data []byte) error {
 // Read implements the service.
 func (s *Server) Read(r *dfsv1.ReadRequest, stream grpc.ServerStreamingServer[dfsv1.ReadFrame]) error {
 	s.Reads.Add(1)
+	if s.Busy != nil && r.GetDeclineAt() > 0 && s.Busy() {
+		return stream.SendMsg(&rpc.Frame{Header: &dfsv1.ReadHeader{Declined: r.GetDeclineAt()}})
+	}
 	if s.OnRead != nil {
 		if err := s.OnRead(stream.Context(), r); err != nil {
 			return err
