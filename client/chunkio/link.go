@@ -72,6 +72,15 @@ func (u *uplink) fits(n int64) bool { return u.outstanding.Load()+n <= u.window.
 // 0 if the client has not written to any.
 func (x *IO) WriteWindow() int64 { return x.uplink.window.Load() }
 
+// roundTripOf returns the round-trip time that an exchange suggests. Its duration includes the
+// scheduling of both processes, so it cannot make a server distant that the kernel has found near.
+func (x *IO) roundTripOf(took time.Duration) time.Duration {
+	if x.pool.AllNear() {
+		return min(took, longRoundTrip/2)
+	}
+	return took
+}
+
 // recordRoundTrip records how long an exchange with the server took.
 func (s *server) recordRoundTrip(took time.Duration) {
 	for {

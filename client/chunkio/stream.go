@@ -324,7 +324,7 @@ func (st *stream) serve() error {
 func (st *stream) receive(call dfsv1.Chunk_WriteClient, openedAt time.Time) error {
 	if rpc.AcceptsBatching(call) {
 		// Such a server sends its header at once, and the request was ahead of all data.
-		st.server.recordRoundTrip(time.Since(openedAt))
+		st.server.recordRoundTrip(st.x.roundTripOf(time.Since(openedAt)))
 		st.granted.Store(rpc.GrantedWide(call))
 		st.pieceSize.Store(rpc.PieceSize(call))
 		st.mu.Lock()
