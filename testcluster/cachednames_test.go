@@ -21,7 +21,7 @@ func (w *stepCluster) privateDir() dfs.InodeID {
 	w.must(err)
 	_, err = w.a.SetAttr(w.ctx, nobody, dir.Inode, client.AttrChange{UID: &dirOwner.UID})
 	w.must(err)
-	w.must(w.client.Flush(w.ctx))
+	w.must(w.client.Inodes().SyncFS(w.ctx))
 	return dir.Inode
 }
 

@@ -146,8 +146,8 @@ func TestParallelClosesShareCommits(t *testing.T) {
 					time.Sleep(time.Duration(i+1) * 100 * time.Microsecond)
 					f, _, err := w.a.CreateFile(w.ctx, nobody, w.dir, fmt.Append(nil, i, "-", k), 0o644, true, false)
 					if err == nil {
-						_, err = f.WriteBehindAt(pattern(2000, 3), 0)
-						err = errors.Join(err, f.CloseAsync(w.ctx, time.Now, func() {}))
+						_, err = f.LowLevel().WriteBackAt(pattern(2000, 3), 0)
+						err = errors.Join(err, f.LowLevel().CloseAsync(w.ctx, time.Now, func() {}))
 					}
 					if err != nil {
 						w.t.Error(err)
@@ -156,7 +156,7 @@ func TestParallelClosesShareCommits(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if calls, pending := w.masterCalls.Load(), w.client.Pending(); calls > files*3/2 || !pending.None() {
+		if calls, pending := w.masterCalls.Load(), w.client.Inodes().Pending(); calls > files*3/2 || !pending.None() {
 			w.t.Errorf("%d writers of %d files each take %d calls, and leave %v pending", writers, files, calls, pending)
 		}
 	})

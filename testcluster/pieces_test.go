@@ -53,7 +53,7 @@ func TestPiecesNeedAPermit(t *testing.T) {
 		f := createLarge(ctx, t, c, "/f", 3)
 		_, err := f.Write(want)
 		check(t, err)
-		chunks, err := c.Chunks(ctx, "/f")
+		chunks, err := c.Admin().Chunks(ctx, "/f")
 		check(t, err)
 		k := chunks[0]
 		other, leave := newSingle(ctx, t, cl, "other")
