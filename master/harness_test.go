@@ -236,6 +236,7 @@ type fakeServer struct {
 	released   []uint64 // leases to return
 	unsynced   []uint64 // chunks that it is primary of, with data to be synced
 	noReports  bool     // it ignores requests for its chunk report
+	rebooted   bool     // its machine has lost power
 	silent     bool     // it does not reach the master
 	tidy       bool     // it syncs idle chunks, and returns their leases
 	diskFree   int64    // negative: the disk is not open yet
@@ -377,7 +378,7 @@ func (s *fakeServer) beat(number uint64) *dfsv1.HeartbeatRequest {
 	}
 	return &dfsv1.HeartbeatRequest{
 		Number: number, Chunks: int64(len(s.replicas)), CorruptChunks: s.corrupt, ReleaseLeases: released, RenewLeases: s.unsynced,
-		Disks: s.disksLocked(), SameRun: true,
+		Disks: s.disksLocked(), SameRun: !s.rebooted,
 	}
 }
 

@@ -140,7 +140,7 @@ func (r *Repairer) dropMissing(ctx context.Context) (failed int64) {
 			} else if !records.IsGone(err) {
 				return err
 			}
-			if err := r.Records.MarkBorn(ctx, id, &rec); err != nil {
+			if err := r.markBornUnlessUnwritten(ctx, id, &rec); err != nil {
 				return err
 			}
 			if _, err := r.releaseChunk(ctx, id, s, Begin, "its server has lost its replica"); err != nil {
@@ -150,6 +150,28 @@ func (r *Repairer) dropMissing(ctx context.Context) (failed int64) {
 		return nil
 	})
 	return failed
+}
+
+// markBornUnlessUnwritten marks a chunk with a missing replica as born, so that a loss never reads
+// as a hole. The exception is a chunk that a member without defects and without lost writes has no
+// replica of. No write can have been acknowledged then, and the mark would block the chunk:
+//
+//  1. The primary forwards a chunk's first write, which reaches no secondary, and is removed.
+//  2. One secondary has lost power, so its replica counts as missing, and it is removed too.
+//  3. The other becomes the primary. It may not create the replica of a born chunk.
+func (r *Repairer) markBornUnlessUnwritten(ctx context.Context, id dfs.ChunkID, rec *chunks.Record) error {
+	for _, s := range rec.Replicas {
+		server, _ := r.Fleet.Lookup(s)
+		if rec.Born || !server.Reported || !r.Fleet.Alive(s) || !r.Fleet.Complete(s) || !records.UpToDate(s, rec) || r.Defects.Of(id, s) != 0 {
+			continue
+		}
+		if _, err := r.Calls.Stat(ctx, s, id); records.IsGone(err) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	return r.Records.MarkBorn(ctx, id, rec)
 }
 
 // Release removes a dead server from the configurations of its chunks, or with Plan only checks

@@ -1,0 +1,45 @@
+package master
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// A server that had lost power lacked a new chunk, and the leader marked the chunk as born. Another
+// secondary had never got the first write either, and could then never create its replica.
+func TestMissingReplicaOfUnwrittenChunk(t *testing.T) {
+	for _, written := range []bool{false, true} {
+		t.Run(fmt.Sprint("written=", written), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, w *world) {
+				w.addServers(3)
+				w.noCopies()
+				defer w.keepAlive(w.session)()
+				f := w.create("f", func(r *dfsv1.CreateRequest) { r.WantChunk = true })
+				ino, c := f.GetAttr().GetInode(), f.GetChunks()[0]
+				primary, rebooted, last := w.server(ids(c)[0]), w.server(ids(c)[1]), w.server(ids(c)[2])
+				if _, err := primary.acquire(c.GetChunk()); err != nil {
+					t.Fatal(err)
+				}
+				if primary.put(c.GetChunk(), c.GetVersion(), 5); written {
+					last.put(c.GetChunk(), c.GetVersion(), 5)
+				}
+				for _, s := range w.servers { // an activation would create the replicas
+					s.mu.Lock()
+					s.inert = map[uint64]int{c.GetChunk(): 1000}
+					s.mu.Unlock()
+				}
+				rebooted.kill()
+				rebooted.rebooted = true
+				rebooted.back()
+				w.eventually("the missing replica is dropped", 10*time.Second, func() bool { return !slices.Contains(ids(w.config(ino, 0)), rebooted.id) })
+				if born := w.config(ino, 0).GetBorn(); born != written {
+					t.Errorf("born is %v, want %v", born, written)
+				}
+			})
+		})
+	}
+}
