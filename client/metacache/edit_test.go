@@ -191,6 +191,10 @@ func TestRevise(t *testing.T) {
 // TestSomeLooksAtFew: Some blocks all users of the Tree, and runs for each removal of a file that
 // has another name or that other sessions use. It must not scan a large directory each time.
 func TestSomeLooksAtFew(t *testing.T) {
+	bubble.Test(t, someLooksAtFew) // in real time, the tree's trust would expire on a slow machine
+}
+
+func someLooksAtFew(t *testing.T) {
 	const files, limit = 50_000, 32
 	tree := trusted(1 << 17)
 	m := tree.Mark()
