@@ -23,6 +23,7 @@ func mayImport() map[string][]string {
 		"internal/repocheck":    {},
 		"internal/async":        {},
 		"internal/smallset":     {},
+		"internal/statefile":    {"internal/dfserr"},
 		"internal/lru":          {},
 		"internal/bubble":       {},
 		"internal/suite/report": {},
