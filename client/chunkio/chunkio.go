@@ -38,8 +38,8 @@
 // Each stream has goroutines that send, receive and watch for timeouts. There is also one per
 // recovering Writer, hedged read, failure report and slow call to a primary, and one while logs are
 // open. IO.Close joins them all. Writer.mu comes before stream.mu, and uplink.mu, and logs.mu
-// before IO.mu. planner.mu, planCache.mu and turns.mu are never held with another lock. None of
-// these is held across an RPC.
+// before IO.mu. planner.mu and planCache.mu are never held with another lock. None of these is held
+// across an RPC.
 package chunkio
 
 import (
@@ -50,6 +50,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 )
@@ -148,8 +149,8 @@ type IO struct {
 	plans    planCache
 	local    localCounts
 	uplink   uplink
-	turns    turns
-	detector *rpc.FailureDetector // watches the chunkservers with outstanding requests
+	turns    async.KeyedLocks[dfs.ChunkID] // held by declined reads (crowdedReads)
+	detector *rpc.FailureDetector          // watches the chunkservers with outstanding requests
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
@@ -187,6 +188,7 @@ func New(cfg Config) *IO {
 		streams: map[peer]*stream{}, servers: map[dfs.ServerID]*server{}, reporting: map[reportKey]struct{}{}, hedges: hedgeBurst,
 	}
 	x.ctx, x.cancel = context.WithCancel(context.Background())
+	x.turns.Capacity = crowdedReads
 	x.logs = logs{x: x, m: map[logKey]*openLog{}}
 	x.planner = planner{x: x, m: map[planKey]*planning{}}
 	x.detector = rpc.NewFailureDetector(x.probe)

@@ -6,35 +6,39 @@ import (
 )
 
 // KeyedLocks is a set of locks, one per key, that exist only while held or waited for. It
-// serializes the changes to one object without blocking those to others.
+// serializes the changes to one object without blocking those to others. The zero value is ready.
 type KeyedLocks[K comparable] struct {
+	// Capacity is how many callers may hold one key's lock at a time; 0 means one. It must not
+	// change after the first use.
+	Capacity int
+
 	mu   sync.Mutex
 	held map[K]*keyedLock // guarded by mu
 }
 
 type keyedLock struct {
-	sem  chan struct{} // holds one token while the lock is free
-	refs int           // guarded by KeyedLocks.mu: holder and waiters
+	sem  chan struct{} // has a token for each holder
+	refs int           // guarded by KeyedLocks.mu: holders and waiters
 }
 
 // Lock waits for the key's lock until ctx ends, and returns the function that releases it.
 func (l *KeyedLocks[K]) Lock(ctx context.Context, key K) (unlock func(), err error) {
 	k := l.ref(key)
 	select {
-	case <-k.sem:
-		return func() { k.sem <- struct{}{}; l.unref(key, k) }, nil
+	case k.sem <- struct{}{}:
+		return func() { <-k.sem; l.unref(key, k) }, nil
 	case <-ctx.Done():
 		l.unref(key, k)
 		return nil, ctx.Err()
 	}
 }
 
-// TryLock takes the key's lock if it is free.
+// TryLock takes the key's lock if that needs no wait.
 func (l *KeyedLocks[K]) TryLock(key K) (unlock func(), ok bool) {
 	k := l.ref(key)
 	select {
-	case <-k.sem:
-		return func() { k.sem <- struct{}{}; l.unref(key, k) }, true
+	case k.sem <- struct{}{}:
+		return func() { <-k.sem; l.unref(key, k) }, true
 	default:
 		l.unref(key, k)
 		return nil, false
@@ -49,8 +53,7 @@ func (l *KeyedLocks[K]) ref(key K) *keyedLock {
 	}
 	k := l.held[key]
 	if k == nil {
-		k = &keyedLock{sem: make(chan struct{}, 1)}
-		k.sem <- struct{}{}
+		k = &keyedLock{sem: make(chan struct{}, max(l.Capacity, 1))}
 		l.held[key] = k
 	}
 	k.refs++
