@@ -114,7 +114,7 @@ func TestPiecesTravelAhead(t *testing.T) {
 				}
 			}
 			inBubble(t, tc.servers, tune, func(w *world) {
-				w.net.SetDelay(tc.distant, "cs2", relayRoundTrip)
+				w.net.SetDelay(tc.distant, "cs2", rpc.LongRoundTrip)
 				first, data, wr := w.activeChain(), text(1, testRecord), w.writer(w.nodes[0])
 				var before []int64
 				for _, nd := range w.nodes {

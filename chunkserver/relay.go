@@ -6,12 +6,9 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"dfs/internal/dfs"
+	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
-
-// relayRoundTrip is the round-trip time from which a successor gets only whole frames. Its HTTP/2
-// window lets a whole frame through in fewer round trips than the frame's pieces.
-const relayRoundTrip = 2 * time.Millisecond
 
 // relay sends a frame's data to a successor while that data is still arriving, ahead of the
 // mutation (GFS §3.2). The mutation names the relay instead of carrying the data only if it uses
@@ -24,7 +21,8 @@ type relay struct {
 	down    *downstream
 	id      uint64
 	beganAt time.Time
-	// probe means that the successor seems distant. The relay then sends no data, and only
+	// probe means that the successor seems distant, so that its HTTP/2 window lets a whole frame
+	// through in fewer round trips than the frame's pieces. The relay then sends no data, and only
 	// measures the round trip again.
 	probe     bool
 	confirmed bool // guarded by down.mu
@@ -44,7 +42,7 @@ func (s *Server) startRelay(w *work, begin *dfsv1.ForwardHeader) {
 	d.mu.Lock()
 	if d.relays != nil {
 		d.lastRelay++
-		w.relay = &relay{down: d, id: d.lastRelay, beganAt: time.Now(), probe: d.roundTrip >= relayRoundTrip}
+		w.relay = &relay{down: d, id: d.lastRelay, beganAt: time.Now(), probe: d.roundTrip >= rpc.LongRoundTrip}
 		d.relays[w.relay.id] = w.relay
 		begin.Relay, begin.RelayStep, begin.Chain = w.relay.id, dfsv1.RelayStep_RELAY_BEGIN, chain[1:]
 		d.queueStepLocked(begin, w, nil)

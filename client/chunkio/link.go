@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/rpc"
 )
 
 // This file sizes windows by the link's bandwidth and latency (docs/adr/0058-read-window.md).
@@ -22,8 +23,6 @@ const (
 	writeWindowTime = 250 * time.Millisecond
 	// wideFrom is the write window from which the HTTP/2 window of an ordinary stream is too small.
 	wideFrom = 512 * dfs.KiB
-	// longRoundTrip is the round-trip time from which a server counts as distant.
-	longRoundTrip = 2 * time.Millisecond
 	// bulkBytes is the payload from which a mutation measures the link, and may get a wide stream.
 	bulkBytes = 64 * dfs.KiB
 )
@@ -76,7 +75,7 @@ func (x *IO) WriteWindow() int64 { return x.uplink.window.Load() }
 // scheduling of both processes, so it cannot make a server distant that the kernel has found near.
 func (x *IO) roundTripOf(took time.Duration) time.Duration {
 	if x.pool.AllNear() {
-		return min(took, longRoundTrip/2)
+		return min(took, rpc.LongRoundTrip/2)
 	}
 	return took
 }
@@ -102,7 +101,7 @@ func (w *Writer) wantsWideLocked(m *Mutation) bool {
 		return false
 	}
 	roundTrip := time.Duration(w.x.server(r.Server).roundTrip.Load())
-	return roundTrip == 0 || roundTrip >= longRoundTrip
+	return roundTrip == 0 || roundTrip >= rpc.LongRoundTrip
 }
 
 // fitsLocked reports whether the window has room for m beside the outstanding mutations, of which
@@ -124,7 +123,7 @@ func (w *Writer) fitsLocked(m *Mutation) bool {
 // of a resent one says nothing about the link.
 func (w *Writer) measureLocked(p *Pending, from *server) {
 	n := int64(p.m.Data.Len())
-	if p.attempts != 1 || n < bulkBytes || from.roundTrip.Load() < int64(longRoundTrip) {
+	if p.attempts != 1 || n < bulkBytes || from.roundTrip.Load() < int64(rpc.LongRoundTrip) {
 		return
 	}
 	took := time.Since(p.startedAt)

@@ -13,7 +13,7 @@ func TestSlowExchangeWithNearServer(t *testing.T) {
 	defer pool.Close()
 	x := New(Config{Pool: pool})
 	defer x.Close()
-	if got := x.roundTripOf(5 * time.Millisecond); got >= longRoundTrip {
-		t.Errorf("the round trip counts as %v, want less than %v", got, longRoundTrip)
+	if got := x.roundTripOf(5 * time.Millisecond); got >= rpc.LongRoundTrip {
+		t.Errorf("the round trip counts as %v, want less than %v", got, rpc.LongRoundTrip)
 	}
 }

@@ -27,7 +27,7 @@ func (w *Writer) overlapsHopsLocked(p *Pending) bool {
 // A distant server gets whole frames, because pieces would wait longer for its HTTP/2 window.
 func (st *stream) pieceSizeFor(s *sending) int64 {
 	size, n := st.pieceSize.Load(), int64(s.data.Len())
-	if !s.overlap || size == 0 || n < minPieces*size || st.server.roundTrip.Load() >= int64(longRoundTrip) {
+	if !s.overlap || size == 0 || n < minPieces*size || st.server.roundTrip.Load() >= int64(rpc.LongRoundTrip) {
 		return 0
 	}
 	return max(size, (n+maxPieces-1)/maxPieces)

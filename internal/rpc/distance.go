@@ -8,8 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nearRoundTrip is the round-trip time below which a server counts as near.
-const nearRoundTrip = 2 * time.Millisecond
+// LongRoundTrip is the round-trip time from which a server counts as distant. Below it, the server
+// counts as near.
+const LongRoundTrip = 2 * time.Millisecond
 
 // AllNear reports whether every server that the pool has dialled is known to be near. The kernel
 // times the TCP handshake, so neither queued calls nor a busy process distort the answer.
@@ -30,7 +31,7 @@ func isNear(conn net.Conn) (near bool) {
 	}
 	_ = raw.Control(func(fd uintptr) { // after a failure the distance is unknown
 		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
-		near = err == nil && time.Duration(info.Rtt)*time.Microsecond < nearRoundTrip
+		near = err == nil && time.Duration(info.Rtt)*time.Microsecond < LongRoundTrip
 	})
 	return near
 }
