@@ -260,7 +260,7 @@ const inlineFrames = 64
 // processQueue drains the queue unless another goroutine holds the token. An inline caller returns
 // after inlineFrames frames. If out is not nil, it collects the resulting sends.
 //
-// Whoever releases the token looks at the queue afterwards. Otherwise:
+// The goroutine that releases the token looks at the queue afterwards. Otherwise:
 //  1. The token's holder finds the queue empty.
 //  2. Another goroutine queues a frame, cannot take the token, and returns.
 //  3. The holder releases the token, and the frame waits until another one arrives.

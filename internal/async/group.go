@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// Group tracks the background goroutines of a client, and holds its operation timeout. It is safe
-// for concurrent use.
+// Group tracks background goroutines that end together, and holds the timeout of their operations.
+// It is safe for concurrent use.
 type Group struct {
 	sync.WaitGroup
-	Life context.Context // ends when the client is closed
+	Life context.Context // ends when the owner calls End
 	End  context.CancelFunc
 
 	opTimeout time.Duration

@@ -27,7 +27,7 @@ func (t *peerTransport) recordEcho(id raft.ServerID, e echo) {
 }
 
 // askNearest sends a heartbeat of term to the voter that answered its last one fastest, and returns
-// how long to wait for the answer. It asks nobody if that may take longer than confirmTimeout. It
+// how long to wait for the answer. It asks no voter if that may take longer than confirmTimeout. It
 // does not choose a voter again before that has answered, so one that stops delays only one check.
 func (t *peerTransport) askNearest(term uint64) (timeout time.Duration, asked bool) {
 	r := t.raft.Load()

@@ -69,8 +69,8 @@ type Env struct {
 	Fleet   *fleet.Fleet
 	Records *records.Store
 	Calls   *chunkcalls.Caller
-	// Locks has a lock for each chunk. Whoever changes a chunk's configuration or deletes its
-	// replicas holds it.
+	// Locks has a lock for each chunk. A goroutine holds it while it changes the chunk's
+	// configuration or deletes its replicas.
 	Locks   async.KeyedLocks[dfs.ChunkID]
 	BeganAt dfs.Index       // the applied index at the start of the term
 	Context context.Context // ends with the term
