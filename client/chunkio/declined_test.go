@@ -36,28 +36,30 @@ func TestDeclinedReadOfDamagedChunk(t *testing.T) {
 // A replica declined after the read's hedge had gone to one that hangs, and the read waited for
 // that.
 func TestDeclineAfterHedge(t *testing.T) {
-	const hedgeAfter = 50 * time.Millisecond
-	run(t, chunkio.Config{HedgeAfter: hedgeAfter}, func(t *testing.T, b *bench) {
+	run(t, chunkio.Config{HedgeAfter: 50 * time.Millisecond}, func(t *testing.T, b *bench) {
 		want := b.fill(t, dfs.MiB)
 		var asked, hung atomic.Bool
+		hedged, declined := make(chan struct{}), make(chan time.Time, 1)
 		for _, s := range b.Servers {
 			s.Busy = func() bool {
-				first := !asked.Swap(true)
-				if first {
-					time.Sleep(2 * hedgeAfter)
+				if asked.Swap(true) {
+					return false
 				}
-				return first
+				<-hedged
+				declined <- time.Now()
+				return true
 			}
 			s.OnRead = func(ctx context.Context, _ *dfsv1.ReadRequest) error {
 				if !hung.Swap(true) {
+					close(hedged)
 					<-ctx.Done()
 				}
 				return ctx.Err()
 			}
 		}
-		began := time.Now()
-		if got := b.read(t, 0, dfs.MiB); !bytes.Equal(got, want) || time.Since(began) > time.Second || !hung.Load() {
-			t.Errorf("the read took %v; right bytes: %v; hedged: %v", time.Since(began), bytes.Equal(got, want), hung.Load())
+		got := b.read(t, 0, dfs.MiB)
+		if waited := time.Since(<-declined); waited > 0 || !bytes.Equal(got, want) {
+			t.Errorf("the read ended %v after the replica declined; right bytes: %v", waited, bytes.Equal(got, want))
 		}
 	})
 }
