@@ -1,0 +1,75 @@
+package mount
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/fusefs"
+)
+
+// AsMountHelper checks whether the binary was started as mount(8)'s helper for fstab or as a
+// mount's guard, and if so runs that program.
+//
+// interruptible installs the signal handlers, which only a mount that runs in this process needs.
+func AsMountHelper(env *cli.Env, args []string, interruptible func(context.Context) (context.Context, func())) (code int, ok bool) {
+	fail := func(err error) (int, bool) {
+		if err != nil {
+			cli.PrintWrapped(env.Err, "%s: %v\n", filepath.Base(args[0]), err)
+			return cli.ExitFailed, true
+		}
+		return cli.ExitDone, true
+	}
+	switch filepath.Base(args[0]) {
+	case fusefs.GuardName:
+		return fail(fusefs.Guard())
+	case "mount.dfs", "mount.fuse.dfs":
+		m, err := ParseMountHelper(args[1:])
+		if err != nil || m == nil {
+			return fail(err)
+		}
+		ctx, stop := interruptible(context.Background())
+		defer stop()
+		return fail(m.run(ctx, env))
+	}
+	return 0, false
+}
+
+// ParseMountHelper parses the arguments from mount(8): SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE]
+// [-o OPTIONS]. With -f (fake) there is nothing to do, and it returns nil.
+func ParseMountHelper(args []string) (*Args, error) {
+	m := NewArgs()
+	m.Background = true
+	var operands, lists []string
+	fake := false
+	for i := 0; i < len(args); i++ {
+		switch a := args[i]; {
+		case a == "-o" && i+1 < len(args):
+			i++
+			lists = append(lists, args[i])
+		case (a == "-N" || a == "-t") && i+1 < len(args):
+			i++
+		case strings.HasPrefix(a, "-"):
+			fake = fake || strings.Contains(a, "f")
+			m.sloppy = m.sloppy || strings.Contains(a, "s")
+		default:
+			operands = append(operands, a)
+		}
+	}
+	for _, list := range lists {
+		if err := m.SetOptions(list); err != nil {
+			return nil, err
+		}
+	}
+	if len(operands) != 2 {
+		return nil, fmt.Errorf("expected SOURCE and DIR, got %q", operands)
+	}
+	if fake {
+		return nil, nil
+	}
+	m.SetSource(operands[0])
+	m.Dir = operands[1]
+	return m, nil
+}

@@ -1,0 +1,137 @@
+package mount
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/fusefs"
+	"dfs/internal/wording"
+)
+
+// UmountCommand returns `dfs umount`.
+func UmountCommand(env *cli.Env) *cobra.Command {
+	var lazy bool
+	c := &cobra.Command{
+		Use: "umount [-f] DIR", Aliases: []string{"unmount"}, Short: "Unmount a dfs file system",
+		Long: `Write all pending changes to the cluster, and then unmount DIR.
+
+If masters or chunkservers are unreachable, the command waits and prints what is still pending. If you interrupt it, DIR stays mounted. With -f it does not wait, and neither does umount(8): the mount's process then keeps running until it has written all changes.
+
+If a mount with close=async has lost closed files, the command unmounts it, prints their number, and fails.`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var last mountStatus
+			if !lazy {
+				var err error
+				if last, err = awaitWriteBack(cmd.Context(), env, args[0]); err != nil {
+					return err
+				}
+			}
+			err := fusefs.Unmount(args[0], lazy)
+			if fusefs.IsBusy(err) {
+				return fmt.Errorf("%w; programs are using the mount (list them with: fuser -vm %s); use -f to detach it anyway", err, wording.Quote(args[0]))
+			}
+			if fusefs.IsNotMounted(err) {
+				return fmt.Errorf("%s: nothing is mounted there", args[0])
+			}
+			if err == nil && last.LostFiles > 0 {
+				return fmt.Errorf("%s is unmounted, but %d of the files that were closed on it are lost or incomplete (the mount's log lists them)", args[0], last.LostFiles)
+			}
+			return err
+		},
+	}
+	c.Flags().BoolVarP(&lazy, "force", "f", false, "do not wait, and detach the mount even if it is busy; it ends when the last program stops using it")
+	return c
+}
+
+// mountStatus is the status that a mount reports through fusefs.Status. Mounts and commands of
+// different releases exchange it, so fields may only be added.
+type mountStatus struct {
+	Pending string `json:"pending"` // write-back that the cluster does not have yet; empty if none
+	Lost    int    `json:"lost"`    // the number of directories in which write-back changes were lost
+
+	LostFiles int `json:"lost_files,omitempty"` // the number of closed files that were lost, with close=async
+}
+
+// status implements fusefs.Options.Status.
+func (a *ActiveMount) status() []byte {
+	var s mountStatus
+	if c := a.c.Load(); c != nil {
+		p := c.Inodes().Pending()
+		s.Lost, s.LostFiles = p.Lost, p.LostFiles
+		if !p.None() {
+			s.Pending = p.String()
+		}
+	}
+	b, err := json.Marshal(s)
+	if err != nil {
+		return nil
+	}
+	return b
+}
+
+const (
+	pendingPollInterval   = 20 * time.Millisecond // between two status queries
+	pendingReportDelay    = time.Second           // before the first message about the wait
+	pendingReportInterval = 10 * time.Second      // between later messages
+)
+
+// awaitWriteBack waits until the mount on dir has sent all its write-back to the cluster, and
+// returns its last status. It returns at once if the status query fails. Such a mount is dead, is
+// not a dfs mount, or is of an earlier release, which waits before it rejects the query.
+func awaitWriteBack(ctx context.Context, env *cli.Env, dir string) (last mountStatus, _ error) {
+	type answer struct {
+		mountStatus
+		err error
+	}
+	ask := func() (a answer, err error) {
+		got := make(chan answer, 1)
+		go func() { // a mount of an earlier release may block on a master
+			var a answer
+			b, err := fusefs.Status(dir)
+			if a.err = err; err == nil {
+				a.err = json.Unmarshal(b, &a.mountStatus)
+			}
+			got <- a
+		}()
+		select {
+		case a = <-got:
+			return a, nil
+		case <-ctx.Done():
+			return a, fmt.Errorf("%w; %s is still mounted", context.Cause(ctx), dir)
+		}
+	}
+	first, err := ask()
+	if err != nil || first.err != nil {
+		return last, err
+	}
+	tick := time.NewTicker(pendingPollInterval)
+	defer tick.Stop()
+	sayAt := time.Now().Add(pendingReportDelay)
+	for now := first; now.err == nil; {
+		last = now.mountStatus
+		if now.Lost > first.Lost {
+			return last, fmt.Errorf("%s: some write-back directory changes failed and are lost (the mount's log lists them); %s is still mounted", dir, dir)
+		}
+		if now.Pending == "" {
+			return last, nil
+		}
+		if time.Now().After(sayAt) {
+			sayAt = time.Now().Add(pendingReportInterval)
+			fmt.Fprintf(env.Err, "%s: waiting until the cluster has %s\n", dir, now.Pending)
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done(): // ask returns the error
+		}
+		if now, err = ask(); err != nil {
+			return last, err
+		}
+	}
+	return last, nil
+}
