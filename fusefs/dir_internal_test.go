@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 
+	"bazil.org/fuse"
+
 	"dfs/client"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
@@ -22,8 +24,9 @@ type listed struct {
 // testDir is an open directory of numbered names.
 type testDir struct {
 	*listBackend
-	t      *testing.T
-	handle *dirHandle
+	t     *testing.T
+	table *dirTable
+	id    fuse.HandleID
 }
 
 func newTestDir(t *testing.T, names int) testDir {
@@ -31,12 +34,22 @@ func newTestDir(t *testing.T, names int) testDir {
 	for i := range names {
 		b.names = append(b.names, fmt.Sprintf("%08d", i))
 	}
-	return testDir{b, t, newDirHandle(1)}
+	return testDir{listBackend: b, t: t, table: newDirTable(false)}.reopen()
 }
 
+// reopen returns another handle of the directory.
+func (d testDir) reopen() testDir {
+	d.id = fuse.HandleID(rand.Uint64())
+	d.table.open(d.id)
+	return d
+}
+
+func (d testDir) pages() []*dirPage { return d.table.handles[d.id].pages }
+
 func (d testDir) read(cookie int64, size int) (entries []listed, err error) {
-	data, err := d.handle.read(d.t.Context(), listerOf(d.listBackend, client.Caller{}, 1), cookie, size)
-	for len(data) > 0 {
+	reply := dirReply{dir: 1, data: make([]byte, 0, size)}
+	err = d.table.read(d.t.Context(), d.id, listerOf(d.listBackend, client.Caller{}, 1), cookie, &reply)
+	for data := reply.data; len(data) > 0; {
 		n := binary.NativeEndian.Uint32(data[16:])
 		entries = append(entries, listed{string(data[24 : 24+n]), int64(binary.NativeEndian.Uint64(data[8:]))})
 		data = data[(24+n+7)&^7:]
@@ -147,7 +160,7 @@ func TestHandleOfAHugeDirectory(t *testing.T) {
 	d := newTestDir(t, (hashedPages+3)*pageEntries)
 	all := d.rest(0, 1<<20)
 	entries, hashes := 0, 0
-	for _, p := range d.handle.pages {
+	for _, p := range d.pages() {
 		entries, hashes = entries+len(p.entries), hashes+len(p.hashes)
 	}
 	if entries > 2*pageEntries || hashes > hashedPages*pageEntries {
@@ -165,7 +178,7 @@ func TestHandleOfAHugeDirectory(t *testing.T) {
 	for range 3 * hashedPages {
 		d.rest(0, 4096)
 	}
-	if n := len(d.handle.pages); n > hashedPages+1 {
+	if n := len(d.pages()); n > hashedPages+1 {
 		t.Errorf("a handle that is rewound again and again keeps %d pages", n)
 	}
 }

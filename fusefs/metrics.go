@@ -87,7 +87,7 @@ func (s *Server) metrics() []Metric {
 		all = append(all, Metric{Name: "dfs_fuse_" + name, Help: help, Kind: kind, Value: value})
 	}
 	s.mu.Lock()
-	files, dirs, inFlight := len(s.files), len(s.dirs), len(s.running)
+	files, inFlight := len(s.files), len(s.running)
 	s.mu.Unlock()
 	uptime := time.Since(s.stats.begun)
 	pending, contact := client.Pending{}, client.Contact{Silence: uptime}
@@ -101,7 +101,7 @@ func (s *Server) metrics() []Metric {
 	add("written_bytes_total", Counter, "Bytes written to files.", float64(s.stats.writtenBytes.Load()))
 	add("requests_in_flight", Gauge, "FUSE requests in progress.", float64(inFlight))
 	add("open_files", Gauge, "Open files.", float64(files))
-	add("open_directories", Gauge, "Open directories.", float64(dirs))
+	add("open_directories", Gauge, "Open directories.", float64(s.dirs.count()))
 	add("uptime_seconds", Gauge, "Time since the file system was mounted.", uptime.Seconds())
 	add("inodes", Gauge, "Inodes that the kernel caches.", float64(s.attrs.Count()))
 	add("max_inodes", Gauge, "Number of cached inodes above which the mount starts evicting them.", float64(s.evictor.Limit))

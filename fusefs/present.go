@@ -20,11 +20,3 @@ func (s *Server) present(a *Attr) {
 		a.ShownInode = s.liveNumber(a.Inode)
 	}
 }
-
-// present turns the inode numbers of a listing into those that programs see.
-func (d *dirHandle) present(inode dfs.InodeID) uint64 {
-	if d.liveNumber != nil {
-		inode = d.liveNumber(inode)
-	}
-	return uint64(inode)
-}
