@@ -36,6 +36,9 @@ func (m *Args) Attach(ctx context.Context, where cli.Target) (*ActiveMount, erro
 	if show := m.Opts.Show; m.Opts.Mapped && (os.Geteuid() != 0 || m.retryInBackground || show.UID != nil || show.GID != nil || show.Umask != 0) {
 		return nil, &cli.UsageError{Text: "mount: -o idmap requires root, and cannot be combined with bg, uid, gid or umask, because the kernel needs the real owners and permissions"}
 	}
+	if err := m.checkExport(); err != nil {
+		return nil, err
+	}
 	timeout := MountDialTimeout
 	if m.retryInBackground {
 		timeout = bgDialTimeout
@@ -72,7 +75,7 @@ func (m *Args) connect(ctx context.Context, where cli.Target, timeout time.Durat
 	c, err := client.Dial(ctx, client.Config{
 		CacheNames: true,
 		Masters:    where.Masters, Logger: m.Opts.Logger, Caller: &client.Caller{}, DialTimeout: timeout, OpTimeout: mountOpTimeout,
-		AckTimeout: mountAckTimeout, NoLocalReads: m.allSockets, Rack: m.rack, SyncNames: m.syncNames || m.Opts.Sync,
+		AckTimeout: mountAckTimeout, NoLocalReads: m.allSockets, Rack: m.rack, SyncNames: m.syncNames || m.Opts.Sync || m.Opts.Export,
 		AsyncClose: m.Opts.AsyncClose,
 	})
 	if err != nil {
@@ -80,6 +83,10 @@ func (m *Args) connect(ctx context.Context, where cli.Target, timeout time.Durat
 	}
 	if m.Opts.Mapped && c.CountsAs(client.Caller{}).UID != 0 {
 		return nil, 0, errors.Join(errors.New("idmap: this machine has no root access to the cluster; log in with a token that was created with --root"), c.Close())
+	}
+	if m.Opts.Export && !c.Inodes().ReachesAll() {
+		err := fmt.Errorf("export: file handles do not work with a limited login (%w by inode number); log in with a token that was created with --root and no other limits", dfserr.ErrNoAccess)
+		return nil, 0, errors.Join(err, c.Close())
 	}
 	if m.Subdir == "" {
 		return c, dfs.RootInode, nil

@@ -40,6 +40,7 @@ var MountOptionHelp = []struct{ Name, Usage string }{
 	{"uid=N, gid=N", "show all files as owned by this user or group id"},
 	{"umask=MODE", "clear these octal bits in the permissions that the mount shows"},
 	{"idmap", "allow ID-mapped mounts, which container runtimes use for user namespaces; only the kernel checks permissions, and the mount sends all requests as root; requires Linux 6.12 or later, root, and a machine whose token was created with --root"},
+	{"export", "prepare the mount for NFS-Ganesha: a position in a directory stays valid after the directory is closed; implies dirsync; requires a machine whose token was created with --root and no other limits, and cannot be combined with subdir or close=async"},
 	{"noexec, nosuid, nodev", "disallow program execution, setuid and setgid bits, or device files, as in mount(8)"},
 	{"masters=A;B", "set the addresses of the masters, separated by semicolons, for an fstab line whose source is \"dfs\""},
 	{"log_file=FILE", "write the log of a background mount to this file instead of syslog"},
@@ -115,6 +116,8 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 		m.retryInBackground = true
 	case "idmap":
 		m.Opts.Mapped = true
+	case "export":
+		m.Opts.Export = true
 	case "noatime":
 		m.Opts.NoAtime = true
 	case "acl", "noacl":
@@ -189,6 +192,18 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 		return errors.New("this option needs a value")
 	}
 	return err
+}
+
+// checkExport refuses the options that break a promise of NFS.
+func (m *Args) checkExport() error {
+	switch {
+	case !m.Opts.Export:
+	case m.Opts.AsyncClose:
+		return &cli.UsageError{Text: "mount: -o export cannot be combined with close=async, because NFS clients do not repeat what the server has acknowledged; remove close=async"}
+	case strings.Trim(m.Subdir, "/") != "":
+		return &cli.UsageError{Text: "mount: -o export cannot be combined with a subdirectory, because file handles work only on a mount of the cluster's root; mount the root, and name the subdirectory in the NFS server's configuration"}
+	}
+	return nil
 }
 
 // nearestMountOption suggests a correction for an unknown option.
