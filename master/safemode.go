@@ -26,7 +26,7 @@ func beginsChange(req any) bool {
 	case *dfsv1.DeleteSnapshotRequest:
 		return !r.GetPlan()
 	case *dfsv1.OpenRequest:
-		return r.GetWrite()
+		return r.GetWrite() && !r.GetInherited()
 	case *dfsv1.TruncateRequest:
 		return r.GetHandleInode() == 0
 	case *dfsv1.BatchRequest:

@@ -14,6 +14,7 @@ import (
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/statefile"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -31,6 +32,9 @@ type File struct {
 	refusal        error         // guarded by mu: the first write that a quota has refused
 
 	closeTime time.Time // guarded by mu: the modification time that Close records; zero means now
+
+	unnamed bool             // it has created the file without a name
+	saved   statefile.Record // guarded by mu: zero unless it is in a state file (save.go)
 }
 
 // Opening is an open whose RPC is in flight.
@@ -161,7 +165,9 @@ func (t *Table) CreateUnnamed(ctx context.Context, who *dfsv1.Caller, r *dfsv1.C
 		t.Masters.Handles.Abandon(o.Handle, err)
 		return nil, metacache.Attr{}, err
 	}
-	return t.Opened(o, reply), metacache.AttrOf(reply.GetAttr()), nil
+	f := t.Opened(o, reply)
+	f.unnamed = true
+	return f, metacache.AttrOf(reply.GetAttr()), nil
 }
 
 func (t *Table) open(o Opening, a *metacache.Attr) *File {
@@ -224,6 +230,7 @@ func (f *File) writeFailed(ctx context.Context, err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.refusal = cmp.Or(f.refusal, err)
+	f.saveErrorsLocked()
 	return err
 }
 
@@ -233,6 +240,7 @@ func (f *File) Failed(ctx context.Context, err error) error {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.err = cmp.Or(f.err, err)
+		f.saveErrorsLocked()
 	}
 	return err
 }
@@ -264,6 +272,8 @@ func (f *File) change(ctx context.Context, do func(context.Context) error) error
 func (f *File) Close(ctx context.Context, ok bool, r *dfsv1.RenameRequest) (renamed bool, refusal, err error) {
 	defer func() {
 		f.mu.Lock()
+		f.t.saved.Remove(f.saved)
+		f.saved = statefile.Record{}
 		if delete(f.handles, f); len(f.handles) == 0 {
 			f.t.quotas.learn(&f.share, f.id, nil, 0)
 		}

@@ -86,6 +86,7 @@ func (in *inode) fail(err error) {
 	for f := range in.handles {
 		if f.err == nil {
 			f.err = err
+			f.saveErrorsLocked()
 		}
 	}
 }

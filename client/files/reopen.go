@@ -23,6 +23,8 @@ type deferredOpen struct {
 	running chan struct{} // held during the RPC
 	done    atomic.Bool   // set under inode.mu, after File.handle has got its final value
 	closed  bool          // guarded by inode.mu
+
+	inherited bool // an earlier process has opened the file (save.go)
 }
 
 // Reopen opens a private file for writing without an RPC, for its owner. It returns nil if the
@@ -93,7 +95,7 @@ func (f *File) completeOpen(ctx context.Context) error {
 func (d *deferredOpen) request(file *dfsv1.Ref) *dfsv1.OpenRequest {
 	all := []*dfsv1.IDRange{{Last: math.MaxUint32}}
 	who := &dfsv1.Caller{Uid: d.who.GetUid(), Gid: d.who.GetGid(), Capabilities: &dfsv1.Capabilities{Set: namespace.OverrideModes, Users: all, Groups: all}}
-	return &dfsv1.OpenRequest{Caller: who, Ref: file, Write: true, Append: true}
+	return &dfsv1.OpenRequest{Caller: who, Ref: file, Write: true, Append: true, Inherited: d.inherited}
 }
 
 // cancelOpen keeps a handle that is being closed from becoming a write handle.

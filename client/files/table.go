@@ -32,6 +32,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/statefile"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -70,6 +71,7 @@ type Table struct {
 	located   *metacache.Cache[chunkio.Location]
 	unflushed unflushed
 	quotas    quotas
+	saved     *statefile.Table // nil without a state file; set before any file is open
 }
 
 // New returns a Table. It builds a chunkio.IO from chunks, with itself as the Source.

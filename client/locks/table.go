@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client/masters"
+	"dfs/client/saved"
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -42,6 +43,7 @@ type Table struct {
 	lost   map[dfs.InodeID]uint64          // guarded by mu: value of losses when the file last lost locks
 	losses uint64                          // guarded by mu: number of lost sessions
 	queues map[owner]*ownerQueue           // guarded by mu: owners with requests in flight
+	saved  *saved.Map                      // guarded by mu: the files in held and lost; nil without a state file
 }
 
 // owner identifies a lock owner by file, number and kind of lock. With leaving, it identifies a
@@ -163,6 +165,11 @@ func (t *Table) record(session *masters.Session, o owner, n int64) bool {
 	if t.masters.Session() != session {
 		return false
 	}
+	t.recordLocked(o, n)
+	return true
+}
+
+func (t *Table) recordLocked(o owner, n int64) {
 	of := t.held[o.inode]
 	switch {
 	case n > 0 && of == nil:
@@ -175,8 +182,21 @@ func (t *Table) record(session *masters.Session, o owner, n int64) bool {
 			delete(t.held, o.inode)
 		}
 	}
+	t.changedLocked(o.inode)
+}
+
+// changedLocked follows each change of a file's entries in held and lost.
+func (t *Table) changedLocked(inode dfs.InodeID) {
 	t.tracked.Store(int64(len(t.held) + len(t.lost)))
-	return true
+	switch { // the loss is written first, so that a successor never finds neither
+	case t.saved == nil:
+	case len(t.held[inode]) > 0:
+		t.saved.Put(inode, t.lost[inode], 1)
+	case t.lost[inode] > 0:
+		t.saved.Put(inode, t.lost[inode], 0)
+	default:
+		t.saved.Delete(inode)
+	}
 }
 
 // Lose handles the loss of the session, and with it of all locks.
@@ -186,9 +206,9 @@ func (t *Table) Lose() {
 	t.losses++
 	for inode := range t.held {
 		t.lost[inode] = t.losses
+		delete(t.held, inode)
+		t.changedLocked(inode)
 	}
-	clear(t.held)
-	t.tracked.Store(int64(len(t.lost)))
 }
 
 // Forget drops the record of lost locks after the client has closed its last handle on a file.
@@ -196,5 +216,5 @@ func (t *Table) Forget(inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.lost, inode)
-	t.tracked.Store(int64(len(t.held) + len(t.lost)))
+	t.changedLocked(inode)
 }

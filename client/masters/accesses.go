@@ -69,7 +69,7 @@ func (a *Accesses) work() {
 			timer.Stop()
 			return
 		}
-		if err := a.report(a.m.ctx); err != nil {
+		if err := a.Report(a.m.ctx); err != nil {
 			a.m.cfg.Logger.Debug("cannot report access times to the master", "error", err)
 		}
 		a.mu.Lock()
@@ -82,8 +82,8 @@ func (a *Accesses) work() {
 	}
 }
 
-// report sends all buffered access times to the leader.
-func (a *Accesses) report(ctx context.Context) error {
+// Report sends all buffered access times to the leader.
+func (a *Accesses) Report(ctx context.Context) error {
 	select {
 	case a.reporting <- struct{}{}:
 		defer func() { <-a.reporting }()
@@ -156,7 +156,7 @@ func (a *Accesses) Stop(ctx context.Context) {
 	if none {
 		return
 	}
-	if err := a.report(ctx); err != nil {
+	if err := a.Report(ctx); err != nil {
 		a.m.cfg.Logger.Debug("cannot report access times to the master", "error", err)
 	}
 }

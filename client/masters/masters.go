@@ -41,6 +41,7 @@ import (
 	"dfs/internal/join"
 	"dfs/internal/resolver"
 	"dfs/internal/rpc"
+	"dfs/internal/statefile"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -157,6 +158,8 @@ type Conn struct {
 	streams      uint64                  // guarded by mu: streams that a caching client has begun
 	stream       atomic.Uint64           // written under mu: number of the current stream, or 0
 	cancelStream context.CancelFunc      // guarded by mu: ends the current stream
+	sessions     *statefile.Table        // guarded by mu: nil without a state file
+	predecessors []statefile.Record      // guarded by mu: the sessions of earlier processes, oldest first
 }
 
 // New returns a Conn without making any RPC. The caller must call Attach before using it.

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"sync"
 
+	"dfs/client/saved"
 	"dfs/internal/claim"
 	"dfs/internal/dfs"
 	"dfs/internal/method"
+	"dfs/internal/statefile"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -21,11 +23,13 @@ type Permits struct {
 	kept   map[dfs.InodeID]*keptPermit // guarded by mu
 	latest map[dfs.InodeID]uint64      // guarded by mu: the current generation
 	before map[dfs.InodeID]uint64      // guarded by mu: the previous generation
+	table  *statefile.Table            // guarded by mu: has a record for each of kept; nil without a state file
 }
 
 type keptPermit struct {
 	permit uint64 // 0 if not known yet, because the file's creation is uncommitted
 	users  int
+	record statefile.Record
 }
 
 // latestPermits is the size at which a new generation starts.
@@ -49,9 +53,41 @@ func (p *Permits) Keep(inode dfs.InodeID) {
 	k := p.kept[inode]
 	if k == nil {
 		k = &keptPermit{permit: cmp.Or(p.knownLocked(inode), permit)} // it may have arrived just now
+		k.record = p.table.Add(uint64(inode), k.permit)
 		p.kept[inode] = k
 	}
 	k.users++
+}
+
+// Restore records the pinned permits in a state file from now on. It calls Keep for each of inodes,
+// with the permit that an earlier process has saved, and drops the other saved permits.
+func (p *Permits) Restore(state *statefile.File, inodes []dfs.InodeID) {
+	if !p.needed() {
+		inodes = nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.table = state.Table(saved.Permits)
+	for _, inode := range inodes {
+		if p.kept[inode] == nil {
+			p.kept[inode] = &keptPermit{permit: p.knownLocked(inode)}
+		}
+		p.kept[inode].users++
+	}
+	for _, r := range p.table.Records() {
+		k := p.kept[dfs.InodeID(r.Key())]
+		if k == nil {
+			p.table.Remove(r)
+			continue
+		}
+		k.permit, k.record = cmp.Or(k.permit, r.Get(0)), r
+		r.Set(0, k.permit)
+	}
+	for inode, k := range p.kept {
+		if k.record.IsZero() {
+			k.record = p.table.Add(uint64(inode), k.permit)
+		}
+	}
 }
 
 // Drop undoes one Keep.
@@ -64,6 +100,7 @@ func (p *Permits) Drop(inode dfs.InodeID) {
 	if k := p.kept[inode]; k != nil {
 		if k.users--; k.users == 0 {
 			delete(p.kept, inode)
+			p.table.Remove(k.record)
 			p.learnLocked(inode, k.permit) // still needed after a cache hit, or to report the close
 		}
 	}
@@ -94,6 +131,7 @@ func (p *Permits) learnLocked(inode dfs.InodeID, permit uint64) {
 	}
 	if k := p.kept[inode]; k != nil {
 		k.permit = permit
+		k.record.Set(0, permit)
 		return
 	}
 	if len(p.latest) >= latestPermits {
@@ -112,6 +150,10 @@ func (p *Permits) learn(req, reply any) {
 		inodes, permits := r.GetEntries().GetInode(), r.GetEntries().GetPermit()
 		for i := range min(len(inodes), len(permits)) {
 			p.learnLocked(dfs.InodeID(inodes[i]), permits[i])
+		}
+	case *dfsv1.CloseSessionReply:
+		for _, l := range r.GetLocks() {
+			p.learnLocked(dfs.InodeID(l.GetInode()), l.GetPermit())
 		}
 	case *dfsv1.ChangeNamesReply:
 		given := r.GetPermits()

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/statefile"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -23,6 +24,9 @@ type Session struct {
 	cancel context.CancelFunc // ends life, and with it the stream
 	lost   chan struct{}      // closed when the masters no longer know the session
 	seqs   seqWindow
+
+	renewals chan chan<- bool // takes the requests of Renew to the stream
+	record   statefile.Record // guarded by Conn.mu
 
 	until     atomic.Pointer[boottime.Instant] // written under Conn.mu: the earliest time at which it can expire
 	confirmed context.Context                  // guarded by Conn.mu: ends at until, or when the session is lost
@@ -88,6 +92,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	s := &Session{
 		ID: reply.GetSession(), TTL: max(time.Second, time.Duration(reply.GetTtlMs())*time.Millisecond),
 		m: m, life: ctx, cancel: cancel, lost: make(chan struct{}), changed: make(chan struct{}), seqs: newSeqWindow(),
+		renewals: make(chan chan<- bool),
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -99,6 +104,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	s.until.Store(&until)
 	s.confirmLocked()
 	s.lapse = time.AfterFunc(m.cfg.Boot.Until(until), s.lapsed)
+	s.record = m.sessions.Add(s.ID, s.ID)
 	m.session.Store(s)
 	m.holder.Began(asked)
 	m.wg.Go(func() { m.keepAlive(ctx, s) })
@@ -115,6 +121,7 @@ func (m *Conn) Lose(s *Session) {
 	m.cfg.Logger.Warn("session expired at the master; the next operation opens a new one", "session", s.ID)
 	m.session.Store(nil)
 	m.holder.Lost()
+	m.sessions.Remove(s.record)
 	m.Handles.lost()
 	s.cancel()
 	s.stopLocked()
@@ -123,6 +130,7 @@ func (m *Conn) Lose(s *Session) {
 }
 
 // End closes the session at the masters, on a best-effort basis until ctx ends. It follows Stop.
+// During an unfinished handover it leaves the session open, with any locks, for the next process.
 func (m *Conn) End(ctx context.Context) {
 	m.mu.Lock()
 	s := m.Session()
@@ -137,7 +145,11 @@ func (m *Conn) End(ctx context.Context) {
 	s.cancel() // stops retries of writes under its locks (MaySend)
 	m.mu.Lock()
 	s.stopLocked()
+	inheriting := len(m.predecessors) > 0
 	m.mu.Unlock()
+	if inheriting {
+		return
+	}
 	err := m.NoBarrier().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error {
 		_, err := c.CloseSession(ctx, &dfsv1.CloseSessionRequest{Session: s.ID})
 		return err
@@ -199,6 +211,27 @@ func (s *Session) MaySend() (changed <-chan struct{}, err error) {
 func livesUntil(sent boottime.Instant, ttlMS int64) boottime.Instant {
 	ttl := time.Duration(ttlMS) * time.Millisecond
 	return sent.Add(ttl - ttl/10)
+}
+
+// Renew returns once the leader has answered a keep-alive message that was sent after the call. The
+// leader then knows all handles. ErrUnknownSession means that the session has ended.
+func (s *Session) Renew(ctx context.Context) error {
+	answered := make(chan bool, 1)
+	for renewals := s.renewals; ; {
+		select {
+		case renewals <- answered:
+			renewals = nil
+		case ok := <-answered:
+			if ok {
+				return nil
+			}
+			renewals = s.renewals // ask the next stream
+		case <-s.life.Done():
+			return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", s.ID)
+		case <-ctx.Done():
+			return s.m.GaveUp(ctx.Err(), dfserr.Errorf(dfserr.ErrUnavailable, "no master has renewed the session"))
+		}
+	}
 }
 
 // renewed advances the session's earliest expiry.

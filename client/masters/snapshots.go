@@ -2,15 +2,16 @@ package masters
 
 import (
 	"context"
-	"maps"
 	"math"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
+	"dfs/client/saved"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/statefile"
 )
 
 // Snapshots gives the inodes in snapshots numbers of their own. The leader names such an inode by a
@@ -28,6 +29,8 @@ type Snapshots struct {
 	byView    map[view]*slot    // guarded by mu
 	made      uint32            // guarded by mu: the number of the latest slot
 	doubtedAt *boottime.Instant // guarded by mu: the latest call of Doubt, or nil
+	table     *statefile.Table  // guarded by mu: has a record for each slot; nil without a state file
+	counters  statefile.Record  // guarded by mu
 }
 
 // view is what the inodes of one slot have in common.
@@ -45,6 +48,7 @@ type slot struct {
 	number    uint32
 	usedAt    uint32            // the value of made at its latest use
 	confirmed *boottime.Instant // the snapshot existed after this time; nil if that is unknown
+	record    statefile.Record
 }
 
 const (
@@ -89,13 +93,45 @@ func (s *Snapshots) addLocked(v view) *slot {
 		return &slot{}
 	}
 	if s.made++; s.made%slotsKept == 0 {
-		old := func(k *slot) bool { return s.made-k.usedAt > slotsKept }
-		maps.DeleteFunc(s.slots, func(_ uint32, k *slot) bool { return old(k) })
-		maps.DeleteFunc(s.byView, func(_ view, k *slot) bool { return old(k) })
+		for _, k := range s.slots {
+			if s.made-k.usedAt > slotsKept {
+				delete(s.slots, k.number)
+				delete(s.byView, k.view)
+				s.table.Remove(k.record)
+			}
+		}
 	}
 	k := &slot{view: v, number: s.made}
 	s.slots[k.number], s.byView[v] = k, k
+	s.saveLocked(k)
 	return k
+}
+
+// saveLocked records a slot. The counter comes first, so that no successor reuses the number.
+func (s *Snapshots) saveLocked(k *slot) {
+	s.counters.Set(saved.LatestSlot, uint64(s.made))
+	k.record = s.table.Add(uint64(k.number), k.snapshot, uint64(k.entry), uint64(k.high))
+}
+
+// Restore records the slots in a state file from now on. If an earlier process has made slots,
+// they replace those of this client, whose numbers become stale.
+func (s *Snapshots) Restore(state *statefile.File) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.table, s.counters = state.Table(saved.Slots), state.Table(saved.Counters).Single()
+	made := uint32(s.counters.Get(saved.LatestSlot))
+	if made == 0 {
+		for _, k := range s.slots {
+			s.saveLocked(k)
+		}
+		return
+	}
+	s.used.Store(true)
+	s.made, s.slots, s.byView = made, map[uint32]*slot{}, map[view]*slot{}
+	for _, r := range s.table.Records() {
+		k := &slot{view: view{r.Get(0), dfs.InodeID(r.Get(1)), uint32(r.Get(2))}, number: uint32(r.Key()), usedAt: made, record: r}
+		s.slots[k.number], s.byView[k.view] = k, k
+	}
 }
 
 // slotLocked returns the slot of an inode in a snapshot, or nil if it has been forgotten.

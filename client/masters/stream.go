@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -132,6 +133,7 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error
 	if err = <-done; err == nil {
 		err = sendErr
 	}
+	st.endRenewals(math.MaxUint64, false)
 	if !errors.Is(err, dfserr.ErrUnknownSession) {
 		m.markFailed(chosen, err)
 	}
@@ -194,6 +196,22 @@ type stream struct {
 	flushed   uint64                      // guarded by mu: the latest finished flush, if it is not reported yet
 	recalled  uint64                      // guarded by mu: the last recall processed
 	confirmed uint64                      // guarded by mu: the last recall confirmed to the leader
+	renewals  []renewal                   // guarded by mu: oldest first
+}
+
+// renewal is a call of Session.Renew that waits for the reply to a message.
+type renewal struct {
+	number   uint64
+	answered chan<- bool // has room for the one value that it gets
+}
+
+// endRenewals wakes the calls that wait for the messages up to number.
+func (st *stream) endRenewals(number uint64, answered bool) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	for ; len(st.renewals) > 0 && st.renewals[0].number <= number; st.renewals = st.renewals[1:] {
+		st.renewals[0].answered <- answered
+	}
 }
 
 // recall is the leader's request to give up cache leases.
@@ -280,6 +298,10 @@ func (st *stream) waitNext(ctx context.Context, every time.Duration) error {
 			due = true
 		case <-st.m.busy:
 			due = st.m.cfg.Boot.Since(since) >= renew
+		case answered := <-st.s.renewals:
+			st.mu.Lock()
+			st.renewals, due = append(st.renewals, renewal{st.number + 1, answered}), true
+			st.mu.Unlock()
 		case <-st.wake:
 			err = st.sendUpdates()
 		case <-ctx.Done():
@@ -403,6 +425,7 @@ func (st *stream) answer(r *dfsv1.KeepAliveReply) error {
 	}
 	st.mu.Unlock()
 	st.m.Handles.acknowledged(number)
+	defer st.endRenewals(number, true)
 	if !ok {
 		return nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"dfs/client/saved"
 	"dfs/internal/dfs"
 )
 
@@ -24,6 +25,7 @@ const (
 // asyncCloses is the state of the closes that have returned early.
 type asyncCloses struct {
 	seq        uint64                // changes up to this seq may belong to closed files
+	running    int                   // closes that run in the background; each has a Write
 	lost       int                   // closed files that have ever been lost
 	unreported map[dfs.InodeID]error // those of them that TakeLoss has not returned
 }
@@ -44,9 +46,10 @@ func (f *File) BeginClose() (c *Close, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	home := l.delegations.homeLocked(f.inode)
-	if f.creation == nil || !l.delegations.usableLocked(home) || len(f.inFlight) > 0 && l.writes.closes >= closesMax {
+	if f.creation == nil || !l.delegations.usableLocked(home) || len(f.inFlight) > 0 && l.queue.closes.running >= closesMax {
 		return nil, false
 	}
+	defer l.queue.saveRiskLocked()
 	f.closedEarly, l.queue.closes.seq = true, l.queue.seq
 	if len(f.inFlight) == 0 {
 		return nil, true
@@ -57,7 +60,7 @@ func (f *File) BeginClose() (c *Close, ok bool) {
 	}
 	c.write = l.writes.addLocked(f, 0, 0, home)
 	c.write.closes, c.write.awaited = true, true
-	l.writes.closes++
+	l.queue.closes.running++
 	return c, true
 }
 
@@ -71,7 +74,9 @@ func (c *Close) Finish(err error) {
 		l.queue.loseClosed(f, err)
 	}
 	l.mu.Lock()
-	l.writes.closes--
+	l.queue.closes.running--
+	l.queue.closes.seq = max(l.queue.closes.seq, f.written) // a Move may have put the bytes back into the queue
+	l.queue.saveRiskLocked()
 	l.mu.Unlock()
 	c.write.Finish(err)
 }
@@ -96,9 +101,11 @@ func (q *changeQueue) loseClosed(f *File, err error) {
 	dir, name := f.creation.delegations[0].inode, string(f.creation.msg.GetCreate().GetName())
 	if q.closes.lost++; len(q.closes.unreported) < lostFilesMax {
 		q.closes.unreported[f.inode] = err
+		q.records.lostFiles.Put(f.inode, saved.Code(err))
 	}
+	q.records.counters.Set(saved.LostFileCount, uint64(q.closes.lost))
 	if len(q.lost) < changesMax {
-		q.lost[dir] = err
+		q.loseInLocked(dir, err)
 	}
 	q.mu.Unlock()
 	q.cfg.Logger.Error("a closed file is lost or incomplete", "name", name, "directory", dir, "inode", f.inode, "error", err)
@@ -114,5 +121,6 @@ func (l *Log) TakeLoss(inode dfs.InodeID) error {
 	defer l.mu.Unlock()
 	err := l.queue.closes.unreported[inode]
 	delete(l.queue.closes.unreported, inode)
+	l.records.lostFiles.Delete(inode)
 	return err
 }

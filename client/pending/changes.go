@@ -79,6 +79,7 @@ type changeQueue struct {
 	committing []*change                   // sent, and not answered yet
 	sending    bool                        // the send goroutine is running
 	seq        uint64                      // number of the latest change
+	named      uint64                      // number of the latest change of names or attributes
 	doneSeq    uint64                      // changes up to this seq are committed or lost
 	answer     async.Broadcast             // notified when doneSeq grows
 	last       map[dfs.InodeID]uint64      // seq of each inode's latest uncommitted change
@@ -300,7 +301,7 @@ func (q *changeQueue) lose(ch *change, err error) {
 	ch.lost = err
 	if ch.fallback == nil && !awaited && len(q.lost) < changesMax {
 		for _, d := range ch.delegations {
-			q.lost[d.inode] = err
+			q.loseInLocked(d.inode, err)
 		}
 	}
 	q.mu.Unlock()
@@ -333,8 +334,11 @@ func (q *changeQueue) endBatch(s *masters.Session, batch []*change, sentAt time.
 			}
 		}
 		q.delegations.releaseLocked(ch.delegations...)
-		q.doneSeq = ch.seq
+		if q.doneSeq = ch.seq; ch.file != nil {
+			ch.file.saveLocked()
+		}
 	}
+	q.saveRiskLocked()
 	for _, f := range reply.GetUnused() {
 		q.delegations.unusedLocked(dfs.InodeID(f), q.queried[dfs.InodeID(f)])
 	}

@@ -108,6 +108,12 @@ func (q *changeQueue) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e
 	if e.then != nil {
 		e.then(ch)
 	}
+	if ch.msg.GetWrite() != nil {
+		ch.file.saveLocked()
+	} else if ch.msg.GetCommit() == nil { // without the record, the leader finds the length and dates the file
+		q.named = ch.seq
+		q.saveRiskLocked()
+	}
 	q.enqueueLocked(ch)
 	return ch, nil
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/statefile"
 )
 
 // askEvery is how often the client asks again for a file delegation that was not granted.
@@ -33,6 +34,8 @@ type File struct {
 	awaited   uint64  // seq of the latest inline write that a barrier has begun to wait for
 	creation  *change // the write-back change that created the file, or nil
 	recording *change // the latest change that records the length, or nil
+
+	unsent statefile.Record // exists while the file has write-back in flight (save.go)
 
 	timeSet atomic.Bool // write-back has set the modification time, and no write has followed
 

@@ -72,8 +72,9 @@ type Copies interface {
 
 // shared is what a Log and its three parts have in common.
 type shared struct {
-	cfg Config
-	mu  sync.Mutex
+	cfg     Config
+	mu      sync.Mutex
+	records records
 }
 
 // Log holds a client's delegations and pending write-back. Its methods are the operations that
@@ -203,6 +204,7 @@ func (l *Log) SyncDir(ctx context.Context, dir dfs.InodeID) error {
 	defer l.mu.Unlock()
 	err := l.queue.lost[dir]
 	delete(l.queue.lost, dir)
+	l.records.lostChanges.Delete(dir)
 	return err
 }
 

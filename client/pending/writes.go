@@ -43,7 +43,6 @@ type writeSet struct {
 	files   map[dfs.InodeID]*File // open, or with writes in flight
 	seq     uint64                // number of the latest Write
 	bytes   int64
-	closes  int             // closes that run in the background; each has a Write
 	changed async.Broadcast // notified when writes end, or delegations are confirmed or lost
 
 	noSpaceUntil time.Time // write-back of chunk data is suspended until then
@@ -116,6 +115,7 @@ func (s *writeSet) addLocked(f *File, from, to int64, delegations ...*delegation
 		f.inFlight = map[*Write]struct{}{}
 	}
 	f.inFlight[w] = struct{}{}
+	f.saveLocked()
 	f.bytes += to - from
 	s.bytes += to - from
 	s.count.Add(1)
@@ -187,6 +187,7 @@ func (w *Write) Finish(err error) {
 		l.writes.noSpaceUntil = time.Now().Add(fullPause)
 	}
 	delete(f.inFlight, w)
+	f.saveLocked()
 	f.bytes -= w.to - w.from
 	l.writes.bytes -= w.to - w.from
 	l.writes.count.Add(-1)

@@ -271,6 +271,9 @@ const LevelChildKeys = 17
 // LevelExpiry is the apply level that added the expiry of files by age.
 const LevelExpiry = 17
 
+// LevelHeirs is the apply level from which a session can take over the locks of another.
+const LevelHeirs = 18
+
 // UploadsPrefix begins the names of the directories in which S3 gateways keep multipart uploads.
 const UploadsPrefix = ".s3-uploads"
 

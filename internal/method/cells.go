@@ -124,3 +124,11 @@ func writeBackWritten(r *dfsv1.ChangeNamesRequest) (n int) {
 	}
 	return n
 }
+
+// inheritedAccess makes the open of an inherited handle count as a write to an open file.
+func inheritedAccess(r *dfsv1.OpenRequest) namespace.Access {
+	if r.GetInherited() {
+		return namespace.Write
+	}
+	return 0
+}

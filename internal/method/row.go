@@ -194,8 +194,11 @@ func cell[T any](column func(req any) T, req any) (value T) {
 
 // fileOf returns the inode that a request about an open file names.
 func fileOf(req any) dfs.InodeID {
-	if r, ok := req.(*dfsv1.TruncateRequest); ok {
+	switch r := req.(type) {
+	case *dfsv1.TruncateRequest:
 		return dfs.InodeID(r.GetHandleInode())
+	case *dfsv1.OpenRequest:
+		return dfs.InodeID(r.GetRef().GetInode())
 	}
 	return dfs.InodeID(req.(interface{ GetInode() uint64 }).GetInode())
 }

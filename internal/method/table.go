@@ -75,7 +75,9 @@ var table = sync.OnceValue(func() map[string]*row {
 		},
 
 		// Open files.
-		dfsv1.Master_Open_FullMethodName:  {roles: clients, needs: writesIf((*dfsv1.OpenRequest).GetWrite), audit: logs(auditOpen)},
+		dfsv1.Master_Open_FullMethodName: {
+			roles: clients, needs: writesIf((*dfsv1.OpenRequest).GetWrite), openFile: of(inheritedAccess), audit: logs(auditOpen),
+		},
 		dfsv1.Master_Close_FullMethodName: {roles: clients, needs: reads},
 		dfsv1.Master_WriteInline_FullMethodName: {
 			roles: clients, mutates: always, grows: always, openFile: toWrite, written: dataLen,

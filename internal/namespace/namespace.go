@@ -239,7 +239,7 @@ type Orphan struct {
 	Subtree    bool          // a directory that was detached with its contents
 	NamesGone  string        // for a directory: entries up to this name have been reclaimed
 	ChunksGone int64         // for a file: chunks below this index have been reclaimed; above 0 the file is unusable (CheckNotReclaiming)
-	Linkable   dfs.SessionID // for a file created without a name: the session that may link it
+	Linkable   dfs.SessionID // for a file created without a name: the origin of the session that may link it
 }
 
 // Totals holds this package's counters and the next inode id.

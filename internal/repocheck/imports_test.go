@@ -127,15 +127,18 @@ func mayImport() map[string][]string {
 		"client/chunkio":   {"proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
 		"client/ahead":     {"internal/lru", "internal/dfs"},
 		"client/metacache": {"proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/boottime", "internal/namespace"},
-		"client/locks":     {"client/masters", "client/chunkio", "internal/async", "proto/…", "internal/dfs", "internal/dfserr"},
+		"client/saved":     {"internal/dfs", "internal/dfserr", "internal/statefile"},
+		"client/locks":     {"client/saved", "internal/statefile", "client/masters", "client/chunkio", "internal/async", "proto/…", "internal/dfs", "internal/dfserr"},
 		"client/pending": {
+			"client/saved", "internal/statefile",
 			"client/masters", "client/metacache", "client/chunkio", "internal/async", "proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace",
 		},
 		"client/files": {
+			"client/saved", "internal/statefile",
 			"client/pending", "client/locks", "client/ahead", "client/masters", "client/metacache", "client/chunkio", "internal/async",
 			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/digest", "internal/namespace", "internal/rpc",
 		},
-		"client/masters": {"proto/…", "internal/async", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/method", "internal/resolver", "internal/rpc"},
+		"client/masters": {"client/saved", "internal/statefile", "proto/…", "internal/async", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/method", "internal/resolver", "internal/rpc"},
 		"client":         {"client/…", "proto/…", "internal/…"},
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},

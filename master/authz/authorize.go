@@ -385,6 +385,10 @@ func (az *Authorizer) AddPermits(ctx context.Context, req, reply any) {
 		for _, made := range r.GetChunks() {
 			chunks = append(chunks, made.GetChunk())
 		}
+	case *dfsv1.CloseSessionReply:
+		for _, l := range r.GetLocks() { // an heir must be able to release the locks of closed files
+			l.Permit = inodes.Of(dfs.InodeID(l.GetInode()))
+		}
 	case *dfsv1.ReportFailureReply:
 		r.GetConfig().Seed = nil // it contains file data
 	}

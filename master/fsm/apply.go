@@ -431,7 +431,11 @@ func named(id dfs.InodeID, n namespace.Inode, err error) (*dfsv1.Result, error) 
 }
 
 func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
-	c, err := namespace.Create(o.t, o.env, namespace.CreateArgs{
+	env := o.env
+	if r.GetUnnamed() {
+		env = o.asOrigin()
+	}
+	c, err := namespace.Create(o.t, env, namespace.CreateArgs{
 		Parent: RefOf(r.GetParent()), Name: r.GetName(), Mode: r.GetMode(), Rdev: r.GetRdev(), Target: r.GetSymlinkTarget(),
 		Exclusive: r.GetExclusive(), MakeParents: r.GetMakeParents(), Truncate: r.GetTruncate(), Writing: r.GetOpen(), Data: r.GetData(),
 		ChunkSize: r.GetChunkSize(), Replication: r.GetReplication(), ReplicationSet: r.GetReplicationSet(),
@@ -594,7 +598,7 @@ func renameArgs(r *dfsv1.RenameRequest) namespace.RenameArgs {
 }
 
 func (o op) link(r *dfsv1.LinkRequest) (*dfsv1.Result, error) {
-	return named(namespace.Link(o.t, o.env, RefOf(r.GetTarget()), RefOf(r.GetParent()), r.GetName()))
+	return named(namespace.Link(o.t, o.asOrigin(), RefOf(r.GetTarget()), RefOf(r.GetParent()), r.GetName()))
 }
 
 func (o op) setAttr(r *dfsv1.SetAttrRequest) (*dfsv1.Result, error) {

@@ -45,20 +45,27 @@ func (o op) openSession(r *dfsv1.OpenSessionCommand) (*dfsv1.Result, error) {
 
 // endSession deletes a session with its locks and cached replies. It succeeds if the session does
 // not exist. If there are too many locks for one command it releases only some, and the session's
-// own commands are refused from then on.
+// own commands are refused from then on. An heir gets the locks instead (apply_heir.go).
 func (o op) endSession(r *dfsv1.EndSessionCommand) (*dfsv1.Result, error) {
 	id := dfs.SessionID(r.GetSession())
 	s, err := o.t.Session(id)
 	if err != nil || s == nil {
 		return &dfsv1.Result{}, err
 	}
-	more, err := locks.EndSession(o.t, id, func() bool { return o.t.dirty.bytes >= maxUnlockBytes })
+	heir, err := o.t.heirOf(id, s, dfs.SessionID(r.GetHeir()))
+	if err != nil {
+		return nil, err
+	}
+	more, err := locks.EndSession(o.t, id, heir, func() bool { return o.t.dirty.bytes >= maxUnlockBytes })
 	if err != nil {
 		return nil, err
 	}
 	if more {
-		o.t.setSession(id, func(s *dfsv1.SessionRecord) { s.Ending = true })
+		o.t.setSession(id, func(s *dfsv1.SessionRecord) { s.Ending, s.Heir = true, uint64(heir) })
 		return &dfsv1.Result{More: true}, nil
+	}
+	if heir != 0 {
+		o.t.setSession(heir, func(h *dfsv1.SessionRecord) { h.Origin = uint64(min(OriginOf(heir, h), OriginOf(id, s))) })
 	}
 	prefix := schema.AppendID(nil, schema.KindReply, uint64(id))
 	var keys [][]byte

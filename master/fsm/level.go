@@ -68,8 +68,10 @@ const (
 	LevelChildKeys = dfs.LevelChildKeys
 	// LevelExpiry added ExpiryCommand and Command.expires, and dates the moves of directories.
 	LevelExpiry = dfs.LevelExpiry
+	// LevelHeirs added EndSessionCommand.heir, which no older log contains.
+	LevelHeirs = dfs.LevelHeirs
 	// Level is the highest apply level that this version supports.
-	Level = 17
+	Level = 18
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.

@@ -97,6 +97,9 @@ func (v *View) LookupPath(c *dfsv1.Caller, ref *dfsv1.Ref) (*dfsv1.Attr, error) 
 // Open resolves a request's reference and checks the caller's permission for the requested access.
 // Errors: those of Resolve; ErrPermission; ErrNotPermitted; ErrIsDir for writing a directory.
 func (v *View) Open(r *dfsv1.OpenRequest) (dfs.InodeID, namespace.Inode, error) {
+	if r.GetInherited() && (!r.GetWrite() || r.GetRead() || r.GetRef().GetInode() == 0 || len(r.GetRef().GetPath()) > 0) {
+		return 0, namespace.Inode{}, dfserr.Errorf(dfserr.ErrInvalid, "an inherited handle is opened by its inode number, and only for writing")
+	}
 	caller := CallerOf(r.GetCaller())
 	id, n, err := v.Resolve(caller, RefOf(r.GetRef()))
 	if err != nil {
@@ -114,6 +117,9 @@ func (v *View) Open(r *dfsv1.OpenRequest) (dfs.InodeID, namespace.Inode, error) 
 	}
 	if err := namespace.CheckNotReclaiming(v, id, &n); err != nil {
 		return 0, namespace.Inode{}, err
+	}
+	if r.GetInherited() { // the handle keeps its access; package authz has checked the member's
+		return id, n, nil
 	}
 	return id, n, namespace.CheckOpen(caller, id, &n, want, r.GetAppend())
 }

@@ -12,7 +12,7 @@
 //
 // A lock belongs to an owner: a number that a session has chosen for one of its client's processes
 // or open files. Locks of one owner never conflict. A lock ends when it is unlocked, its owner is
-// released, its session ends, or its file is deleted.
+// released, its session ends without an heir, or its file is deleted.
 //
 // # Invariants
 //
@@ -345,13 +345,16 @@ func insertMerged(list []Lock, want Lock) []Lock {
 // EndSession releases a session's locks file by file, until none is left or, after at least one
 // file, enough reports that the command has done enough work. It reports whether locks remain;
 // another call continues. The caller deletes the session's own record.
-func EndSession(tx Txn, id dfs.SessionID, enough func() bool) (more bool, err error) {
+//
+// If heir is not 0, that session gets the locks instead, with their owners' numbers and fencing
+// tokens. They replace any locks that it has on the same files.
+func EndSession(tx Txn, id, heir dfs.SessionID, enough func() bool) (more bool, err error) {
 	n, err := tx.LockedFiles(id)
 	if err != nil || n == 0 {
 		return false, err
 	}
 	var inner error
-	begun := false
+	begun, gained := false, int64(0)
 	err = tx.Marks(id, func(inode dfs.InodeID) bool {
 		if more = begun && enough(); more {
 			return false
@@ -362,10 +365,11 @@ func EndSession(tx Txn, id dfs.SessionID, enough func() bool) (more bool, err er
 			inner = err
 			return false
 		}
-		others := func(list []Lock) []Lock {
-			return slices.DeleteFunc(slices.Clone(list), func(l Lock) bool { return l.Owner.Session == id })
+		if heir != 0 && !r.Has(heir) {
+			tx.Mark(heir, inode)
+			gained++
 		}
-		store(tx, inode, Record{Flock: others(r.Flock), Posix: others(r.Posix)})
+		store(tx, inode, Record{Flock: passOn(r.Flock, id, heir), Posix: passOn(r.Posix, id, heir)})
 		tx.Unmark(id, inode)
 		n--
 		return true
@@ -377,7 +381,26 @@ func EndSession(tx Txn, id dfs.SessionID, enough func() bool) (more bool, err er
 		return false, err
 	}
 	tx.SetLockedFiles(id, n)
+	if gained > 0 {
+		if n, err = tx.LockedFiles(heir); err != nil {
+			return false, err
+		}
+		tx.SetLockedFiles(heir, n+gained)
+	}
 	return more, nil
+}
+
+// passOn returns a copy of list in which a session's locks have replaced those of its heir, or are
+// missing if heir is 0.
+func passOn(list []Lock, id, heir dfs.SessionID) []Lock {
+	list = slices.DeleteFunc(slices.Clone(list), func(l Lock) bool { return l.Owner.Session == cmp.Or(heir, id) })
+	for i := range list {
+		if list[i].Owner.Session == id {
+			list[i].Owner.Session = heir
+		}
+	}
+	slices.SortFunc(list, order)
+	return list
 }
 
 // Drop releases all locks on a file that is being deleted permanently.

@@ -170,7 +170,7 @@ func TestAgainstBytes(t *testing.T) {
 				}
 				for more := true; more; {
 					var err error
-					if more, err = EndSession(m, o.Session, func() bool { return true }); err != nil {
+					if more, err = EndSession(m, o.Session, 0, func() bool { return true }); err != nil {
 						t.Fatal(err)
 					}
 					m.check(t)
@@ -336,7 +336,7 @@ func TestRefusals(t *testing.T) {
 	if _, err := Unlock(m, 1, Posix, o, 0, 5); !errors.Is(err, broken) {
 		t.Error(err)
 	}
-	if _, err := EndSession(m, 1, func() bool { return false }); !errors.Is(err, broken) {
+	if _, err := EndSession(m, 1, 0, func() bool { return false }); !errors.Is(err, broken) {
 		t.Error(err)
 	}
 	if err := Drop(m, 1); !errors.Is(err, broken) {

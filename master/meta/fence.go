@@ -21,26 +21,36 @@ func (s *Service) fenceLocked(ctx context.Context, session dfs.SessionID) error 
 	if planted.Bug("a lock passes on unfenced") {
 		return nil
 	}
-	v, err := s.View()
+	files, err := s.lockedFiles(session)
 	if err != nil {
 		return err
 	}
-	var files []dfs.InodeID
+	return eachFile(ctx, files, s.fenceWrites)
+}
+
+// lockedFiles returns the files on which a session holds locks.
+func (s *Service) lockedFiles(session dfs.SessionID) (files []dfs.InodeID, err error) {
+	v, err := s.View()
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
 	err = v.Marks(session, func(id dfs.InodeID) bool {
 		files = append(files, id)
 		return true
 	})
-	v.Close()
-	if err != nil {
-		return err
-	}
+	return files, err
+}
+
+// eachFile calls fence for several files at a time, with a timeout for each, until one call fails.
+func eachFile(ctx context.Context, files []dfs.InodeID, fence func(context.Context, dfs.InodeID) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(FinalizeParallel)
 	for _, id := range files {
 		g.Go(func() error {
 			limited, cancel := context.WithTimeout(ctx, FinalizeTimeout)
 			defer cancel()
-			return s.fenceWrites(limited, id)
+			return fence(limited, id)
 		})
 	}
 	return g.Wait()

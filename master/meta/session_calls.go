@@ -72,10 +72,14 @@ func (s *Service) OpenOwnSession(ctx context.Context, job string) (dfs.SessionID
 	return id, nil
 }
 
-// CloseSession ends a session, and releases its handles and locks.
+// CloseSession ends a session, and releases its handles. It releases its locks too, unless the
+// request names an heir.
 func (s *Service) CloseSession(ctx context.Context, r *dfsv1.CloseSessionRequest) (*dfsv1.CloseSessionReply, error) {
 	ctx, release := s.Detach(ctx) // with very many locks, this outlasts the call's deadline
 	defer release()
+	if r.GetHeir() != 0 && s.Level >= fsm.LevelHeirs {
+		return s.handOver(ctx, r)
+	}
 	index, err := s.endSession(ctx, dfs.SessionID(r.GetSession()))
 	if err != nil {
 		return nil, err

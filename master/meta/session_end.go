@@ -85,13 +85,13 @@ func (s *Service) endSession(ctx context.Context, id dfs.SessionID) (dfs.Index, 
 	if err != nil {
 		return 0, err
 	}
+	s.fates.set(writerGone, s.sessions.OpenToWrite(id)) // first, because the tails can be finalized from now on
 	s.forgetSession(id)
 	return dfs.Index(res.GetIndex()), nil
 }
 
 // forgetSession drops what the leader remembers of a session whose end is committed.
 func (s *Service) forgetSession(id dfs.SessionID) {
-	s.fates.set(writerGone, s.sessions.OpenToWrite(id)) // first, because End lets their tails be finalized
 	s.sessions.End(id)
 	s.Coherence.EndSession(id)
 	s.locks.EndSession(id)

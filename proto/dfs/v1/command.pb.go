@@ -1195,6 +1195,7 @@ func (x *OpenSessionCommand) GetMember() string {
 type EndSessionCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Heir          uint64                 `protobuf:"varint,2,opt,name=heir,proto3" json:"heir,omitempty"` // from apply level 18: the session that takes over the locks and the origin; 0 if none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1232,6 +1233,13 @@ func (*EndSessionCommand) Descriptor() ([]byte, []int) {
 func (x *EndSessionCommand) GetSession() uint64 {
 	if x != nil {
 		return x.Session
+	}
+	return 0
+}
+
+func (x *EndSessionCommand) GetHeir() uint64 {
+	if x != nil {
+		return x.Heir
 	}
 	return 0
 }
@@ -3772,9 +3780,10 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x06ttl_ns\x18\x03 \x01(\x03R\x05ttlNs\x12\x16\n" +
 	"\x06caches\x18\n" +
 	" \x01(\bR\x06caches\x12\x16\n" +
-	"\x06member\x18\v \x01(\tR\x06member\"-\n" +
+	"\x06member\x18\v \x01(\tR\x06member\"A\n" +
 	"\x11EndSessionCommand\x12\x18\n" +
-	"\asession\x18\x01 \x01(\x04R\asession\"?\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
+	"\x04heir\x18\x02 \x01(\x04R\x04heir\"?\n" +
 	"\x0fOpenTailCommand\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06behind\x18\x02 \x01(\x04R\x06behind\"@\n" +

@@ -1486,9 +1486,13 @@ type SessionRecord struct {
 	Ending      bool                   `protobuf:"varint,6,opt,name=ending,proto3" json:"ending,omitempty"`                              // the session has ended for its client, and the master is releasing its locks
 	Caches      bool                   `protobuf:"varint,10,opt,name=caches,proto3" json:"caches,omitempty"`                             // the session may hold cache leases
 	// The first numbers of the two latest ranges of inode numbers that the session may assign to new files.
-	Reserved      []uint64 `protobuf:"varint,11,rep,packed,name=reserved,proto3" json:"reserved,omitempty"`
-	Member        string   `protobuf:"bytes,12,opt,name=member,proto3" json:"member,omitempty"` // the member that owns the session, as in its certificate; empty if any member may use it
-	Told          uint64   `protobuf:"varint,13,opt,name=told,proto3" json:"told,omitempty"`    // number of the session's latest write-back directory operation that has been applied
+	Reserved []uint64 `protobuf:"varint,11,rep,packed,name=reserved,proto3" json:"reserved,omitempty"`
+	Member   string   `protobuf:"bytes,12,opt,name=member,proto3" json:"member,omitempty"` // the member that owns the session, as in its certificate; empty if any member may use it
+	Told     uint64   `protobuf:"varint,13,opt,name=told,proto3" json:"told,omitempty"`    // number of the session's latest write-back directory operation that has been applied
+	// From apply level 18: the oldest session that this one has inherited in full, directly or not; 0 if none. It stands
+	// for this session in Orphan.linkable.
+	Origin        uint64 `protobuf:"varint,14,opt,name=origin,proto3" json:"origin,omitempty"`
+	Heir          uint64 `protobuf:"varint,15,opt,name=heir,proto3" json:"heir,omitempty"` // with ending: the session that is taking over the locks; 0 if they are being released
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1589,6 +1593,20 @@ func (x *SessionRecord) GetMember() string {
 func (x *SessionRecord) GetTold() uint64 {
 	if x != nil {
 		return x.Told
+	}
+	return 0
+}
+
+func (x *SessionRecord) GetOrigin() uint64 {
+	if x != nil {
+		return x.Origin
+	}
+	return 0
+}
+
+func (x *SessionRecord) GetHeir() uint64 {
+	if x != nil {
+		return x.Heir
 	}
 	return 0
 }
@@ -3298,7 +3316,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\fGivenUpChunk\x12\x12\n" +
 	"\x04pins\x18\x01 \x01(\rR\x04pins\")\n" +
 	"\x11OldValueReference\x12\x14\n" +
-	"\x05first\x18\x01 \x01(\x04R\x05first\"\x93\x02\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\"\xbf\x02\n" +
 	"\rSessionRecord\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\"\n" +
 	"\rcreated_at_ns\x18\x02 \x01(\x03R\vcreatedAtNs\x12\x15\n" +
@@ -3310,7 +3328,9 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	" \x01(\bR\x06caches\x12\x1a\n" +
 	"\breserved\x18\v \x03(\x04R\breserved\x12\x16\n" +
 	"\x06member\x18\f \x01(\tR\x06member\x12\x12\n" +
-	"\x04told\x18\r \x01(\x04R\x04told\"'\n" +
+	"\x04told\x18\r \x01(\x04R\x04told\x12\x16\n" +
+	"\x06origin\x18\x0e \x01(\x04R\x06origin\x12\x12\n" +
+	"\x04heir\x18\x0f \x01(\x04R\x04heir\"'\n" +
 	"\vNonceRecord\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"7\n" +
 	"\vCachedReply\x12\x10\n" +
