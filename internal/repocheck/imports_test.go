@@ -23,6 +23,7 @@ func mayImport() map[string][]string {
 		"internal/repocheck":    {},
 		"internal/async":        {},
 		"internal/smallset":     {},
+		"internal/mountguard":   {"internal/dfs", "internal/dfserr", "internal/statefile"},
 		"internal/statefile":    {"internal/dfserr"},
 		"internal/lru":          {},
 		"internal/bubble":       {},
@@ -161,11 +162,11 @@ func mayImport() map[string][]string {
 		"gateway/s3":           {"gateway/s3/…", "gateway/frontend", "client", "internal/…"},
 
 		"fusefs/internal/wire":   {"internal/dfs", "internal/namespace", "internal/race"},
-		"fusefs/internal/kcache": {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr"},
+		"fusefs/internal/kcache": {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/statefile"},
 		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr"},
 		"fusefs/internal/proc":   {"client"},
 
-		"fusefs":      {"fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/wording"},
+		"fusefs":      {"fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/mountguard", "internal/namespace", "internal/planted", "internal/statefile", "internal/wording"},
 		"testcluster": {"…"},
 
 		// Of the servers' subpackages, only those whose types appear in their Config.

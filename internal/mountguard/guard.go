@@ -1,0 +1,240 @@
+package mountguard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sys/unix"
+)
+
+// Connection is the guard's hold on the kernel's connection. The guard calls its methods from one
+// goroutine, and the last call is Abort or Leave.
+type Connection interface {
+	// Device returns the descriptor that workers get.
+	Device() int
+	// RunJobs makes, in the background, the calls that a worker asks for on a socket because they
+	// can block on the mount. It closes the socket when the worker has.
+	RunJobs(socket *os.File)
+	// Abort lets the connection end as soon as no worker has it. Its channel is closed after that.
+	Abort() <-chan struct{}
+	// Leave gives up a connection that another guard holds now. Its channel is closed once all
+	// jobs have ended.
+	Leave() <-chan struct{}
+}
+
+// Config configures a guard.
+type Config struct {
+	// Settings is a JSON value that tells workers what to mount.
+	Settings []byte
+	// TakeOver, if set, makes the guard take a running mount over instead of mounting. Settings is
+	// then ignored.
+	TakeOver *TakeOver
+	// Hold returns the Connection for a descriptor of /dev/fuse, which it owns from then on.
+	Hold func(device int) (Connection, error)
+	// Ready is called once, when the first worker serves, with that worker's notice for the user.
+	Ready func(notice string)
+	// RunDir is the directory for the control socket's file; "" means none.
+	RunDir string
+	// WorkerArgs are the workers' command-line arguments.
+	WorkerArgs []string
+	// Stderr is the workers' standard error.
+	Stderr io.Writer
+	// Idle makes Run wait for the end of its context after another guard has taken the mount over,
+	// because a service manager would start a process again that exits.
+	Idle   bool
+	Logger hclog.Logger
+}
+
+// guard is the state of Run.
+type guard struct {
+	cfg       Config
+	installed string // the path of the binary for restarts
+	control   *control
+
+	settings []byte
+	conn     Connection // nil until the file system is mounted
+	state    int        // the state file's descriptor; -1 until then
+	binary   *binary    // of the last worker that has served
+	worker   *process   // nil after the mount was handed over
+
+	stopping bool            // the context has ended
+	aborted  <-chan struct{} // the result of conn.Abort; nil before that call
+	unserved int             // consecutive workers that have died before they served
+	crashes  []time.Time     // the recent exits of workers that nothing has killed
+}
+
+// Run mounts, or takes a mount over, and guards it until it has ended. It unmounts when ctx ends.
+// The error is that of the last worker, or says why the guard could not replace it.
+func Run(ctx context.Context, cfg Config) (err error) {
+	g := &guard{cfg: cfg, settings: cfg.Settings, state: -1}
+	if g.installed, err = installedPath(); err != nil {
+		return err
+	}
+	if g.binary, err = openBinary("/proc/self/exe", g.installed); err != nil {
+		return err
+	}
+	defer g.release()
+	if g.control, err = listen(cfg.RunDir, cfg.Logger); err != nil {
+		return err
+	}
+	if cfg.TakeOver != nil {
+		err = g.takeOver(ctx, cfg.TakeOver)
+	} else {
+		g.worker, err = g.spawn(g.binary, First)
+	}
+	if err == nil {
+		err = g.loop(ctx)
+	}
+	if g.control.close(); err == nil && g.worker == nil && cfg.Idle {
+		<-ctx.Done()
+	}
+	return err
+}
+
+// release frees what the guard holds. It ends the connection, unless another guard has it.
+func (g *guard) release() {
+	if g.conn != nil {
+		g.abort()
+		<-g.aborted
+	}
+	if g.state >= 0 {
+		unix.Close(g.state)
+	}
+	g.binary.file.Close()
+}
+
+// abort decides that the current worker is the last.
+func (g *guard) abort() {
+	if g.conn != nil && g.aborted == nil {
+		g.aborted = g.conn.Abort()
+	}
+}
+
+// loop runs until the mount has ended or belongs to another guard.
+func (g *guard) loop(ctx context.Context) error {
+	for stop := ctx.Done(); g.worker != nil; {
+		select {
+		case <-stop:
+			stop, g.stopping = nil, true
+			g.worker.send(message{Kind: kindStop})
+		case r := <-g.control.requests:
+			if err := g.answer(ctx, r); err != nil {
+				return err
+			}
+		case m, ok := <-g.worker.received:
+			if ok {
+				g.heard(m)
+			} else if ended, err := g.workerExited(); ended {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// heard handles a message from the current worker.
+func (g *guard) heard(m message) {
+	defer m.discard()
+	switch w := g.worker; m.Kind {
+	case kindMounted:
+		if g.conn != nil || len(m.fds) != 2 {
+			return
+		}
+		conn, err := g.cfg.Hold(m.fds[0])
+		g.conn, g.state, m.fds = conn, m.fds[1], nil
+		if err != nil {
+			g.conn, w.failure = nil, err.Error()
+			w.send(message{Kind: kindStop})
+			return
+		}
+		g.runJobs(w)
+	case kindServing:
+		g.served(w, m)
+	case kindPaused: // The restart that has asked for it has given up.
+		w.send(message{Kind: kindResume})
+	case kindEnding:
+		g.abort()
+	case kindFailed:
+		w.failure = m.Text
+	}
+}
+
+// served records that a worker has sent kindServing.
+func (g *guard) served(w *process, m message) {
+	w.serving, g.unserved = true, 0
+	if w.binary != g.binary {
+		g.binary.file.Close()
+		g.binary = w.binary
+	}
+	if ready := g.cfg.Ready; ready != nil {
+		g.cfg.Ready = nil
+		ready(m.Text)
+	}
+}
+
+func (g *guard) runJobs(w *process) {
+	g.conn.RunJobs(w.jobs)
+	w.jobs = nil
+}
+
+// start gives the connection to a worker. The previous one must have exited.
+func (g *guard) start(w *process) {
+	g.runJobs(w)
+	w.send(message{Kind: kindStart, fds: []int{g.conn.Device()}})
+}
+
+// The guard gives up after maxDeaths consecutive workers have died before they served, or after as
+// many have crashed within crashWindow.
+const (
+	maxDeaths   = 5
+	crashWindow = time.Minute
+)
+
+// workerExited replaces a worker that has died. ended means that the mount is over instead.
+func (g *guard) workerExited() (ended bool, err error) {
+	w := g.worker
+	<-w.exited
+	w.discard()
+	switch status := w.cmd.ProcessState; {
+	case g.conn != nil && g.aborted == nil && !g.stopping && g.cfg.Ready == nil:
+		g.cfg.Logger.Warn("the mount's worker has died", "pid", w.cmd.Process.Pid, "status", status.String(), "error", w.failure)
+	case w.failure != "":
+		return true, errors.New(w.failure)
+	case !status.Success():
+		return true, fmt.Errorf("the mount's worker exited (%v)", status)
+	default:
+		return true, nil
+	}
+	now := time.Now()
+	g.crashes = slices.DeleteFunc(g.crashes, func(at time.Time) bool { return now.Sub(at) > crashWindow })
+	if !w.killed() {
+		g.crashes = append(g.crashes, now)
+	}
+	if !w.serving {
+		g.unserved++
+	}
+	if g.unserved >= maxDeaths || len(g.crashes) >= maxDeaths {
+		return true, fmt.Errorf("the mount has ended, because %d workers died in a short time (the last: %s); mount it again",
+			maxDeaths, cmp.Or(w.failure, w.cmd.ProcessState.String()))
+	}
+	err = g.recover()
+	return err != nil, err
+}
+
+// recover starts the binary that has served last, in place of a worker that has exited.
+func (g *guard) recover() error {
+	w, err := g.spawn(g.binary, Recovery)
+	if err != nil {
+		return fmt.Errorf("the mount has ended, because its worker cannot be replaced: %w; mount it again", err)
+	}
+	g.worker = w
+	g.start(w)
+	return nil
+}

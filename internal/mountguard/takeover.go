@@ -1,0 +1,114 @@
+package mountguard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// TakeOver names the guard whose mount another takes over.
+type TakeOver struct {
+	From Address
+	// Settings returns the settings of the new workers, given those of the old. Its error refuses
+	// the takeover.
+	Settings func(old []byte) ([]byte, error)
+}
+
+// takeOver is the new guard's side of a takeover. The old guard keeps the connection until the new
+// worker serves, and starts its own binary again if this side goes away before that.
+func (g *guard) takeOver(ctx context.Context, t *TakeOver) error {
+	// The other guard chooses the settings, so it must not have fewer rights than this one.
+	if t.From.UID != os.Geteuid() {
+		return refusal("permission denied: only the user who runs the mount (uid %d) may take it over", t.From.UID)
+	}
+	old, err := t.From.dial(ctx, g.cfg.RunDir)
+	if err != nil {
+		return err
+	}
+	defer old.close()
+	old.send(message{Kind: kindTakeOver})
+	offer, err := old.await(ctx, kindOffer, 2*answerTimeout)
+	if err != nil {
+		return guardError(err)
+	}
+	if g.state, err = onlyDescriptor(offer); err != nil {
+		return refusal("%w", err)
+	}
+	if g.settings, err = t.Settings(offer.Settings); err != nil {
+		return refusal("%w", err)
+	}
+	next, err := g.prepare(ctx, g.binary)
+	if err != nil {
+		return err
+	}
+	old.send(message{Kind: kindPause})
+	start, err := old.await(ctx, kindStart, PauseTimeout+2*answerTimeout)
+	if err == nil {
+		err = g.hold(start)
+	}
+	if err != nil {
+		next.discard()
+		return guardError(err)
+	}
+	if _, err := g.promote(next); err != nil {
+		left := g.conn.Leave()
+		g.conn = nil
+		old.send(failure(err))
+		_, result := old.await(ctx, kindServing, 2*answerTimeout) // it says whether the old binary serves again
+		<-left
+		if result == nil || errors.Is(result, errGone) || errors.Is(result, errLate) {
+			return err
+		}
+		return result
+	}
+	old.send(message{Kind: kindServing})
+	return nil
+}
+
+// hold keeps the connection that a kindStart carries.
+func (g *guard) hold(start message) error {
+	device, err := onlyDescriptor(start)
+	if err != nil {
+		return err
+	}
+	conn, err := g.cfg.Hold(device)
+	if err == nil {
+		g.conn = conn
+	}
+	return err
+}
+
+func onlyDescriptor(m message) (int, error) {
+	if len(m.fds) != 1 {
+		m.discard()
+		return -1, fmt.Errorf("the message %q came without its descriptor; this process may have too many open files", m.Kind)
+	}
+	return m.fds[0], nil
+}
+
+// handOver is the old guard's side of a takeover. g.worker is nil afterwards, unless the takeover
+// has changed nothing.
+func (g *guard) handOver(ctx context.Context, heir *link) error {
+	heir.send(message{Kind: kindOffer, Settings: g.settings, fds: []int{g.state}})
+	if _, err := heir.await(ctx, kindPause, readyTimeout+answerTimeout); err != nil {
+		return refusal("the new guard did not go on: %w", err)
+	}
+	if err := g.retire(ctx, heir); err != nil {
+		return err
+	}
+	heir.send(message{Kind: kindStart, fds: []int{g.conn.Device()}})
+	// This wait has no limit, because the new guard's worker may be serving already.
+	if _, err := heir.await(context.WithoutCancel(ctx), kindServing, 0); errors.Is(err, errGone) {
+		return errors.New("the new guard has ended during the takeover")
+	} else if err != nil {
+		return err
+	}
+	g.cfg.Logger.Info("another process has taken the mount over")
+	g.aborted = g.conn.Leave()
+	unix.Close(g.state)
+	g.state = -1
+	return nil
+}
