@@ -20,11 +20,11 @@ import (
 // that blocks in read(2) holds its processor until the Go scheduler notices, once per request; a
 // goroutine that waits in the network poller does not.
 type connection struct {
+	wire.Negotiated
 	conn   *fuse.Conn
 	fd     int      // its descriptor
 	dev    *os.File // the mount's own duplicate of fd
-	flags  wire.InitFlags
-	device uint64 // st_dev of the file system; 0 if unknown
+	device uint64   // st_dev of the file system; 0 if unknown
 }
 
 // connect mounts the file system on dir.
@@ -41,20 +41,33 @@ func connect(dir string, opts Options) (c connection, err error) {
 		return c, fmt.Errorf("mounting on %s: %w", dir, err)
 	}
 	negotiated, err := answerInit(fd, &opts)
-	c.conn, c.fd, c.flags = wire.NewConn(os.NewFile(uintptr(fd), "/dev/fuse"), negotiated), fd, negotiated.Flags
-	if err == nil {
-		err = unix.SetNonblock(fd, true) // affects the open file, which both descriptors share
+	if err != nil {
+		unix.Close(fd) // Closing comes first, so that unmounting cannot wait for a reply.
+	} else {
+		c, err = connectionOn(fd, negotiated)
 	}
-	var dup int
-	if err == nil {
+	if err != nil {
+		return c, fmt.Errorf("mounting on %s: %w", dir, errors.Join(err, Unmount(dir, true)))
+	}
+	c.device, _ = wire.DeviceOf(unix.AT_FDCWD, dir) // Only tuning needs it.
+	return c, nil
+}
+
+// connectionOn returns the connection on a descriptor whose INIT request has been answered. After
+// an error the descriptor is closed.
+func connectionOn(fd int, negotiated wire.Negotiated) (connection, error) {
+	// bazil's file must look blocking to NewFile. It would otherwise be in Go's poller too, which
+	// would report each request twice. Both descriptors share the flag.
+	err := unix.SetNonblock(fd, false)
+	c := connection{Negotiated: negotiated, conn: wire.NewConn(os.NewFile(uintptr(fd), "/dev/fuse"), negotiated), fd: fd}
+	dup := -1
+	if err = cmp.Or(err, unix.SetNonblock(fd, true)); err == nil {
 		dup, err = unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 3)
 	}
 	if err != nil {
-		// Closing comes first, so that unmounting cannot wait for a reply.
-		return c, fmt.Errorf("mounting on %s: %w", dir, errors.Join(err, c.conn.Close(), Unmount(dir, true)))
+		return c, errors.Join(err, c.conn.Close())
 	}
 	c.dev = os.NewFile(uintptr(dup), "/dev/fuse")
-	c.device, _ = wire.DeviceOf(unix.AT_FDCWD, dir) // Only tuning needs it.
 	return c, nil
 }
 
@@ -92,7 +105,8 @@ func mountAsRoot(dir string, opts *Options) (int, error) {
 // wantedFlags returns the features that the mount requests.
 func wantedFlags(opts *Options) wire.InitFlags {
 	flags := wire.InitAsyncRead | wire.InitHandleKillPrivV2 | wire.InitAtomicTrunc | wire.InitAutoInvalData | wire.InitDontMask |
-		wire.InitAsyncDIO | wire.InitSetxattrExt | wire.InitBigWrites | wire.InitParallelDirOps | wire.InitExportSupport | wire.InitDirectMmap
+		wire.InitAsyncDIO | wire.InitSetxattrExt | wire.InitBigWrites | wire.InitParallelDirOps | wire.InitExportSupport | wire.InitDirectMmap |
+		wire.InitHasResend
 	if opts.ACL {
 		flags |= wire.InitPosixACL
 	}

@@ -107,6 +107,22 @@ func (s *Server) refuse(why error) {
 	}
 }
 
+// forgetWhenBegun is forgetNode, which needs the backend. Only the inodes of an earlier process can
+// be forgotten before there is one.
+func (s *Server) forgetWhenBegun(node fuse.NodeID, n uint64) {
+	if !s.hasBegun() {
+		s.mu.Lock()
+		early := !s.hasBegun()
+		if early {
+			s.forgotten = append(s.forgotten, fuse.BatchForgetItem{NodeID: node, N: n})
+		}
+		if s.mu.Unlock(); early {
+			return
+		}
+	}
+	s.forgetNode(node, n)
+}
+
 func (s *Server) hasBegun() bool {
 	select {
 	case <-s.begun:
@@ -153,15 +169,18 @@ func (s *Server) answerDisconnected(r fuse.Request) bool {
 	case *fuse.ReleaseRequest:
 		_ = s.release(context.Background(), r) // cannot fail for a directory
 	case *fuse.GetattrRequest:
+		if s.opts.idmapped && s.saved.inherited { // the placeholder would lock out the programs that use it
+			return false
+		}
 		a := *s.lastKnown.root.Load()
 		s.sendStat(r, &a, 0)
 	case *fuse.StatfsRequest:
 		s.sendStatfs(r, s.lastKnown.usage(true))
 	case *fuse.GetxattrRequest:
-		if r.Name == flushName { // there is nothing to flush
+		if r.Name == flushName && !s.saved.inherited { // there is nothing to flush
 			return s.sendXattr(&r.Header, r.Size, nil) == nil
 		}
-		if s.opts.acl && namespace.IsACLName(r.Name) {
+		if s.opts.acl && namespace.IsACLName(r.Name) { // the kernel asks again when the attributes have expired
 			s.sendError(r, errno(dfserr.ErrNoAttr))
 			return true
 		}

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/statefile"
 )
 
 // maxFastWrite is the largest write that a reader handles itself. Other requests wait meanwhile.
@@ -25,7 +26,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		s.sendError(r, wire.NoIoctl)
 		return true
 	}
-	if !s.hasBegun() || s.access.wanted() || dfs.InodeID(r.Hdr().Node) >= virtualDir {
+	if !s.hasBegun() || s.access.wanted() || dfs.InodeID(r.Hdr().Node) >= virtualDir || r.Hdr().ID&wire.Resent != 0 {
 		return false
 	}
 	begun, kind := time.Now(), opGetattr
@@ -72,13 +73,15 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		if err != nil || len(r.Data) > maxFastWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack {
 			return false
 		}
+		started := s.saved.requests.Add(uint64(r.ID))
 		taken, outcome := h.file.WriteNow(r.Data, r.Offset)
+		if taken && outcome != nil {
+			s.finishWrite(ctx, r, begun, started, outcome)
+			return true
+		}
+		defer s.saved.requests.Remove(started)
 		if !taken {
 			return false
-		}
-		if outcome != nil {
-			s.finishWrite(ctx, r, begun, outcome)
-			return true
 		}
 		kind = opWrite
 		s.wrote(r)
@@ -90,9 +93,12 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 }
 
 // finishWrite replies to a write in flight once its outcome is known.
-func (s *Server) finishWrite(ctx context.Context, r *fuse.WriteRequest, begun time.Time, outcome func(context.Context) error) {
+func (s *Server) finishWrite(ctx context.Context, r *fuse.WriteRequest, begun time.Time, started statefile.Record, outcome func(context.Context) error) {
 	ctx, done := s.requestContext(ctx, r)
+	s.unfinished.Add(1)
 	s.work(func() {
+		defer s.unfinished.Add(-1)
+		defer s.saved.requests.Remove(started)
 		defer done()
 		err := outcome(ctx)
 		if err == nil {

@@ -12,6 +12,7 @@ import (
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/statefile"
 )
 
 // The cluster manages locks. The kernel forwards flock(2), fcntl(2) and the implicit unlock of a
@@ -35,12 +36,17 @@ import (
 type lockOwners struct {
 	reading sync.RWMutex // read-locked from before a request is read until its releases are registered; taken before mu
 
+	saved *statefile.Table // has a record for each entry in of, until its locks are released
+
 	mu      sync.Mutex
 	closing map[dfs.InodeID]*closing // guarded by mu
 
-	of      map[dfs.InodeID]map[fuse.LockOwner]map[fuse.HandleID]struct{} // guarded by mu; has no empty maps
-	through map[dfs.InodeID]map[fuse.HandleID]*fileHandle                 // guarded by mu: handles that may hold locks of either kind; has no empty maps
+	of      map[dfs.InodeID]map[fuse.LockOwner]ownerHandles // guarded by mu; has no empty maps
+	through map[dfs.InodeID]map[fuse.HandleID]*fileHandle   // guarded by mu: handles that may hold locks of either kind; has no empty maps
 }
+
+// ownerHandles are the handles through which an owner has taken locks, with their saved records.
+type ownerHandles map[fuse.HandleID]statefile.Record
 
 // closing counts the lock releases in progress on a file.
 type closing struct {
@@ -48,9 +54,10 @@ type closing struct {
 	done chan struct{} // closed when n has become 0
 }
 
-func newLockOwners() *lockOwners {
+func newLockOwners(saved *statefile.Table) *lockOwners {
 	return &lockOwners{
-		closing: map[dfs.InodeID]*closing{}, of: map[dfs.InodeID]map[fuse.LockOwner]map[fuse.HandleID]struct{}{},
+		saved:   saved,
+		closing: map[dfs.InodeID]*closing{}, of: map[dfs.InodeID]map[fuse.LockOwner]ownerHandles{},
 		through: map[dfs.InodeID]map[fuse.HandleID]*fileHandle{},
 	}
 }
@@ -97,30 +104,51 @@ func (o *lockOwners) awaitReleases(ctx context.Context, inode dfs.InodeID) error
 func (o *lockOwners) record(h *fileHandle, handle fuse.HandleID, owner fuse.LockOwner, flock bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	inode := h.inode
-	if o.through[inode] == nil {
-		o.through[inode] = map[fuse.HandleID]*fileHandle{}
-	}
-	o.through[inode][handle] = h
+	o.lockedThroughLocked(h, handle)
 	if flock {
+		h.flocked.Store(true)
+		h.saved.Set(handleFlocked, 1)
 		return
 	}
-	if o.of[inode] == nil {
-		o.of[inode] = map[fuse.LockOwner]map[fuse.HandleID]struct{}{}
+	handles := o.handlesLocked(h.inode, owner)
+	if _, ok := handles[handle]; !ok {
+		handles[handle] = o.saved.Add(uint64(handle), uint64(owner), uint64(h.inode))
 	}
-	if o.of[inode][owner] == nil {
-		o.of[inode][owner] = map[fuse.HandleID]struct{}{}
-	}
-	o.of[inode][owner][handle] = struct{}{}
 }
 
-// flushed forgets an owner that has closed the file, and reports whether it may have locks.
-func (o *lockOwners) flushed(inode dfs.InodeID, owner fuse.LockOwner) bool {
+func (o *lockOwners) lockedThroughLocked(h *fileHandle, handle fuse.HandleID) {
+	if o.through[h.inode] == nil {
+		o.through[h.inode] = map[fuse.HandleID]*fileHandle{}
+	}
+	o.through[h.inode][handle] = h
+}
+
+// handlesLocked returns an owner's entry, which the caller must not leave empty.
+func (o *lockOwners) handlesLocked(inode dfs.InodeID, owner fuse.LockOwner) ownerHandles {
+	if o.of[inode] == nil {
+		o.of[inode] = map[fuse.LockOwner]ownerHandles{}
+	}
+	if o.of[inode][owner] == nil {
+		o.of[inode][owner] = ownerHandles{}
+	}
+	return o.of[inode][owner]
+}
+
+// flushed forgets an owner that has closed the file. If the owner may have locks, it returns the
+// records to remove after their release.
+func (o *lockOwners) flushed(inode dfs.InodeID, owner fuse.LockOwner) ownerHandles {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	_, ok := o.of[inode][owner]
+	handles := o.of[inode][owner]
 	o.forgetLocked(inode, owner)
-	return ok
+	return handles
+}
+
+// releasing reports whether any lock release is in progress.
+func (o *lockOwners) releasing() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return len(o.closing) > 0
 }
 
 // perhapsClosed returns the handles of a file that were used for locking and may have had their
@@ -153,22 +181,25 @@ func (o *lockOwners) stillOpen(inode dfs.InodeID, closed map[fuse.HandleID]int64
 }
 
 // released forgets a handle, and returns the owners that may have locks and no other handle.
-func (o *lockOwners) released(inode dfs.InodeID, handle fuse.HandleID) (owners []fuse.LockOwner) {
+// The caller removes the records after it has released those locks.
+func (o *lockOwners) released(inode dfs.InodeID, handle fuse.HandleID) (owners []fuse.LockOwner, records []statefile.Record) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if delete(o.through[inode], handle); len(o.through[inode]) == 0 {
 		delete(o.through, inode)
 	}
 	for owner, handles := range o.of[inode] {
-		if _, ok := handles[handle]; !ok {
+		saved, ok := handles[handle]
+		if !ok {
 			continue
 		}
+		records = append(records, saved)
 		if delete(handles, handle); len(handles) == 0 {
 			owners = append(owners, owner)
 			o.forgetLocked(inode, owner)
 		}
 	}
-	return owners
+	return owners, records
 }
 
 func (o *lockOwners) forgetLocked(inode dfs.InodeID, owner fuse.LockOwner) {
@@ -217,9 +248,6 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 		return err
 	}
 	l := lockOf(r)
-	if l.Kind == client.WholeFile {
-		h.flocked.Store(true)
-	}
 	s.owners.record(h, r.Handle, r.LockOwner, l.Kind == client.WholeFile)
 	if err := s.owners.awaitReleases(ctx, h.inode); err != nil {
 		return err
@@ -306,7 +334,8 @@ func (s *Server) queryLock(ctx context.Context, r *fuse.QueryLockRequest) error 
 // releaseOwner releases the POSIX locks of a process that closes a file. The release continues even
 // if the process stops waiting because it was killed.
 func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.LockOwner) error {
-	if !s.owners.flushed(h.inode, owner) {
+	handles := s.owners.flushed(h.inode, owner)
+	if handles == nil {
 		return nil
 	}
 	done, over := make(chan error, 1), s.owners.begin(h.inode)
@@ -315,6 +344,9 @@ func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.Loc
 		err := h.file.ReleaseLocks(context.WithoutCancel(ctx), client.ByteRange, uint64(owner))
 		if err != nil {
 			s.log.Warn("cannot release a file's locks", "inode", h.inode, "error", err)
+		}
+		for _, saved := range handles {
+			s.owners.saved.Remove(saved)
 		}
 		done <- err
 	})
@@ -326,15 +358,21 @@ func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.Loc
 	}
 }
 
-// releaseHandle releases the locks that were held only through a handle that is now closed.
+// releaseHandle releases the locks that were held only through a handle that is now closed. It
+// then removes the handle from the state file, so that a successor would finish the job.
 func (s *Server) releaseHandle(ctx context.Context, id fuse.HandleID, h *fileHandle) {
 	var errs []error
 	if h.flocked.Load() {
 		errs = append(errs, h.file.ReleaseLocks(ctx, client.WholeFile, uint64(id)))
 	}
-	for _, owner := range s.owners.released(h.inode, id) {
+	owners, records := s.owners.released(h.inode, id)
+	for _, owner := range owners {
 		errs = append(errs, h.file.ReleaseLocks(ctx, client.ByteRange, uint64(owner)))
 	}
+	for _, saved := range records {
+		s.owners.saved.Remove(saved)
+	}
+	s.saved.handles.Remove(h.saved)
 	if err := errors.Join(errs...); err != nil {
 		s.log.Warn("cannot release a file's locks", "inode", h.inode, "error", err)
 	}

@@ -89,8 +89,7 @@ func (s *Server) metrics() []Metric {
 	s.mu.Lock()
 	files, inFlight := len(s.files), len(s.running)
 	s.mu.Unlock()
-	uptime := time.Since(s.stats.begun)
-	pending, contact := client.Pending{}, client.Contact{Silence: uptime}
+	pending, contact := client.Pending{}, client.Contact{Silence: time.Since(s.stats.begun)}
 	if s.hasBegun() {
 		contact.Silence = 0
 		if b, ok := s.backend.(monitored); ok {
@@ -102,7 +101,10 @@ func (s *Server) metrics() []Metric {
 	add("requests_in_flight", Gauge, "FUSE requests in progress.", float64(inFlight))
 	add("open_files", Gauge, "Open files.", float64(files))
 	add("open_directories", Gauge, "Open directories.", float64(s.dirs.count()))
-	add("uptime_seconds", Gauge, "Time since the file system was mounted.", uptime.Seconds())
+	add("uptime_seconds", Gauge, "Time since the file system was mounted.", time.Since(s.saved.mountedAt).Seconds())
+	add("restarts_total", Counter, "Planned replacements of the mount's worker, including takeovers.", float64(s.saved.header.Get(headerRestarts)))
+	add("recoveries_total", Counter, "Recoveries after the mount's worker has died.", float64(s.saved.header.Get(headerRecoveries)))
+	add("state_file_bytes", Gauge, "Size of the state file from which the next worker would continue.", float64(s.saved.file.Size()))
 	add("inodes", Gauge, "Inodes that the kernel caches.", float64(s.attrs.Count()))
 	add("max_inodes", Gauge, "Number of cached inodes above which the mount starts evicting them.", float64(s.evictor.Limit))
 	add("pending_bytes", Gauge, "Written bytes that the chunkservers have not acknowledged yet.", float64(pending.Bytes))

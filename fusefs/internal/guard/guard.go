@@ -5,21 +5,21 @@
 // directory's lock, and invalidating pages waits for their reads and writes. These in turn wait for
 // the mount. A mount that was killed in such a wait could never exit, and neither could its
 // programs. So another process, the guard, makes every call that can wait for the mount
-// (docs/design/mount.md). Run is that process, and Notifier is the mount's side.
+// (docs/design/mount.md). Connection is the guard's side, and Notifier is the mount's.
+//
+// Under `dfs mount` the guard is the mount's parent (package mountguard). Any other program that
+// mounts starts it as a child, which calls Run.
 //
 // Goroutines: the guard has one per job. For each guard, a Notifier has one that reads its answers
 // and one that waits for its exit. Notifier.mu and guardConn.mu are never held together.
 package guard
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"os"
 	"os/signal"
-	"sync"
 	"syscall"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -71,28 +71,19 @@ func readAnswer(sock *os.File) (a guardAnswer, err error) {
 	return a, nil
 }
 
-// Run runs a mount's jobs, each in its own thread, until the mount has ended. If jobs are still
-// blocked then, it fails requests in the mount's place, which releases the locks that they wait
-// for.
+// Run is a guard that a mount has started as its child. It runs the mount's jobs until the mount
+// has ended.
 func Run() error {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
 	_ = os.WriteFile("/proc/self/comm", []byte(Name), 0) // else ps shows "exe"
 	sock := os.NewFile(guardSocket, "mount")
-	dev, err := cloneDevice(guardDevice)
+	clone, err := cloneDevice(guardDevice)
 	if writeAnswer(sock, guardAnswer{result: err}); err != nil {
 		return err
 	}
-	var jobs sync.WaitGroup
-	for buf := make([]byte, maxJobSize); ; {
-		n, err := sock.Read(buf)
-		if err != nil {
-			break
-		}
-		id, kind, body := binary.NativeEndian.Uint64(buf), buf[8], bytes.Clone(buf[jobHeaderSize:n])
-		jobs.Go(func() { writeAnswer(sock, guardAnswer{id, doJob(dev, kind, body)}) })
-	}
-	go refuseRequests(dev) // It ends with the process.
-	jobs.Wait()
+	c := &Connection{device: guardDevice, clone: clone}
+	c.RunJobs(sock)
+	<-c.Abort()
 	return nil
 }
 
@@ -125,35 +116,4 @@ func reconfigure(dir string, device uint64) error {
 	}
 	defer unix.Close(config)
 	return unix.FsconfigReconfigure(config)
-}
-
-// cloneDevice replaces a descriptor of /dev/fuse with a clone for the same connection. The kernel
-// can then fail the requests that the mount has read as soon as the mount's own descriptors are
-// closed.
-func cloneDevice(fd uint32) (int, error) {
-	const ioctlClone = 0x8004e500 // FUSE_DEV_IOC_CLONE
-	defer unix.Close(int(fd))
-	clone, err := unix.Open("/dev/fuse", unix.O_RDWR, 0)
-	if err != nil {
-		return -1, err
-	}
-	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(clone), ioctlClone, uintptr(unsafe.Pointer(&fd))); errno != 0 {
-		return -1, errno
-	}
-	return clone, nil
-}
-
-// refuseRequests answers each request as the kernel does for a mount that has no process.
-func refuseRequests(dev int) {
-	request := make([]byte, 2*dfs.MiB) // the kernel requires space for the largest write
-	for {
-		if _, err := unix.Read(dev, request); wire.ReadAgain(err) {
-			continue
-		} else if err != nil {
-			return
-		}
-		answer := binary.NativeEndian.AppendUint32(nil, wire.OutHeaderSize)
-		answer = binary.NativeEndian.AppendUint32(answer, ^uint32(wire.Dead-1)) // negated
-		_, _ = unix.Write(dev, append(answer, request[8:16]...))                // some requests take no reply
-	}
 }

@@ -40,11 +40,11 @@ const (
 // ErrUnavailable means that the guard cannot be started, or keeps exiting.
 var ErrUnavailable = errors.New(Name + " is not running")
 
-// Notifier is the mount's side of the guard. It starts the guard on first use, and
-// replaces one that has died. Its methods are safe for concurrent use, and do not wait for one
-// another. They return dfserr.ErrClosed after close, ErrUnavailable, or the kernel's error.
+// Notifier is the mount's side of the guard. Its methods are safe for concurrent use, and do not
+// wait for one another. They return dfserr.ErrClosed after close, ErrUnavailable, or the kernel's
+// error.
 type Notifier struct {
-	dev   *os.File
+	dev   *os.File // nil if the guard is the parent
 	slots chan struct{}
 	wg    sync.WaitGroup
 
@@ -55,9 +55,18 @@ type Notifier struct {
 	closed  bool       // guarded by mu
 }
 
-// NewNotifier returns a Notifier for the connection dev. It starts no guard yet.
+// NewNotifier returns a Notifier for the connection dev. It starts a guard as a child on first use,
+// and replaces one that has died.
 func NewNotifier(dev *os.File) *Notifier {
 	return &Notifier{dev: dev, slots: make(chan struct{}, maxGuardJobs)}
+}
+
+// NewNotifierOn returns a Notifier that sends its jobs to a running guard, over a socket that it
+// owns from then on.
+func NewNotifierOn(sock *os.File) *Notifier {
+	n := NewNotifier(nil)
+	n.useLocked(sock)
+	return n
 }
 
 // Forget returns once the kernel has invalidated a name.
@@ -140,6 +149,8 @@ func (n *Notifier) connect() (*guardConn, error) {
 		return nil, dfserr.ErrClosed
 	case n.guard != nil && !n.guard.hasEnded():
 		return n.guard, nil
+	case n.dev == nil:
+		return nil, ErrUnavailable
 	case time.Now().Before(n.retryAt):
 		return nil, n.failure
 	}
@@ -149,9 +160,13 @@ func (n *Notifier) connect() (*guardConn, error) {
 		n.failure, n.retryAt = fmt.Errorf("%w: %v", ErrUnavailable, err), time.Now().Add(guardRetryDelay)
 		return nil, n.failure
 	}
+	n.useLocked(sock)
+	return n.guard, nil
+}
+
+func (n *Notifier) useLocked(sock *os.File) {
 	n.guard = &guardConn{sock: sock, ended: make(chan struct{}), waiting: map[uint64]chan<- error{}}
 	n.wg.Go(n.guard.receive)
-	return n.guard, nil
 }
 
 // start starts a guard, and returns the socket to it once it is ready.

@@ -10,6 +10,7 @@ import (
 
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
+	"dfs/internal/statefile"
 )
 
 // ShortValidity is how long the kernel may cache attributes that are under a cache lease. It
@@ -45,6 +46,8 @@ type AttrTracker struct {
 	done   chan struct{}                        // closed when serving has ended
 	shards [attrShards]attrShard
 
+	savedInodes, savedRemoved *statefile.Table // nil without a state file (saved.go)
+
 	epoch time.Time     // origin of instants
 	count atomic.Int64  // inodes that the kernel references
 	added atomic.Uint64 // grows with count, and never decreases
@@ -65,12 +68,21 @@ func (t *AttrTracker) now() instant { return time.Since(t.epoch) }
 
 // trackedInode is the kernel's state for one inode. There may be millions, so it is kept small.
 type trackedInode struct {
-	lookups   uint64     // references that the kernel holds
-	lease     uint64     // the lease under which its attributes were last sent
-	since     instant    // when they were first sent under that lease
-	grantedAt instant    // when they were last sent with validity, unique per grant; 0 after an invalidation
-	usedAt    uint64     // AttrTracker.added at the last lookup
-	removed   *wire.Attr // set for a directory that this mount has removed
+	lookups   uint64      // references that the kernel holds
+	lease     uint64      // the lease under which its attributes were last sent
+	since     instant     // when they were first sent under that lease
+	grantedAt instant     // when they were last sent with validity, unique per grant; 0 after an invalidation
+	usedAt    uint64      // AttrTracker.added at the last lookup
+	removed   *removedDir // set for a directory that this mount has removed
+
+	saved     statefile.Record
+	inherited bool // an earlier process has counted some of the lookups, and may have counted too many
+}
+
+// removedDir is what remains of a removed directory.
+type removedDir struct {
+	attr  wire.Attr
+	saved statefile.Record
 }
 
 // NewAttrTracker returns a tracker that invalidates attributes through notify. It calls refers for
@@ -106,6 +118,9 @@ func (t *AttrTracker) Ref(inode dfs.InodeID) (first bool) {
 	if e.lookups++; e.lookups == 1 && inode != t.root {
 		t.count.Add(1)
 		t.added.Add(1)
+		e.saved = t.savedInodes.Add(uint64(inode), 1)
+	} else {
+		e.saved.Set(0, e.lookups)
 	}
 	e.usedAt = t.added.Load()
 	s.inodes[inode] = e
@@ -126,8 +141,13 @@ func (t *AttrTracker) Unref(inode dfs.InodeID, n uint64) {
 	case last:
 		delete(s.inodes, inode)
 		t.count.Add(-1)
+		if e.removed != nil {
+			t.savedRemoved.Remove(e.removed.saved)
+		}
+		t.savedInodes.Remove(e.saved)
 	case ok && inode != t.root:
 		e.lookups -= n
+		e.saved.Set(0, e.lookups)
 		s.inodes[inode] = e
 	}
 	s.mu.Unlock()
@@ -195,18 +215,22 @@ func (t *AttrTracker) Created(inode dfs.InodeID, lease uint64) {
 	}
 }
 
+// inheritedWaits bounds the milliseconds that Invalidate waits for the FORGET of an inherited
+// inode. It never comes if an earlier process has counted a reply that it did not send.
+const inheritedWaits = 1000
+
 // Invalidate returns once the kernel no longer uses attributes of the inode that it got before the
 // call. Readers must not call it, because the kernel may first need the reply to another request.
 func (t *AttrTracker) Invalidate(inode dfs.InodeID) {
 	s := t.shard(inode)
-	for {
+	for waits := 0; ; waits++ {
 		s.mu.Lock()
 		e := s.inodes[inode]
 		s.mu.Unlock()
 		if e.grantedAt == 0 {
 			return
 		}
-		if err := t.notify(inode); !errors.Is(err, fuse.ErrNotCached) || e.lookups == 0 {
+		if err := t.notify(inode); !errors.Is(err, fuse.ErrNotCached) || e.lookups == 0 || e.inherited && waits >= inheritedWaits {
 			// Any other error means that the mount is gone.
 			s.mu.Lock()
 			if now, ok := s.inodes[inode]; ok && now.grantedAt == e.grantedAt {
@@ -259,9 +283,9 @@ func (t *AttrTracker) MarkRemoved(a wire.Attr) {
 	s := t.shard(a.Inode)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e, ok := s.inodes[a.Inode]; ok {
+	if e, ok := s.inodes[a.Inode]; ok && e.removed == nil {
 		a.Nlink = 0
-		e.removed = &a
+		e.removed = &removedDir{a, t.savedRemoved.Add(uint64(a.Inode), removedValues(&a)...)}
 		s.inodes[a.Inode] = e
 	}
 }
@@ -272,7 +296,7 @@ func (t *AttrTracker) RemovedAttr(inode dfs.InodeID) (a wire.Attr, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e := s.inodes[inode]; e.removed != nil {
-		return *e.removed, true
+		return e.removed.attr, true
 	}
 	return wire.Attr{}, false
 }

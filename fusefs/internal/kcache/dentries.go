@@ -8,6 +8,7 @@ import (
 
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
+	"dfs/internal/statefile"
 )
 
 // Dentries records the location at which the kernel last saw each directory. The record is only a
@@ -21,6 +22,7 @@ type Dentries struct {
 	standIns  map[fuse.NodeID]*standIn // guarded by mu: until the kernel forgets them
 	standInAt map[Location]*standIn    // guarded by mu: those that the next LOOKUP of a rename may get again
 	made      fuse.NodeID              // guarded by mu: number of stand-ins created
+	saved     *statefile.Table         // of the stand-ins; nil without a state file
 }
 
 // standIn is a second node of a directory.
@@ -29,6 +31,7 @@ type standIn struct {
 	dir     dfs.InodeID
 	at      Location // where the kernel got it
 	lookups uint64
+	saved   statefile.Record
 }
 
 // firstStandIn is above the cluster's inode numbers and below those of the virtual directory.
@@ -129,10 +132,12 @@ func (d *Dentries) RefStandIn(p Location, dir dfs.InodeID) fuse.NodeID {
 	in := d.standInAt[p]
 	if in == nil || in.dir != dir {
 		in = &standIn{node: firstStandIn + d.made, dir: dir, at: p}
+		in.saved = d.saved.Add(uint64(in.node), 0, uint64(dir))
 		d.made++
 		d.standIns[in.node], d.standInAt[p] = in, in
 	}
 	in.lookups++
+	in.saved.Set(0, in.lookups)
 	delete(d.hashed, p)
 	return in.node
 }
@@ -148,7 +153,9 @@ func (d *Dentries) UnrefStandIn(node fuse.NodeID, n uint64) bool {
 	if in == nil {
 		return false
 	}
-	if in.lookups -= min(n, in.lookups); in.lookups == 0 {
+	in.lookups -= min(n, in.lookups)
+	if in.saved.Set(0, in.lookups); in.lookups == 0 {
+		d.saved.Remove(in.saved)
 		if delete(d.standIns, node); d.standInAt[in.at] == in {
 			delete(d.standInAt, in.at)
 		}

@@ -152,6 +152,21 @@ func (n *NameTracker) InvalidateAt(p Location) {
 	}
 }
 
+// Expiry returns the time after which the kernel no longer uses any name that was granted before
+// the call.
+func (n *NameTracker) Expiry() time.Time {
+	n.mu.Lock() // A Grant may be under way.
+	defer n.mu.Unlock()
+	if last := n.last.Load(); last != nil {
+		return last.at.Add(NameExpiry)
+	}
+	return time.Time{}
+}
+
+// NameExpiry is how long after its grant the kernel may use a name. It allows for the time until
+// the requesting thread runs again.
+const NameExpiry = dfs.NameValid + minLeaseAge
+
 // suspendThreshold is the shortest suspension that matters: half of the time that the master waits
 // beyond a client's trust period.
 const suspendThreshold = (dfs.CacheWait - dfs.CacheTrust) / 2

@@ -35,6 +35,7 @@ const (
 	initMaxPages   InitFlags = 1 << 22 // Linux 4.20
 	initExt        InitFlags = 1 << 30 // the upper 32 flags follow in a second word
 	InitDirectMmap InitFlags = 1 << 36 // Linux 6.6
+	InitHasResend  InitFlags = 1 << 39 // Linux 6.9
 	InitAllowIDMap InitFlags = 1 << 40 // Linux 6.12
 )
 

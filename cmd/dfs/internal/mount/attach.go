@@ -17,57 +17,75 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/join"
+	"dfs/internal/mountguard"
 	"dfs/internal/rpc"
 )
 
 // ActiveMount is a running mount with its own connection to the cluster.
 type ActiveMount struct {
 	mount   *fusefs.Mount
+	held    atomic.Pointer[fusefs.Mount]  // the same, for requests that arrive before Attach has it
 	dialErr error                         // the error of the first attempt to connect; nil if it succeeded
 	c       atomic.Pointer[client.Client] // nil until connected
 	close   func()                        // stops issuing certificates to local users; set with c
 
+	begun        chan error // receives nil once the mount has its client, or why a Standby worker gives up
 	stopRetrying context.CancelFunc
 	retrying     sync.WaitGroup
 }
 
-// Attach mounts the cluster. When it fails, nothing is left mounted.
+// Attach mounts the cluster. When it fails, nothing is left mounted. In a worker that succeeds
+// another, it takes the running mount over instead.
 func (m *Args) Attach(ctx context.Context, where cli.Target) (*ActiveMount, error) {
-	if show := m.Opts.Show; m.Opts.Mapped && (os.Geteuid() != 0 || m.retryInBackground || show.UID != nil || show.GID != nil || show.Umask != 0) {
-		return nil, &cli.UsageError{Text: "mount: -o idmap requires root, and cannot be combined with bg, uid, gid or umask, because the kernel needs the real owners and permissions"}
-	}
-	if err := m.checkExport(); err != nil {
+	if err := m.check(); err != nil {
 		return nil, err
 	}
-	timeout := MountDialTimeout
-	if m.retryInBackground {
-		timeout = bgDialTimeout
-	}
-	c, root, err := m.connect(ctx, where, timeout)
-	if err != nil && !(m.retryInBackground && dfserr.ClassOf(err) == dfserr.Backoff) {
-		return nil, err
+	var c *client.Client
+	var root dfs.InodeID
+	var err error
+	switch role := m.role(); {
+	case role == mountguard.Recovery: // Programs are waiting, so the kernel comes first.
+	case role == mountguard.First && m.retryInBackground:
+		if c, root, err = m.connect(ctx, where, bgDialTimeout); err != nil && dfserr.ClassOf(err) != dfserr.Backoff {
+			return nil, err
+		}
+	default:
+		if c, root, err = m.connect(ctx, where, MountDialTimeout); err != nil {
+			return nil, err
+		}
 	}
 	m.Opts.ReadOnly = m.Opts.ReadOnly || c != nil && c.ReadOnly() // otherwise the master would refuse each change
-	a := &ActiveMount{dialErr: err, close: func() {}}
-	m.Opts.Source, m.Opts.Status = MountSource(where.Masters, m.Subdir), a.status
+	a := &ActiveMount{dialErr: err, close: func() {}, begun: make(chan error, 1)}
+	m.Opts.Source, m.Opts.Status = MountSource(where.Masters, m.Subdir), func() []byte { return a.status(m) }
 	if a.mount, err = fusefs.Hold(ctx, m.Dir, m.Opts); err != nil {
 		if c != nil {
 			err = errors.Join(err, c.Close())
 		}
 		return nil, err
 	}
-	if c != nil {
-		m.begin(ctx, a, c, root, where)
-	}
+	a.held.Store(a.mount)
 	ctx, a.stopRetrying = context.WithCancel(context.WithoutCancel(ctx))
-	if c == nil {
-		a.retrying.Go(func() {
-			if c, root := m.retryConnect(ctx, where, a); c != nil {
-				m.begin(ctx, a, c, root, where)
-			}
-		})
+	if c != nil && m.role() == mountguard.First {
+		m.begin(ctx, a, c, root, where)
+		return a, nil
 	}
+	a.retrying.Go(func() {
+		if c == nil {
+			c, root = m.retryConnect(ctx, where, a)
+		}
+		if c != nil {
+			m.begin(ctx, a, c, root, where)
+		}
+	})
 	return a, nil
+}
+
+// role returns the role of this process. One without a guard is like a first worker.
+func (m *Args) role() mountguard.Role {
+	if m.Opts.Worker == nil {
+		return mountguard.First
+	}
+	return m.Opts.Worker.Role
 }
 
 // connect dials the cluster and resolves the directory to mount.
@@ -88,6 +106,11 @@ func (m *Args) connect(ctx context.Context, where cli.Target, timeout time.Durat
 		err := fmt.Errorf("export: file handles do not work with a limited login (%w by inode number); log in with a token that was created with --root and no other limits", dfserr.ErrNoAccess)
 		return nil, 0, errors.Join(err, c.Close())
 	}
+	if root, err := savedRoot(m.Opts.Worker, c); err != nil {
+		return nil, 0, errors.Join(err, c.Close())
+	} else if root != 0 { // The directory may have been renamed since.
+		return c, root, nil
+	}
 	if m.Subdir == "" {
 		return c, dfs.RootInode, nil
 	}
@@ -101,12 +124,25 @@ func (m *Args) connect(ctx context.Context, where cli.Target, timeout time.Durat
 	return c, info.Attr.Inode, nil
 }
 
-// retryConnect retries until it connects, or returns a nil client when ctx ends. Meanwhile programs
-// that use the mount block. They get an error instead while a master denies this machine access, as
-// another cluster at the same address does.
-func (m *Args) retryConnect(ctx context.Context, where cli.Target, a *ActiveMount) (*client.Client, dfs.InodeID) {
-	pause, why := rpc.Backoff{First: time.Second, Last: 10 * time.Second}, a.dialErr
-	for told := error(nil); ctx.Err() == nil; {
+// retryConnect retries until it connects, or returns a nil client when ctx ends.
+func (m *Args) retryConnect(ctx context.Context, where cli.Target, a *ActiveMount) (c *client.Client, root dfs.InodeID) {
+	m.retry(ctx, a, a.dialErr, func() (err error) {
+		c, root, err = m.connect(ctx, where, MountDialTimeout)
+		return err
+	})
+	return c, root
+}
+
+// retry repeats a step until it succeeds or ctx ends, and reports whether it has succeeded. why is
+// the error of an earlier attempt, or nil. Meanwhile programs that use the mount block. They get an
+// error instead while a master denies this machine access, as another cluster at the same address
+// does.
+func (m *Args) retry(ctx context.Context, a *ActiveMount, why error, step func() error) bool {
+	if why == nil {
+		why = step()
+	}
+	pause := rpc.Backoff{First: time.Second, Last: 10 * time.Second}
+	for told := error(nil); why != nil && ctx.Err() == nil; why = step() {
 		if kind := dfserr.Sentinel(why); told == nil || kind != told {
 			told = kind
 			if errors.Is(why, dfserr.ErrNoAccess) {
@@ -120,19 +156,27 @@ func (m *Args) retryConnect(ctx context.Context, where cli.Target, a *ActiveMoun
 		if pause.Wait(ctx) != nil {
 			break
 		}
-		c, root, err := m.connect(ctx, where, MountDialTimeout)
-		if err == nil {
-			return c, root
-		}
-		why = err
 	}
-	return nil, 0
+	return why == nil
 }
 
-// begin starts serving the mount with a connected client.
+// begin starts serving the mount with a connected client, and reports the result on a.begun.
 func (m *Args) begin(ctx context.Context, a *ActiveMount, c *client.Client, root dfs.InodeID, where cli.Target) {
 	a.c.Store(c)
-	a.mount.Begin(ctx, fusefs.SDK(c), root)
+	resume := func() error { return a.mount.Resume(ctx, c, root) }
+	saveRoot(m.Opts.Worker, c, root)
+	switch {
+	case m.Opts.Worker == nil:
+		a.mount.Begin(ctx, fusefs.SDK(c), root)
+	case m.role() == mountguard.Standby:
+		if err := resume(); err != nil {
+			a.begun <- err
+			return
+		}
+	case !m.retry(ctx, a, nil, resume):
+		return
+	}
+	a.begun <- nil
 	if os.Geteuid() != 0 {
 		return
 	}

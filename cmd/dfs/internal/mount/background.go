@@ -75,18 +75,13 @@ func (m *Args) serveDaemon(ctx context.Context, env *cli.Env) error {
 	}
 	tell := os.NewFile(uintptr(fd), "ready")
 	syscall.CloseOnExec(fd)
-	logTo := systemLog()
-	if m.logFile != "" {
-		f, err := os.OpenFile(m.logFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
-		if err != nil {
-			fmt.Fprint(tell, cli.Sentence(err))
-			return err
-		}
-		defer f.Close()
-		logTo = f
+	logTo, err := backgroundLog(m.logFile)
+	if err != nil {
+		fmt.Fprint(tell, cli.Sentence(err))
+		return err
 	}
 	serving := false
-	err = m.serve(ctx, env, logTo, func(notice string) {
+	err = m.guard(ctx, env, logTo, func(notice string) {
 		serving = true
 		fmt.Fprint(tell, readyText, notice)
 		tell.Close() // the report is complete
@@ -95,6 +90,14 @@ func (m *Args) serveDaemon(ctx context.Context, env *cli.Env) error {
 		fmt.Fprint(tell, cli.Sentence(err))
 	}
 	return err
+}
+
+// backgroundLog opens the log of a background mount, for the rest of the process's life.
+func backgroundLog(file string) (io.Writer, error) {
+	if file == "" {
+		return systemLog(), nil
+	}
+	return os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 }
 
 // systemLog returns syslog, where a background mount logs if it has no log file: after umount(8)

@@ -8,10 +8,11 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/fusefs"
+	"dfs/internal/mountguard"
 )
 
-// AsMountHelper checks whether the binary was started as mount(8)'s helper for fstab or as a
-// mount's guard, and if so runs that program.
+// AsMountHelper checks whether the binary was started as mount(8)'s helper for fstab, or as a
+// mount's worker or guard, and if so runs that program.
 //
 // interruptible installs the signal handlers, which only a mount that runs in this process needs.
 func AsMountHelper(env *cli.Env, args []string, interruptible func(context.Context) (context.Context, func())) (code int, ok bool) {
@@ -21,6 +22,19 @@ func AsMountHelper(env *cli.Env, args []string, interruptible func(context.Conte
 			return cli.ExitFailed, true
 		}
 		return cli.ExitDone, true
+	}
+	if mountguard.IsWorker() {
+		ctx, stop := interruptible(context.Background())
+		defer stop()
+		served := false
+		err := mountguard.RunWorker(ctx, func(ctx context.Context, w *mountguard.Worker) error {
+			served = true
+			return plainError(work(ctx, env, w))
+		})
+		if err != nil && served { // the guard reports it
+			return cli.ExitFailed, true
+		}
+		return fail(err)
 	}
 	switch filepath.Base(args[0]) {
 	case fusefs.GuardName:

@@ -1,8 +1,11 @@
 package mount
 
 import (
+	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -13,8 +16,7 @@ import (
 // mountPrefix begins the names of a mount's metrics.
 const mountPrefix = "dfs_fuse_"
 
-// mountMetrics exports a mount's metrics for -o http_listen. The port is opened before mounting, so
-// that nothing gets mounted if it is taken.
+// mountMetrics exports a mount's metrics for -o http_listen.
 type mountMetrics struct {
 	mount atomic.Pointer[fusefs.Mount] // nil: not mounted yet
 }
@@ -41,4 +43,59 @@ func (w *mountMetrics) CollectMetrics(to daemon.MetricSink) error {
 		}
 	}
 	return mount.Health()
+}
+
+// metricsEndpoint is a worker's endpoint for -o http_listen.
+type metricsEndpoint struct {
+	args    *Args
+	watched mountMetrics
+
+	cancel   context.CancelFunc // ends keepStarting; may be nil
+	starting sync.WaitGroup
+	close    func() // nil until the endpoint serves
+}
+
+func (e *metricsEndpoint) start(ctx context.Context) error {
+	m := e.args
+	if m.HTTPListen == "" {
+		return nil
+	}
+	address, stop, err := daemon.MetricsEndpoint(m.HTTPListen, mountPrefix, m.version, &e.watched).Start(ctx, m.Opts.Logger)
+	if err == nil {
+		e.close = stop
+		m.Opts.Logger.Info("serving HTTP", "for", "http_listen", "address", address)
+	}
+	return err
+}
+
+// listenRetry is the time between a successor's attempts to open its port.
+const listenRetry = 5 * time.Second
+
+// keepStarting is start for a successor, whose programs must not suffer if the port is taken.
+func (e *metricsEndpoint) keepStarting(ctx context.Context) {
+	err := e.start(ctx)
+	if err == nil {
+		return
+	}
+	e.args.Opts.Logger.Warn("cannot serve metrics; the mount keeps trying", "error", err)
+	ctx, e.cancel = context.WithCancel(ctx)
+	e.starting.Go(func() {
+		for err != nil {
+			select {
+			case <-time.After(listenRetry):
+				err = e.start(ctx)
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+}
+
+func (e *metricsEndpoint) stop() {
+	if e.cancel != nil {
+		e.cancel()
+	}
+	if e.starting.Wait(); e.close != nil {
+		e.close()
+	}
 }

@@ -62,6 +62,11 @@ type Args struct {
 	HTTPListen        string
 	logLevel          string
 	logFile           string
+
+	options  []string // the arguments of SetOptions, for workers
+	takeOver bool     // --take-over
+	version  string   // of this program, in a worker
+	sourced  bool     // the command line has a source
 }
 
 // NewArgs returns the defaults of a mount.
@@ -84,6 +89,7 @@ var errUnknownOption = errors.New("unknown option")
 
 // SetOptions reads the value of one -o.
 func (m *Args) SetOptions(list string) error {
+	m.options = append(m.options, list)
 	for o := range strings.SplitSeq(list, ",") {
 		name, value, hasValue := strings.Cut(o, "=")
 		if err := m.setOption(name, value, hasValue); err != nil && !(m.sloppy && errors.Is(err, errUnknownOption)) {
@@ -194,9 +200,11 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 	return err
 }
 
-// checkExport refuses the options that break a promise of NFS.
-func (m *Args) checkExport() error {
-	switch {
+// check refuses options that do not go together. Those with export would break a promise of NFS.
+func (m *Args) check() error {
+	switch show := m.Opts.Show; {
+	case m.Opts.Mapped && (os.Geteuid() != 0 || m.retryInBackground || show.UID != nil || show.GID != nil || show.Umask != 0):
+		return &cli.UsageError{Text: "mount: -o idmap requires root, and cannot be combined with bg, uid, gid or umask, because the kernel needs the real owners and permissions"}
 	case !m.Opts.Export:
 	case m.Opts.AsyncClose:
 		return &cli.UsageError{Text: "mount: -o export cannot be combined with close=async, because NFS clients do not repeat what the server has acknowledged; remove close=async"}

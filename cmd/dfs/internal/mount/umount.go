@@ -2,7 +2,6 @@ package mount
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"time"
 
@@ -49,32 +48,6 @@ If a mount with close=async has lost closed files, the command unmounts it, prin
 	return c
 }
 
-// mountStatus is the status that a mount reports through fusefs.Status. Mounts and commands of
-// different releases exchange it, so fields may only be added.
-type mountStatus struct {
-	Pending string `json:"pending"` // write-back that the cluster does not have yet; empty if none
-	Lost    int    `json:"lost"`    // the number of directories in which write-back changes were lost
-
-	LostFiles int `json:"lost_files,omitempty"` // the number of closed files that were lost, with close=async
-}
-
-// status implements fusefs.Options.Status.
-func (a *ActiveMount) status() []byte {
-	var s mountStatus
-	if c := a.c.Load(); c != nil {
-		p := c.Inodes().Pending()
-		s.Lost, s.LostFiles = p.Lost, p.LostFiles
-		if !p.None() {
-			s.Pending = p.String()
-		}
-	}
-	b, err := json.Marshal(s)
-	if err != nil {
-		return nil
-	}
-	return b
-}
-
 const (
 	pendingPollInterval   = 20 * time.Millisecond // between two status queries
 	pendingReportDelay    = time.Second           // before the first message about the wait
@@ -85,26 +58,12 @@ const (
 // returns its last status. It returns at once if the status query fails. Such a mount is dead, is
 // not a dfs mount, or is of an earlier release, which waits before it rejects the query.
 func awaitWriteBack(ctx context.Context, env *cli.Env, dir string) (last mountStatus, _ error) {
-	type answer struct {
-		mountStatus
-		err error
-	}
-	ask := func() (a answer, err error) {
-		got := make(chan answer, 1)
-		go func() { // a mount of an earlier release may block on a master
-			var a answer
-			b, err := fusefs.Status(dir)
-			if a.err = err; err == nil {
-				a.err = json.Unmarshal(b, &a.mountStatus)
-			}
-			got <- a
-		}()
-		select {
-		case a = <-got:
-			return a, nil
-		case <-ctx.Done():
-			return a, fmt.Errorf("%w; %s is still mounted", context.Cause(ctx), dir)
+	ask := func() (statusAnswer, error) {
+		a, err := askStatus(ctx, dir)
+		if err != nil {
+			err = fmt.Errorf("%w; %s is still mounted", err, dir)
 		}
+		return a, err
 	}
 	first, err := ask()
 	if err != nil || first.err != nil {

@@ -1,0 +1,109 @@
+package mount
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/fusefs"
+	"dfs/internal/mountguard"
+	"dfs/internal/wording"
+)
+
+// runningMount is what --status and --restart print with --json.
+type runningMount struct {
+	Dir       string `json:"dir"`
+	Version   string `json:"version"`
+	GuardPID  int    `json:"guard_pid"`
+	WorkerPID int    `json:"worker_pid"`
+}
+
+// manage runs --restart and --status, which concern a running mount.
+func manage(cmd *cobra.Command, env *cli.Env, args []string, restart, status, asJSON bool) error {
+	others := false
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		others = others || f.Changed && f.Name != "restart" && f.Name != "status" && f.Name != "json"
+	})
+	switch {
+	case restart == status:
+		return &cli.UsageError{Text: "mount: give either --restart or --status; --json needs one of them"}
+	case others || len(args) != 1:
+		return &cli.UsageError{Text: "mount: --restart and --status take only the mount point; to change options under running programs, use --take-over"}
+	}
+	dir, err := filepath.Abs(args[0])
+	if err != nil {
+		return err
+	}
+	s, err := guardedMount(cmd.Context(), dir)
+	if err != nil {
+		return err
+	}
+	shown := runningMount{Dir: dir, Version: s.Version, GuardPID: s.Guard.PID, WorkerPID: s.PID}
+	verb := "is served by"
+	if restart {
+		next, err := mountguard.Restart(cmd.Context(), s.Guard, env.RunDir)
+		if err != nil {
+			return fmt.Errorf("cannot restart %s: %w", wording.Quote(dir), err)
+		}
+		shown.Version, shown.WorkerPID, verb = next.Version, next.PID, "has restarted with "+wording.Quote(next.Binary)+","
+	} else if s.Trouble != "" {
+		return fmt.Errorf("%s: %s", wording.Quote(dir), s.Trouble)
+	}
+	if asJSON {
+		cli.EncodeJSON(env.Out, shown, "  ")
+		return nil
+	}
+	_, err = fmt.Fprintf(env.Out, "%s %s dfs %s (worker %d, guard %d)\n", wording.Quote(dir), verb, shown.Version, shown.WorkerPID, shown.GuardPID)
+	return err
+}
+
+// statusTimeout bounds the wait for a mount's status. A mount withholds it for some seconds during
+// a restart.
+const statusTimeout = 15 * time.Second
+
+// errNoMount means that a directory has no mount, or a dead one.
+var errNoMount = errors.New("mount it with 'dfs mount'")
+
+// guardedMount returns the status of the mount on dir, or says why it has no guard to talk to.
+func guardedMount(ctx context.Context, dir string) (mountStatus, error) {
+	name := wording.Quote(dir)
+	ctx, cancel := context.WithTimeoutCause(ctx, statusTimeout,
+		fmt.Errorf("the mount on %s does not respond; if its worker is stuck, kill the process %s, and its guard starts another", name, mountguard.WorkerName))
+	defer cancel()
+	a, err := askStatus(ctx, dir+"/") // The slash follows a symbolic link.
+	_, fstype, mounted := fusefs.MountedOn(dir)
+	switch {
+	case err != nil:
+		return a.mountStatus, err
+	case a.err == nil && a.Guard.Socket != "":
+		return a.mountStatus, nil
+	case fusefs.IsDead(a.err):
+		return a.mountStatus, fmt.Errorf("the mount on %s has ended (its log says why); %w", name, errNoMount)
+	case errors.Is(a.err, fs.ErrPermission):
+		return a.mountStatus, fmt.Errorf("%s: permission denied; run the command as the user who has mounted it", name)
+	case a.err == nil || mounted && fstype == "fuse.dfs":
+		return a.mountStatus, fmt.Errorf("the mount on %s has no guard: it is of release 0.4.0 or earlier, part of 'dfs mini', or a bind mount of a subdirectory; "+
+			"name the original mount point, or unmount and mount again once", name)
+	}
+	return a.mountStatus, fmt.Errorf("%s is not the mount point of a dfs mount; %w", name, errNoMount)
+}
+
+// findPredecessor returns the status of the mount that --take-over takes over. It returns nil if
+// the command should mount instead.
+func (m *Args) findPredecessor(ctx context.Context, dir string) (*mountStatus, error) {
+	if !m.takeOver {
+		return nil, nil
+	}
+	s, err := guardedMount(ctx, dir)
+	if errors.Is(err, errNoMount) && m.sourced {
+		return nil, nil
+	}
+	return &s, err
+}

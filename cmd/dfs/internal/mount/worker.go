@@ -1,0 +1,133 @@
+package mount
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/zeebo/xxh3"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/daemon"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/mountguard"
+	"dfs/internal/statefile"
+)
+
+// work is the process that serves a mount under a guard. It returns after an external unmount, or
+// unmounts and returns when ctx ends.
+func work(ctx context.Context, env *cli.Env, w *mountguard.Worker) (err error) {
+	daemon.TuneMountRuntime(ctx, env)
+	s, m, err := decodeSettings(w.Settings)
+	if err != nil {
+		return err
+	}
+	logTo := env.Err
+	if m.Background {
+		if logTo, err = backgroundLog(m.logFile); err != nil && w.Role == mountguard.Recovery {
+			logTo = env.Err
+		} else if err != nil {
+			return err
+		}
+	}
+	if m.Opts.Logger, err = m.logger(logTo); err != nil {
+		return err
+	}
+	m.Opts.Worker, m.version = w, env.Version
+	endpoint := &metricsEndpoint{args: m}
+	defer endpoint.stop()
+	if w.Role == mountguard.First { // before mounting, so that nothing gets mounted if the port is taken
+		if err := endpoint.start(ctx); err != nil {
+			return err
+		}
+	}
+	a, err := m.Attach(ctx, cli.Target{Masters: s.Masters, Source: s.Source, RunDir: env.RunDir})
+	if err != nil {
+		return err
+	}
+	endpoint.watched.mount.Store(a.mount)
+	if w.Role == mountguard.Recovery { // It may wait for the masters for long, which the metrics should show.
+		endpoint.keepStarting(ctx)
+	}
+	serving, err := a.awaitBegin(ctx, w)
+	if err != nil {
+		return err // The mount goes on with another worker.
+	}
+	if serving {
+		if w.Role == mountguard.Standby {
+			endpoint.keepStarting(ctx)
+		}
+		notice := ""
+		if a.dialErr != nil {
+			notice = fmt.Sprintf("%v; programs that use %s will block until the cluster is reachable\n", a.dialErr, m.Dir)
+		}
+		w.Serving(env.Version, notice)
+		select {
+		case <-a.mount.Done():
+		case <-ctx.Done():
+		}
+	}
+	if errors.Is(context.Cause(ctx), mountguard.ErrOrphaned) {
+		m.Opts.Logger.Error("the mount's guard process has died, so the mount ends once it has sent its changes; mount it again", "dir", m.Dir)
+	}
+	return a.Detach(context.WithoutCancel(ctx))
+}
+
+// awaitBegin waits until a successor has taken its mount over. serving is false if the mount is
+// ending instead. After an error the worker must exit without touching the mount.
+func (a *ActiveMount) awaitBegin(ctx context.Context, w *mountguard.Worker) (serving bool, err error) {
+	if w.Role == mountguard.First {
+		return true, nil
+	}
+	select {
+	case err := <-a.begun:
+		return err == nil, err
+	case <-a.mount.Done():
+	case <-ctx.Done():
+		if w.Role == mountguard.Standby {
+			return false, context.Cause(ctx)
+		}
+	}
+	return false, nil
+}
+
+// plainError returns an error whose text is the one for the user.
+func plainError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return errors.New(cli.Sentence(err))
+}
+
+// The record of the state file that says what is mounted (docs/format/mount-state.md). Its key is
+// the root's inode, and its values are the cluster's id and a hash of the member's name.
+func originTable(w *mountguard.Worker) *statefile.Table {
+	if w == nil {
+		return nil
+	}
+	return w.State.Table(statefile.Kind{Number: 32, Values: 2})
+}
+
+// savedRoot returns the directory that earlier workers have served, or 0. It fails if they had
+// another cluster or login than c, whose inodes and permits would mean something else.
+func savedRoot(w *mountguard.Worker, c *client.Client) (dfs.InodeID, error) {
+	for _, r := range originTable(w).Records() {
+		switch cluster := dfs.ClusterID(r.Get(0)); {
+		case cluster != c.ClusterID():
+			return 0, dfserr.Errorf(dfserr.ErrNoAccess, "the masters belong to cluster %s, but the mount is of cluster %s", c.ClusterID(), cluster)
+		case r.Get(1) != xxh3.HashString(c.Member()):
+			return 0, dfserr.Errorf(dfserr.ErrNoAccess, "the mount was made with another login than %q; use that login, or unmount and mount again", c.Member())
+		}
+		return dfs.InodeID(r.Key()), nil
+	}
+	return 0, nil
+}
+
+// saveRoot writes the record that savedRoot reads, unless it exists.
+func saveRoot(w *mountguard.Worker, c *client.Client, root dfs.InodeID) {
+	if t := originTable(w); len(t.Records()) == 0 {
+		t.Add(uint64(root), uint64(c.ClusterID()), xxh3.HashString(c.Member()))
+	}
+}

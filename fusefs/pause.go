@@ -1,0 +1,192 @@
+package fusefs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"bazil.org/fuse"
+	"golang.org/x/sync/errgroup"
+
+	"dfs/internal/mountguard"
+)
+
+// A planned restart is a kill at a quiet moment. This file finds that moment: the mount reads no
+// requests, no change is running, the cluster has everything, and the kernel caches nothing that
+// another client's change would have to invalidate. The successor then does what it would do after
+// a crash, and finds that nothing is lost.
+
+const (
+	// firstHold is how long the mount first holds requests back while it waits for the running
+	// ones. One of those may need a request that is still unread, so the mount then serves again
+	// for a moment. Each further attempt lasts twice as long, up to maxHold.
+	firstHold = time.Second
+	maxHold   = 4 * time.Second
+	// holdGap is that moment.
+	holdGap = 200 * time.Millisecond
+	// recordsAtOnce bounds the files whose times are recorded concurrently.
+	recordsAtOnce = 16
+)
+
+// beginRead read-locks lockOwners.reading, once the mount may read a request.
+func (s *Server) beginRead() {
+	for {
+		s.owners.reading.RLock()
+		held := s.held.Load()
+		if held == nil {
+			return
+		}
+		s.owners.reading.RUnlock()
+		<-*held
+	}
+}
+
+// awaitedByRestart reports whether a request must have ended before a planned restart. The
+// successor repeats the others, which may wait for a long time.
+func (s *Server) awaitedByRestart(r fuse.Request) bool {
+	switch r := r.(type) {
+	case *fuse.LockWaitRequest:
+		return !s.saved.resends
+	case *fuse.ReadRequest:
+		return r.Dir || !s.saved.resends
+	}
+	return true
+}
+
+// pause implements mountguard.PauseFunc.
+func (s *Server) pause(ctx context.Context) (resume func(), err error) {
+	if !s.hasBegun() {
+		return nil, errors.New("the mount has not connected to its cluster yet; try again when it has")
+	}
+	b, ok := s.backend.(*sdk)
+	if !ok || s.saved.file.Incomplete() {
+		return nil, errors.New("the mount's state file is incomplete; unmount and mount again")
+	}
+	s.pausing.Store(true)
+	defer func() {
+		if err != nil {
+			s.pausing.Store(false)
+		}
+	}()
+	s.attrs.ForgetAll()
+	namesExpire := s.names.Expiry()
+	for hold := firstHold; ; hold = min(2*hold, maxHold) {
+		// Most of the work happens here, while programs still run.
+		if err := b.prepareHandover(ctx); err != nil {
+			return nil, s.explainPause(ctx, err)
+		}
+		if err := sleep(ctx, time.Until(namesExpire)); err != nil {
+			return nil, s.explainPause(ctx, err)
+		}
+		release := s.holdRequests()
+		if err = s.quiesce(ctx, b, hold); err == nil {
+			return func() {
+				s.saved.header.Set(headerPhase, phaseServing)
+				s.pausing.Store(false)
+				release()
+			}, nil
+		}
+		release()
+		if !errors.Is(err, context.DeadlineExceeded) || sleep(ctx, holdGap) != nil {
+			return nil, s.explainPause(ctx, err)
+		}
+	}
+}
+
+// holdRequests stops the readers until release is called. Each request that they have read is
+// counted or answered when it returns.
+func (s *Server) holdRequests() (release func()) {
+	held := make(chan struct{})
+	s.owners.reading.Lock()
+	defer s.owners.reading.Unlock()
+	s.held.Store(&held)
+	return func() {
+		s.held.Store(nil)
+		close(held)
+	}
+}
+
+// quiesce waits for the running requests and their write-back, and then marks the state file.
+func (s *Server) quiesce(ctx context.Context, b *sdk, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for s.unfinished.Load() > 0 || s.owners.releasing() {
+		if err := sleep(ctx, time.Millisecond); err != nil {
+			return err
+		}
+	}
+	// The client may invalidate attributes, which waits for an unread FORGET regardless of ctx.
+	flushed := make(chan error, 1)
+	go func() { flushed <- b.prepareHandover(ctx) }()
+	select {
+	case err := <-flushed:
+		if err != nil && ctx.Err() != nil {
+			return ctx.Err()
+		} else if err != nil {
+			return err
+		}
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if s.saved.cursors.SetBytes(s.dirs.save()); s.saved.file.Incomplete() {
+		return errors.New("the mount's state file cannot grow; unmount and mount again")
+	}
+	s.saved.header.Set(headerPhase, phasePaused)
+	return nil
+}
+
+// explainPause says what has kept the mount from pausing in time.
+func (s *Server) explainPause(ctx context.Context, err error) error {
+	if ctx.Err() == nil {
+		return err
+	}
+	b, _ := s.backend.(*sdk)
+	within := fmt.Sprintf("within %v", mountguard.PauseTimeout)
+	s.mu.Lock()
+	waiting := slices.ContainsFunc(slices.Collect(maps.Values(s.running)), func(op running) bool { return waitsIndefinitely(op.request) })
+	s.mu.Unlock()
+	switch pending := b.Pending(); {
+	case b.Away():
+		return fmt.Errorf("no master has responded %s; try again when 'dfs health' passes", within)
+	case !pending.None():
+		return fmt.Errorf("the cluster has not received %s %s; check the chunkservers with 'dfs health', and try again", pending, within)
+	case waiting && !s.saved.resends:
+		return errors.New("a program is waiting for a lock or reading .dfs/accesslog, which only Linux 6.9 or later can carry over; try again when it has finished")
+	}
+	return fmt.Errorf("the mount's requests and writes have not finished %s; check the cluster with 'dfs health', and try again", within)
+}
+
+// sleep waits for d, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// prepareHandover makes everything durable that the mount has acknowledged, including the
+// modification times that only it knows.
+func (s *sdk) prepareHandover(ctx context.Context) error {
+	s.mu.Lock()
+	inodes := slices.Collect(maps.Keys(s.open))
+	s.mu.Unlock()
+	var g errgroup.Group
+	g.SetLimit(recordsAtOnce)
+	for _, inode := range inodes {
+		if s.unrecorded(inode) != nil {
+			g.Go(func() error {
+				s.record(ctx, inode)
+				return ctx.Err()
+			})
+		}
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	return s.PrepareHandover(ctx)
+}

@@ -1,0 +1,205 @@
+package fusefs
+
+import (
+	"context"
+	"sync"
+	"syscall"
+	"time"
+
+	"bazil.org/fuse"
+
+	"dfs/client"
+	"dfs/fusefs/internal/wire"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/mountguard"
+	"dfs/internal/statefile"
+)
+
+// This file keeps the mount's own tables in the state file (docs/format/mount-state.md). Package
+// kcache and the client keep the others. The mount writes a record before it replies, so that its
+// process may die at any moment.
+
+// The values of the header record.
+const (
+	headerMinor = iota // of wire.Negotiated
+	headerFlags
+	headerDevice
+	headerMountedAt // nanoseconds since the epoch
+	headerPhase
+	headerRestarts
+	headerRecoveries
+	headerValues
+)
+
+// The values of headerPhase.
+const (
+	phaseServing = iota
+	phasePaused  // the last process has finished its changes, and saved its cursors
+	phaseEnded   // it has begun to close the open files for good
+)
+
+// The values of a handle's record, whose key is the handle.
+const (
+	handleInode = iota
+	handleFlags // of open(2)
+	handleFlocked
+	handleValues
+)
+
+// savedState is the mount's view of the state file. Without a guard, its tables are nil and ignore
+// all changes.
+type savedState struct {
+	worker    *mountguard.Worker
+	file      *statefile.File
+	mountedAt time.Time
+	resends   bool // the kernel can send unanswered requests again
+
+	header   statefile.Record
+	handles  *statefile.Table
+	owners   *statefile.Table // key: the handle; values: the lock owner and the inode
+	requests *statefile.Table // key: a request that has begun; value: the processes that it has outlived
+	cursors  *statefile.Table // dirTable.save, valid in phasePaused
+
+	inherited bool          // an earlier process has served the mount
+	orderly   bool          // that process was paused when it ended
+	since     time.Time     // it had ended by then
+	inodes    []dfs.InodeID // that the kernel references; used once
+
+	mu    sync.Mutex
+	begun map[fuse.RequestID]statefile.Record // guarded by mu: the requests that earlier processes have left
+}
+
+// openSavedState returns the view of a worker's state file. w may be nil.
+func openSavedState(w *mountguard.Worker) *savedState {
+	v := &savedState{worker: w, mountedAt: time.Now(), since: time.Now(), begun: map[fuse.RequestID]statefile.Record{}}
+	if w != nil {
+		v.file = w.State
+	}
+	v.header = v.file.Table(statefile.Kind{Number: 1, Values: headerValues}).Single()
+	v.handles = v.file.Table(statefile.Kind{Number: 5, Values: handleValues})
+	v.owners = v.file.Table(statefile.Kind{Number: 6, Values: 2})
+	v.requests = v.file.Table(statefile.Kind{Number: 7, Values: 1})
+	v.cursors = v.file.Table(statefile.Kind{Number: 8, Values: 510})
+	for _, r := range v.requests.Records() {
+		v.begun[fuse.RequestID(r.Key())] = r
+	}
+	return v
+}
+
+// newSavedState describes a new connection in the state file, and hands both to the guard.
+func newSavedState(w *mountguard.Worker, c connection) *savedState {
+	v := openSavedState(w)
+	v.resends = c.Flags&wire.InitHasResend != 0
+	v.header.Set(headerMinor, uint64(c.Minor))
+	v.header.Set(headerFlags, uint64(c.Flags))
+	v.header.Set(headerDevice, c.device)
+	v.header.Set(headerMountedAt, uint64(v.mountedAt.UnixNano()))
+	if w != nil {
+		w.Mounted(c.fd)
+	}
+	return v
+}
+
+// ending tells the guard not to replace this process.
+func (v *savedState) ending() {
+	if v.worker != nil {
+		v.worker.Ending()
+	}
+}
+
+// end records that no process can continue from the state file.
+func (v *savedState) end() {
+	v.ending()
+	v.header.Set(headerPhase, phaseEnded)
+}
+
+// orphaned reports whether the guard has died.
+func (v *savedState) orphaned() bool {
+	if v.worker == nil {
+		return false
+	}
+	select {
+	case <-v.worker.Orphaned():
+		return true
+	default:
+		return false
+	}
+}
+
+// saveHandle is newHandle for a file that has just been opened.
+func (s *Server) saveHandle(id fuse.HandleID, f File, a *Attr, flags uint32, opener client.Caller) *fileHandle {
+	h := s.newHandle(f, a, flags)
+	if f, ok := f.(*sdkFile); ok && s.saved.file != nil {
+		f.f.LowLevel().Save(uint64(id), opener)
+		h.saved = s.saved.handles.Add(uint64(id), uint64(a.Inode), uint64(flags))
+	}
+	return h
+}
+
+// maxOutlived is how many processes may die while they work on one request. The request then fails,
+// because it may be what kills them.
+const maxOutlived = 3
+
+// admit decides whether a request may run, and records that it has begun. The caller removes the
+// record after the reply.
+//
+// The kernel resends all that a dead process has left unanswered. A change that this process had
+// begun may have taken effect, so it fails instead of being made twice. Other requests run again.
+func (s *Server) admit(ctx context.Context, r fuse.Request) (statefile.Record, error) {
+	v, id := s.saved, r.Hdr().ID
+	if id&wire.Resent == 0 {
+		if changes(r) {
+			return v.requests.Add(uint64(id)), nil
+		}
+		return statefile.Record{}, nil
+	}
+	id &^= wire.Resent
+	s.closeFile(ctx, fuse.HandleID(id)) // the kernel has not heard of what the request may have opened
+	v.mu.Lock()
+	started, again := v.begun[id]
+	delete(v.begun, id)
+	v.mu.Unlock()
+	switch {
+	case !again:
+		return v.requests.Add(uint64(id)), nil
+	case changes(r):
+		if w, ok := r.(*fuse.WriteRequest); ok {
+			s.discardWritten(w)
+		}
+		s.log.Warn("a change was in progress when the previous worker died; it fails, but may have taken effect", "request", describe(kindOf(r), r))
+		return started, dfserr.Errorf(dfserr.ErrBehindLost, "the mount's worker died during the request")
+	case !v.orderly && !waitsIndefinitely(r):
+		if started.Set(0, started.Get(0)+1); started.Get(0) >= maxOutlived {
+			s.log.Warn("a request fails because several workers have died while they answered it", "request", describe(kindOf(r), r))
+			return started, dfserr.Errorf(dfserr.ErrBehindLost, "%d workers died during the request", maxOutlived)
+		}
+	}
+	return started, nil
+}
+
+// changes reports whether a request must not be carried out twice. A page that the kernel writes
+// back may be, because the kernel holds it unchanged until the reply.
+func changes(r fuse.Request) bool {
+	switch r := r.(type) {
+	case *fuse.WriteRequest:
+		return r.Flags&fuse.WriteCache == 0
+	case *fuse.OpenRequest:
+		return uint32(r.Flags)&syscall.O_TRUNC != 0
+	case *wire.IoctlRequest:
+		return len(r.In) > 0
+	case *fuse.SetattrRequest, *fuse.MkdirRequest, *fuse.MknodRequest, *fuse.SymlinkRequest, *fuse.LinkRequest,
+		*fuse.RemoveRequest, *fuse.RenameRequest, *wire.Rename2Request, *fuse.CreateRequest, *fuse.FAllocateRequest,
+		*fuse.SetxattrRequest, *fuse.RemovexattrRequest:
+		return true
+	}
+	return false
+}
+
+// waitsIndefinitely reports whether a request may wait for another program: for a lock, or for a
+// line of the access log.
+func waitsIndefinitely(r fuse.Request) bool {
+	_, lock := r.(*fuse.LockWaitRequest)
+	_, read := r.(*fuse.ReadRequest)
+	return lock || read && dfs.InodeID(r.Hdr().Node) == virtualAccessLog
+}
