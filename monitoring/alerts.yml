@@ -31,6 +31,12 @@ groups:
         annotations:
           summary: "The {{ $labels.role }} certificate of {{ $labels.instance }} expires within 14 days."
           description: "Read that server's log to see why it was not renewed. An HTTPS certificate of your own is yours to renew."
+      - alert: DfsMountRecovered
+        expr: increase(dfs_fuse_recoveries_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The worker of the mount {{ $labels.instance }} has died within the last hour, and programs may have got EIO."
+          description: "Read the mount's log, which has the cause and the files. If the worker was killed, check the machine's memory."
       - alert: DfsTargetDown
         expr: up{job=~"dfs-.*"} == 0
         for: 5m

@@ -40,6 +40,18 @@ tests:
           - {labels: '{alertname="DfsFindingsMissing"}', value: 1}
           - {labels: '{alertname="DfsMasterDiskLow"}', value: 1}
           - {labels: '{alertname="DfsCertificateExpiring"}', value: 1}
+  - name: "one mount has recovered lately, and another long ago"
+    interval: 1m
+    input_series:
+      - {series: 'dfs_master_leader{instance="a"}', values: 1+0x70}
+      - {series: 'dfs_master_health_finding{instance="a",finding="quotas"}', values: 0+0x70}
+      - {series: 'dfs_fuse_recoveries_total{instance="new"}', values: 0+0x60 1+0x9}
+      - {series: 'dfs_fuse_recoveries_total{instance="old"}', values: 1+0x70}
+    promql_expr_test:
+      - expr: group by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="DfsMountRecovered", instance="new"}', value: 1}
   - name: "findings"
     interval: 1m
     input_series:
