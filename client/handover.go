@@ -164,9 +164,6 @@ func (c *Client) restoredFile(r files.Restored) *File {
 func (c *Client) takeOver(ctx context.Context, h *heir, orderly bool) error {
 	for {
 		legacy, err := c.masters.Inherit(ctx, h.written, orderly)
-		if err == nil && !legacy.Fenced && !orderly {
-			err = c.fenceEach(ctx, h.written)
-		}
 		if err != nil {
 			return err
 		}
@@ -174,7 +171,13 @@ func (c *Client) takeOver(ctx context.Context, h *heir, orderly bool) error {
 		if !ok {
 			continue
 		}
-		if err := c.locks.ReleaseAll(ctx, unwanted); err != nil {
+		if !legacy.Fenced && !orderly { // only now, because a lock request replaces its file's record
+			err = c.fenceEach(ctx, h.written)
+		}
+		if err == nil {
+			err = c.locks.ReleaseAll(ctx, unwanted)
+		}
+		if err != nil {
 			return err
 		}
 		c.masters.Inherited(legacy)

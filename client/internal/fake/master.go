@@ -526,3 +526,13 @@ func (m *masterService) ReportFailure(_ context.Context, r *dfsv1.ReportFailureR
 		return &dfsv1.ReportFailureReply{Config: c.configLocked(k), Index: c.index}, nil
 	})
 }
+
+// Lock grants every request, and remembers no lock.
+func (m *masterService) Lock(_ context.Context, r *dfsv1.LockRequest) (*dfsv1.LockReply, error) {
+	return handle(m.c, "Lock", r, nil, func() (*dfsv1.LockReply, error) {
+		if r.GetUnlock() {
+			return &dfsv1.LockReply{}, nil
+		}
+		return &dfsv1.LockReply{Held: 1}, nil
+	})
+}
