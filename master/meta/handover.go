@@ -23,7 +23,7 @@ import (
 const (
 	// locksPerReply is the number of entries after which a reply lists no further file. The entries
 	// of that many owners and of one more file fit in a message.
-	locksPerReply = 8192
+	locksPerReply = 2048
 	// finalizeWait is how long a handover waits for tails to be finalized.
 	finalizeWait = time.Second
 )
