@@ -34,10 +34,11 @@ import (
 // Every read is checked: against a model for files that one client owns, as a linearizable register
 // for shared cells (History), and as an exactly-once set for appended records. All clients also
 // truncate and extend one of the shared files. Mounts come and go, and their programs are killed
-// while they write. Clients publish files, commit batches and hold guarded locks (bank), and
-// create, use and remove keys (keys). An append to a file that other clients extend must land after
-// all data that existed when it began (extension). In four seeds of five, an administrator takes
-// and deletes snapshots meanwhile (simSnapshots).
+// while they write. One mount hands its session from process to process (heirs). Clients publish
+// files, commit batches and hold guarded locks (bank), and create, use and remove keys (keys). An
+// append to a file that other clients extend must land after all data that existed when it began
+// (extension). In four seeds of five, an administrator takes and deletes snapshots meanwhile
+// (simSnapshots).
 //
 // A seed fixes every client's operations and the whole schedule of faults in virtual time. Under
 // tools/replay (make sim) it fixes everything, so that a run can be repeated exactly. DFS_SIM_SEEDS
@@ -112,6 +113,7 @@ type sim struct {
 	behind    writeBackSim
 	home      home
 	programs  programs
+	heirs     heirs
 	bank      bank
 	keys      keys
 	quotas    quotas
@@ -272,6 +274,7 @@ func (s *sim) run(ctx context.Context) {
 	}
 	hammers.Go(func() { s.home.visit(ctx, s, stop) })
 	hammers.Go(func() { s.programs.live(ctx, s, stop) })
+	hammers.Go(func() { s.heirs.live(ctx, s, stop) })
 	for i := range simTellers {
 		hammers.Go(func() { s.bank.work(ctx, s, i, stop) })
 	}
