@@ -22,6 +22,7 @@ import (
 	"dfs/internal/rpc"
 	"dfs/internal/statefile"
 	"dfs/internal/suite"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // lineage is a mount whose process is replaced, and another client.
@@ -533,6 +534,33 @@ func TestHeirOfAnotherMember(t *testing.T) {
 		f := l.crash()[1]
 		check(l.t, f.Err)
 		l.write(f.File, "heir")
+	})
+}
+
+// TestHandoverGivesNoAccess: the leader refuses a handover between members, and an inherited open
+// of a file that the member may not write.
+func TestHandoverGivesNoAccess(t *testing.T) {
+	withLineage(t, Config{Certificates: true}, nil, func(l *lineage) {
+		t, ctx := l.t, l.ctx
+		one, leave := newSingle(ctx, t, l.cl, "one")
+		defer leave()
+		another, leave := newSingle(ctx, t, l.cl, "another")
+		defer leave()
+		for _, r := range []*dfsv1.CloseSessionRequest{{Session: one.session, Heir: another.session}, {Session: another.session, Heir: one.session}} {
+			_, err := one.master.CloseSession(ctx, r)
+			wantErr(t, "a handover between members", err, client.ErrUnknownSession)
+		}
+		mustWriteFile(ctx, t, l.other, "/d/f", []byte("root's"))
+		who := &dfsv1.Caller{Uid: ann.UID, Gid: ann.GID}
+		open := func(name, below string) error {
+			found, err := one.master.GetAttr(ctx, &dfsv1.GetAttrRequest{Caller: who, Ref: &dfsv1.Ref{Path: []byte(name)}})
+			check(t, err)
+			ref := &dfsv1.Ref{Inode: found.GetAttr().GetInode(), Permit: found.GetAttr().GetPermit(), Path: []byte(below)}
+			_, err = one.master.Open(ctx, &dfsv1.OpenRequest{Caller: who, Session: one.session, Ref: ref, Write: true, Inherited: true})
+			return err
+		}
+		wantErr(t, "by its number", open("d/f", ""), client.ErrPermission)
+		wantErr(t, "by a path from a writable directory", open("d", "f"), client.ErrInvalid)
 	})
 }
 
