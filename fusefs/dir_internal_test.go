@@ -29,12 +29,14 @@ type testDir struct {
 	id    fuse.HandleID
 }
 
-func newTestDir(t *testing.T, names int) testDir {
+func newTestDir(t *testing.T, names int) testDir { return newTestDirIn(t, newDirTable(false), names) }
+
+func newTestDirIn(t *testing.T, table *dirTable, names int) testDir {
 	b := &listBackend{}
 	for i := range names {
 		b.names = append(b.names, fmt.Sprintf("%08d", i))
 	}
-	return testDir{listBackend: b, t: t, table: newDirTable(false)}.reopen()
+	return testDir{listBackend: b, t: t, table: table}.reopen()
 }
 
 // reopen returns another handle of the directory.

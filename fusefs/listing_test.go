@@ -1,6 +1,7 @@
 package fusefs_test
 
 import (
+	"io"
 	"path/filepath"
 	"testing"
 
@@ -36,5 +37,39 @@ func TestListingWhileRemoving(t *testing.T) {
 	}
 	if removed != 5000 {
 		t.Errorf("the listing has returned %d names of 5000", removed)
+	}
+}
+
+// An NFS server opens a directory anew for each reply, and seeks to its client's cookie. A client
+// that removed the names of each reply missed half of them, because the cookie became a position.
+func TestExportedListingWhileRemoving(t *testing.T) {
+	suite.Long(t)
+	needFuse(t)
+	dir := mountPoint(t)
+	p, err := start(roleFake, dir, "10000", "export")
+	must(t, err)
+	defer p.stop()
+	removed, cookie := 0, int64(0)
+	for b := make([]byte, 1024); ; {
+		fd, err := unix.Open(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+		must(t, err)
+		_, err = unix.Seek(fd, cookie, io.SeekStart)
+		must(t, err)
+		n, err := unix.Getdents(fd, b)
+		must(t, err)
+		cookie, err = unix.Seek(fd, 0, io.SeekCurrent)
+		must(t, err)
+		if must(t, unix.Close(fd)); n == 0 {
+			break
+		}
+		for _, e := range (&posix{TB: t}).parse(b[:n]) {
+			if e.name[0] != '.' {
+				must(t, unix.Unlink(filepath.Join(dir, e.name)))
+				removed++
+			}
+		}
+	}
+	if removed != 10000 {
+		t.Errorf("the listing has returned %d names of 10000", removed)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/mount"
 	tree "dfs/internal/namespace"
 )
@@ -43,6 +44,18 @@ func TestMountCloseOption(t *testing.T) {
 	for _, option := range []string{"close", "close=", "close=fast"} {
 		if err := mount.NewArgs().SetOptions(option); err == nil || !strings.Contains(err.Error(), "expected close=sync or close=async") {
 			t.Errorf("-o %s: %v", option, err)
+		}
+	}
+}
+
+func TestMountExportRefusals(t *testing.T) {
+	for options, want := range map[string]string{"export,close=async": "remove close=async", "subdir=/data,export": "mount the root"} {
+		m := mount.NewArgs()
+		if err := m.SetOptions(options); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := m.Attach(t.Context(), cli.Target{}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("-o %s: %v", options, err)
 		}
 	}
 }
