@@ -113,6 +113,9 @@ doors: interop # its former name
 s3-clients: build ## boto3, the JavaScript SDK, S3A, aws, rclone, restic, DuckDB, pyarrow, Delta Lake and versitygw's test suite use S3; CLIENTS picks some
 	tools/interop/s3/run $(CLIENTS)
 
+nfs: build ## a libnfs client uses a mount through NFS-Ganesha; needs root
+	tools/interop/nfs/run
+
 race: ## all tests with the race detector, also the long ones
 	$(TEST) -race -timeout 2h $(PKGS)
 
@@ -209,4 +212,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all test-quick test-long test-race race-share release-check compat browser mixed hosts hosts-share interop doors s3-clients race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-check cover clean
+.PHONY: help build install packages demo test test-all test-quick test-long test-race race-share release-check compat browser mixed hosts hosts-share interop doors s3-clients nfs race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-check cover clean

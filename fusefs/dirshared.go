@@ -17,8 +17,8 @@ const (
 	// sharedPageEntries is the maximum number of entries in a shared page. It is small because each
 	// READDIR fetches its page again. It divides pageEntries.
 	sharedPageEntries = 256
-	// sharedBytes bounds the memory of the shared pages. It is enough for 3.5 million names in large
-	// directories, or for 100,000 small directories.
+	// sharedBytes bounds the memory of the shared pages. It is enough for 3.5 million names in
+	// large directories, or for 100,000 small directories.
 	sharedBytes = 32 * dfs.MiB
 )
 

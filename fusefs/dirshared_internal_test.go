@@ -12,7 +12,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-func newExportedDir(t *testing.T, names int) testDir { return newTestDirIn(t, newDirTable(true), names) }
+func newExportedDir(t *testing.T, names int) testDir {
+	return newTestDirIn(t, newDirTable(true), names)
+}
 
 // remove removes the names of the entries that still exist.
 func (d testDir) remove(entries ...listed) {

@@ -51,8 +51,8 @@ func (t *dirTable) count() int {
 
 // dirCursor lists a directory from any of the cookies that it has issued.
 type dirCursor interface {
-	// read adds the entries that follow cookie off to a reply, until it is full. It may add some and
-	// then fail.
+	// read adds the entries that follow cookie off to a reply, until it is full. It may add some
+	// and then fail.
 	read(ctx context.Context, list lister, off int64, reply *dirReply) error
 }
 
