@@ -45,7 +45,10 @@ type Attr struct {
 	// writer has not closed it. In a listing of a snapshot, it describes the snapshot's time.
 	// Masters of release 0.4.0 and earlier omit it from listings.
 	BeingWritten bool
-	permit       uint64
+	// MtimeSet says that a program has set Mtime while the file was BeingWritten, and that no write
+	// had followed when the leader was asked. Listings and earlier masters may omit it.
+	MtimeSet bool
+	permit   uint64
 }
 
 // FileInfo describes a name and its inode. It implements fs.FileInfo and fs.DirEntry; Sys returns
@@ -102,7 +105,7 @@ func attrOf(a metacache.Attr) Attr {
 		Atime: time.Unix(0, a.Atime), Mtime: time.Unix(0, a.Mtime), Ctime: time.Unix(0, a.Ctime), Btime: time.Unix(0, a.Btime),
 		Target: string(a.Target), ChunkSize: a.ChunkSize(), Replication: int(a.Replication), Inline: a.InInode(),
 		Chunks: a.Chunks, Version: a.Version, Xattrs: int(a.Xattrs), Holes: a.Holes, SizeIsBound: a.LengthIsBound, permit: a.Permit,
-		ACL: a.AccessACL(), DefaultACL: a.DefaultACL, Flags: a.Flags, BeingWritten: a.TailOpen,
+		ACL: a.AccessACL(), DefaultACL: a.DefaultACL, Flags: a.Flags, BeingWritten: a.TailOpen, MtimeSet: a.WritesWatched,
 	}
 }
 

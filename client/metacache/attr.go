@@ -27,6 +27,7 @@ func AttrOf(a *dfsv1.Attr) Attr {
 		ChunkSizeLog2: uint32(bits.TrailingZeros64(uint64(a.GetChunkSize()))), Replication: a.GetReplication(), TailOpen: a.GetTailOpen(),
 		Chunks: a.GetChunks(), Holes: a.GetHoles(), Xattrs: a.GetXattrs(), Version: dfs.Index(a.GetVersion()),
 		ACL: namespace.ACL(a.GetAcl()), DefaultACL: namespace.ACL(a.GetDefaultAcl()), Flags: namespace.Flags(a.GetFlags()),
+		WritesWatched: a.GetWritesWatched(),
 	}}
 }
 

@@ -303,6 +303,9 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 			r.Closing = false // other writers remain, and the last of them finalizes the tail
 		}
 	}
+	if s.datesDiscardedWrites(r) {
+		r.Modified = false
+	}
 	cmd := &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_CommitLength{CommitLength: r}}
 	res, err := s.watchingWrites(ctx, fsm.SetsCloseTime(r), s.proposeUnnaming, cmd)
 	if err != nil {

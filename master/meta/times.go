@@ -52,6 +52,18 @@ func (s *Service) watchingWrites(
 	return res, err
 }
 
+// datesDiscardedWrites reports whether a request gives the time of writes to a file that has lost
+// all its chunks since. The truncation has dated the file, and a program may have set its time
+// afterwards, which no flag protects without an open tail.
+func (s *Service) datesDiscardedWrites(r *dfsv1.CommitLengthRequest) bool {
+	// A request without a handle precedes a write, and must clear setuid and setgid.
+	if r.GetHandle() == 0 || r.GetModifiedNs() == 0 || fsm.SetsCloseTime(r) {
+		return false
+	}
+	n, err := s.Inode(dfs.InodeID(r.GetInode()))
+	return err == nil && n.Chunks == 0
+}
+
 // tailFates records what this term has learned of the writers of files with open tails. For a file
 // that is missing, also at the limit, Inode.Unclosed decides. The zero value is ready for use.
 type tailFates struct {

@@ -346,6 +346,7 @@ type Attr struct {
 	// The index of the snapshot that these attributes come from; 0 for the live tree. The pair (inode, snapshot)
 	// identifies the file, and `permit` covers both.
 	Snapshot      uint64 `protobuf:"varint,26,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	WritesWatched bool   `protobuf:"varint,27,opt,name=writes_watched,json=writesWatched,proto3" json:"writes_watched,omitempty"` // as in Inode; only replies with the exact length of an open tail have it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -560,6 +561,13 @@ func (x *Attr) GetSnapshot() uint64 {
 		return x.Snapshot
 	}
 	return 0
+}
+
+func (x *Attr) GetWritesWatched() bool {
+	if x != nil {
+		return x.WritesWatched
+	}
+	return false
 }
 
 // ServerAddr is the address of a chunkserver.
@@ -990,7 +998,7 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x1b\n" +
 	"\tno_follow\x18\x03 \x01(\bR\bnoFollow\x12\x16\n" +
 	"\x06permit\x18\x04 \x01(\x06R\x06permit\x12\x1a\n" +
-	"\bsnapshot\x18\x05 \x01(\x04R\bsnapshot\"\xa4\x05\n" +
+	"\bsnapshot\x18\x05 \x01(\x04R\bsnapshot\"\xcb\x05\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -1020,7 +1028,8 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\vdefault_acl\x18\x18 \x01(\fR\n" +
 	"defaultAcl\x12\x14\n" +
 	"\x05flags\x18\x19 \x01(\rR\x05flags\x12\x1a\n" +
-	"\bsnapshot\x18\x1a \x01(\x04R\bsnapshot\"z\n" +
+	"\bsnapshot\x18\x1a \x01(\x04R\bsnapshot\x12%\n" +
+	"\x0ewrites_watched\x18\x1b \x01(\bR\rwritesWatched\"z\n" +
 	"\n" +
 	"ServerAddr\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x12\n" +
