@@ -63,6 +63,8 @@ type fakeMaster struct {
 	frozen   bool                      // reports change nothing
 	index    uint64                    // of its state
 
+	beforeRelease func() error // runs before a heartbeat with releases takes effect; an error ends the stream
+
 	askAlways  bool // every reply asks for a chunk report
 	noPrefetch bool // it ignores prefetch, as earlier releases do
 
@@ -140,6 +142,14 @@ func (m *fakeMaster) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 		case req = <-requests:
 		case <-ctx.Done():
 			return dfserr.Errorf(dfserr.ErrUnavailable, "seat taken away")
+		}
+		m.mu.Lock()
+		before := m.beforeRelease
+		m.mu.Unlock()
+		if before != nil && len(req.GetReleaseLeases()) > 0 {
+			if err := before(); err != nil {
+				return err
+			}
 		}
 		m.mu.Lock()
 		m.released = append(m.released, req.GetReleaseLeases()...)

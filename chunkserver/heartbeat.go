@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -274,14 +273,10 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	}
 	s.beats.mu.Lock()
 	defer s.beats.mu.Unlock()
-	for _, id := range s.beats.released {
-		// Do not release a lease that the server has acquired again since.
-		if !slices.ContainsFunc(b.renewed, func(c *chunk) bool { return c.id == id }) {
-			b.released = append(b.released, id)
-			req.ReleaseLeases = append(req.ReleaseLeases, uint64(id))
-		}
+	b.released = s.beats.takeReleasesLocked()
+	for _, id := range b.released {
+		req.ReleaseLeases = append(req.ReleaseLeases, uint64(id))
 	}
-	s.beats.released = nil
 	b.born, req.Born, s.beats.born = s.beats.born, s.beats.born, nil
 	if number == 1 { // this may be another master, or a restarted one
 		maps.Copy(s.beats.unreported, s.beats.corrupt)
@@ -302,8 +297,11 @@ func (h *heartbeat) handleReply(reply *dfsv1.HeartbeatReply) error {
 	s.recordClockOffset(reply)
 	s.beats.mu.Lock()
 	b, ok := h.sent[reply.GetNumber()]
-	for n := range h.sent { // keep the last one: the master may answer it again to push an update
-		if n < reply.GetNumber() {
+	for n, sent := range h.sent {
+		if ok && h.answered < n && n <= reply.GetNumber() {
+			s.beats.releasesAnsweredLocked(sent.released)
+		}
+		if n < reply.GetNumber() { // keep the last one: the master may answer it again to push an update
 			delete(h.sent, n)
 		}
 	}

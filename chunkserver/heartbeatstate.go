@@ -2,9 +2,12 @@ package chunkserver
 
 import (
 	"context"
+	"slices"
 	"sync"
+	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 )
 
 // heartbeatState is what outlives a heartbeat stream: the current leader, and what the server has
@@ -20,6 +23,10 @@ type heartbeatState struct {
 	born            []uint64             // chunks to report as born with the next heartbeat
 	corrupt         map[dfs.ChunkID]bool // corrupt replicas
 	unreported      map[dfs.ChunkID]bool // those whose report the master has not acknowledged
+
+	// releasing has the releases that were sent and that no master has answered yet. The answer
+	// closes the channel. After a stream has ended, such a release is in released, too.
+	releasing map[dfs.ChunkID]chan struct{}
 }
 
 // setLeaderLocked records the master that has answered. ctx is the server's lifetime.
@@ -39,6 +46,54 @@ func (b *heartbeatState) queueRelease(id dfs.ChunkID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.released = append(b.released, id)
+}
+
+// takeReleasesLocked returns the queued releases for a heartbeat.
+func (b *heartbeatState) takeReleasesLocked() (ids []dfs.ChunkID) {
+	ids, b.released = b.released, nil
+	for _, id := range ids {
+		if b.releasing[id] == nil {
+			b.releasing[id] = make(chan struct{})
+		}
+	}
+	return ids
+}
+
+// releasesAnsweredLocked records that the master has processed releases.
+func (b *heartbeatState) releasesAnsweredLocked(ids []dfs.ChunkID) {
+	for _, id := range ids {
+		if answered := b.releasing[id]; answered != nil {
+			close(answered)
+			delete(b.releasing, id)
+		}
+	}
+}
+
+// settleRelease withdraws the release of a chunk's lease, or waits for its answer if it has been
+// sent. It must precede a request for a new lease, because a release does not say which lease it
+// ends. Otherwise:
+//
+//  1. The primary syncs the chunk, and sends a heartbeat that releases the lease.
+//  2. A write arrives. The request for a new lease overtakes the heartbeat.
+//  3. The heartbeat arrives and ends the new lease. The master counts the chunk as synced, so an
+//     fsync or a snapshot passes over it.
+func (b *heartbeatState) settleRelease(ctx context.Context, id dfs.ChunkID, timeout time.Duration) error {
+	b.mu.Lock()
+	answered := b.releasing[id]
+	if answered == nil {
+		b.released = slices.DeleteFunc(b.released, func(queued dfs.ChunkID) bool { return queued == id })
+		b.mu.Unlock()
+		return nil
+	}
+	b.mu.Unlock()
+	select {
+	case <-answered:
+		return nil
+	case <-time.After(timeout):
+		return dfserr.Errorf(dfserr.ErrUnavailable, "chunk %s: no master has answered the release of its previous lease", id)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // maxBorn bounds the chunks that one heartbeat reports as born. The leader's scan finds the others.

@@ -68,6 +68,9 @@ func (gs *leaseGroups) depart(g *leaseGroup) {
 // alone, which also yields the reason.
 func (c *chunk) acquireLease(ctx context.Context, forWrite bool) (grantReply, error) {
 	s, id := c.srv, c.id
+	if err := s.beats.settleRelease(ctx, id, s.cfg.MasterTimeout); err != nil {
+		return grantReply{}, err
+	}
 	if _, err := s.store().Replica(id); err == nil || forWrite || !c.hasQueuedWrite() {
 		return s.acquireLease(ctx, id, forWrite)
 	}

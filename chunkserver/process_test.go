@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -220,6 +221,45 @@ func TestIdleLeaseIsReacquired(t *testing.T) {
 			t.Errorf("%d grants, %d given back, while in use", w.master.grants, len(w.master.released))
 		}
 	})
+}
+
+// A request for a new lease overtook the release of the previous one, which then ended the new
+// lease at the master.
+func TestLeaseRequestFollowsRelease(t *testing.T) {
+	for name, outcome := range map[string]error{"delayed": nil, "lost": dfserr.ErrUnavailable} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, 3, nil, func(w *world) {
+				m := w.master
+				m.configure(testChunk, nil, w.nodes...)
+				w.retry(0, text(1, 5000), 9, 1)
+				sent := make(chan struct{})
+				var seen atomic.Bool
+				m.mu.Lock()
+				m.beforeRelease = func() (err error) {
+					if !seen.Swap(true) {
+						close(sent)
+						time.Sleep(3 * testInterval / 2)
+						err = outcome
+					}
+					m.mu.Lock()
+					defer m.mu.Unlock()
+					if m.grants > 1 {
+						t.Error("the second lease was granted while the first one's release was on its way")
+					}
+					return err
+				}
+				m.mu.Unlock()
+				<-sent
+				w.retry(0, text(2, 5000), 9, 2)
+				time.Sleep(5 * testInterval)
+				m.mu.Lock()
+				defer m.mu.Unlock()
+				if len(m.released) != 1 {
+					t.Errorf("the master has processed %d releases, want 1", len(m.released))
+				}
+			})
+		})
+	}
 }
 
 func TestIdleLeaseIsReleased(t *testing.T) {

@@ -159,14 +159,16 @@ func (ls *Leases) Grant(chunk dfs.ChunkID, inode dfs.InodeID, version dfs.Versio
 // Renew renews and releases the leases that a heartbeat lists. It returns the chunks that it
 // could not renew, because a previous leader granted the lease or it has expired.
 //
-// A release is ignored if the server was granted the lease after its previous heartbeat arrived,
-// because it may be for an earlier lease:
+// A release is ignored if the server was granted the lease after the previous heartbeat of reg's
+// stream arrived, because it may be for an earlier lease. If it ended the new one, the chunk would
+// count as synced, and an fsync or a snapshot would pass over it. A chunkserver requests no lease
+// while its release is unanswered, so this rule is needed in two cases:
 //
-//  1. The primary syncs a chunk, and sends a heartbeat that releases the lease.
-//  2. A write arrives. The primary's request for a new lease overtakes the heartbeat.
-//  3. The heartbeat arrives. If it ended the new lease, the chunk would count as synced, and an
-//     fsync or a snapshot would pass over it.
-func (ls *Leases) Renew(id dfs.ServerID, renew, release []uint64) (unknown []dfs.ChunkID) {
+//   - The stream was replaced while the leader processed this heartbeat, and the server has
+//     repeated the release on the new stream.
+//   - The server is of release 0.4.0 or earlier, and its request has overtaken the heartbeat. The
+//     rule does not notice a request that has overtaken two heartbeats.
+func (ls *Leases) Renew(id dfs.ServerID, reg *Registration, renew, release []uint64) (unknown []dfs.ChunkID) {
 	if len(renew) == 0 && len(release) == 0 {
 		return nil
 	}
@@ -183,7 +185,7 @@ func (ls *Leases) Renew(id dfs.ServerID, renew, release []uint64) (unknown []dfs
 	}
 	for _, c := range release {
 		u := ls.unsynced.chunks[dfs.ChunkID(c)]
-		if reg := ls.fleet.registrations[id]; u.primary == id && reg != nil && u.at.After(reg.prevHeardAt) {
+		if u.primary == id && u.at.After(reg.prevHeardAt) {
 			continue // a lease was granted while this heartbeat was in flight, so the release is for the earlier one
 		}
 		ls.table.Release(dfs.ChunkID(c), id)

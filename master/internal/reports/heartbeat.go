@@ -309,7 +309,7 @@ func (rc *Receiver) heartbeats(
 	sent := fleet.SentLists{TakesChanges: first.GetTakesChanges()}
 	number := first.GetNumber()
 	reg.SetLoad(first.GetLoad())
-	if err := rc.processHeartbeat(id, first); err != nil {
+	if err := rc.processHeartbeat(id, reg, first); err != nil {
 		return err
 	}
 	for {
@@ -338,7 +338,7 @@ func (rc *Receiver) heartbeats(
 			if err := rc.Fleet.Beat(id, reg, beatOf(r.req)); err != nil {
 				return err
 			}
-			if err := rc.processHeartbeat(id, r.req); err != nil {
+			if err := rc.processHeartbeat(id, reg, r.req); err != nil {
 				return err
 			}
 			reg.HasReply.Store(r.req.GetSwitched())
@@ -363,8 +363,8 @@ func (rc *Receiver) heartbeats(
 }
 
 // processHeartbeat handles the lists of leases and of born, unsynced and corrupt chunks.
-func (rc *Receiver) processHeartbeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error {
-	for _, c := range rc.Fleet.Leases.Renew(id, req.GetRenewLeases(), req.GetReleaseLeases()) {
+func (rc *Receiver) processHeartbeat(id dfs.ServerID, reg *fleet.Registration, req *dfsv1.HeartbeatRequest) error {
+	for _, c := range rc.Fleet.Leases.Renew(id, reg, req.GetRenewLeases(), req.GetReleaseLeases()) {
 		// If the server is no longer the primary, its lease is not renewed. It finds out when it
 		// uses the old version.
 		r, err := rc.Records.Chunk(c)
