@@ -216,6 +216,9 @@ func (l *life) backUp(ctx context.Context) {
 		return
 	}
 	l.backup = &lifeBackup{chunks: l.chunksOf(ctx), snapshots: slices.Clone(l.snapshots)}
+	for _, f := range l.files() {
+		f.lost = nil // the backup has the length that includes them
+	}
 	member, err := join.Find(ctx, l.cl.network(ClientHost(99)), l.login, l.cl.Masters())
 	l.must(err)
 	from := backup.From(l.cl.network(ClientHost(99)), l.cl.Masters(), rpc.PoolOptions(member.Dial()))
@@ -260,7 +263,8 @@ func (l *life) restore(ctx context.Context) {
 }
 
 // restored checks a file after a restore. then and now are its chunks at the backup and before the
-// restore.
+// restore. Its length comes from the backup and the replicas, so it may lack an end that lost
+// writes have left as zeros.
 func (l *life) restored(ctx context.Context, f *lifeFile, then, now []dfs.ChunkID) {
 	got, err := l.admin.ReadFile(ctx, f.path)
 	l.must(err)
@@ -269,9 +273,9 @@ func (l *life) restored(ctx context.Context, f *lifeFile, then, now []dfs.ChunkI
 			continue
 		}
 		from, to := min(i*dfs.MinChunkSize, len(f.now)), min((i+1)*dfs.MinChunkSize, len(f.now))
-		if len(got) < to {
+		if !f.mayBeUnstored(&l.losses, len(got), to) {
 			l.fail("restored: %s has %d bytes, and chunk %d was known, which ends at %d; %s", f.path, len(got), i, to, l.replicas(ctx, f))
-		} else if what := f.wrong(&l.losses, got[from:to], from); what != "" {
+		} else if what := f.wrong(&l.losses, got[min(from, len(got)):min(to, len(got))], from); what != "" {
 			l.fail("restored: %s; %s", what, l.replicas(ctx, f))
 		}
 	}

@@ -273,6 +273,7 @@ func (l *life) readAll(ctx context.Context, when string, where map[*lifeFile][][
 // afterwards.
 func (f *lifeFile) recordOutcome(l *losses, got []byte) {
 	if f.mayLack(l) {
+		f.lost = append(f.lost, f.atRisk(l)...)
 		f.now, f.loose = got, slices.DeleteFunc(f.loose, func(b looseBytes) bool { return l.mayBeGone(b.since) })
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	"dfs/client"
@@ -24,6 +25,7 @@ type lifeFile struct {
 	path  string
 	now   []byte         // what a read returns
 	loose []looseBytes   // acknowledged, and not synced since
+	lost  []looseBytes   // what may have gone before a read settled the outcome, since the backup
 	open  []*client.File // handles that are kept open
 
 	givenUp atomic.Bool
@@ -35,6 +37,7 @@ type looseBytes struct {
 	by     *client.File
 	at     int
 	before []byte
+	oldLen int       // the file's length before the write
 	since  time.Time // when it was written, or when the report was clean
 }
 
@@ -77,6 +80,25 @@ func (f *lifeFile) mayLack(l *losses) bool {
 	return slices.ContainsFunc(f.loose, func(b looseBytes) bool { return l.mayBeGone(b.since) })
 }
 
+// atRisk returns the unsynced writes that may have gone.
+func (f *lifeFile) atRisk(l *losses) []looseBytes {
+	return slices.DeleteFunc(slices.Clone(f.loose), func(b looseBytes) bool { return !l.mayBeGone(b.since) })
+}
+
+// mayBeUnstored reports whether the replicas may lack all bytes in [from, to), because they may
+// have lost the unsynced writes that made the file so long. The master's length may still include
+// those bytes, which then read as zeros.
+func (f *lifeFile) mayBeUnstored(l *losses, from, to int) bool {
+	gone := f.atRisk(l)
+	for at := from; at < to; at++ {
+		added := func(b looseBytes) bool { return b.oldLen <= at && at < b.at+len(b.before) }
+		if !slices.ContainsFunc(gone, added) && (f.now[at] != 0 || !slices.ContainsFunc(f.lost, added)) {
+			return false
+		}
+	}
+	return true
+}
+
 // wrong describes what is wrong with the result of a read, or returns "".
 func (f *lifeFile) wrong(l *losses, got []byte, off int) string {
 	want := f.now[min(off, len(f.now)):]
@@ -86,7 +108,7 @@ func (f *lifeFile) wrong(l *losses, got []byte, off int) string {
 	if len(got) > len(want) {
 		return fmt.Sprintf("%s has %d bytes, want %d", f.path, off+len(got), len(f.now))
 	}
-	gone := slices.DeleteFunc(slices.Clone(f.loose), func(b looseBytes) bool { return !l.mayBeGone(b.since) })
+	gone := f.atRisk(l)
 	bad, zeros, first := 0, 0, -1
 	for i, b := range got {
 		at := off + i
@@ -280,8 +302,9 @@ func (w *writer) append(ctx context.Context, f *lifeFile, h *client.File, n int)
 }
 
 func (f *lifeFile) wrote(h *client.File, at int, data []byte, began time.Time) {
+	oldLen := len(f.now)
 	f.now = grown(f.now, at+len(data))
-	f.loose = append(f.loose, looseBytes{h, at, slices.Clone(f.now[at : at+len(data)]), began})
+	f.loose = append(f.loose, looseBytes{h, at, slices.Clone(f.now[at : at+len(data)]), oldLen, began})
 	copy(f.now[at:], data)
 }
 
@@ -355,4 +378,26 @@ func (w *writer) read(ctx context.Context, f *lifeFile) error {
 		w.l.fail("writer %d has read: %s; %s", w.n, what, w.l.replicas(ctx, f))
 	}
 	return errors.Join(err, h.Close())
+}
+
+// The model excuses only the end that a write added and that a power failure may have lost.
+func TestModelOfUnstoredEnd(t *testing.T) {
+	var l losses
+	f := &lifeFile{now: []byte("synced\x00\x00")} // a truncation added the zeros
+	expect := func(when string, from int, want bool) {
+		t.Helper()
+		if got := f.mayBeUnstored(&l, from, len(f.now)); got != want {
+			t.Errorf("%s: the bytes from %d on may be unstored: %v, want %v", when, from, got, want)
+		}
+	}
+	at := time.Now()
+	f.wrote(nil, 7, []byte("more"), at)
+	l.list = append(l.list, loss{at, 0})
+	expect("one machine has lost power", 8, false)
+	l.list = append(l.list, loss{at, 1})
+	expect("two have lost power", 8, true)
+	expect("two have lost power", 7, false)
+	f.recordOutcome(&l, []byte("synced\x00mo\x00\x00"))
+	expect("a read has shown zeros", 9, true)
+	expect("a read has shown zeros", 8, false)
 }

@@ -1,13 +1,16 @@
 package testcluster
 
 import (
+	"bytes"
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
 	"dfs/client"
+	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 )
 
@@ -55,6 +58,46 @@ func TestUndeleteAfterARestore(t *testing.T) {
 				t.Errorf("%s: %d bytes were copied, want %d", path, got, want)
 			}
 		}
+	})
+}
+
+// Zeros at the end of a file that no replica holds exist only in the file's length, so a restore
+// does not bring them back. It keeps every byte that was synced.
+func TestRestoreDropsUnstoredEnd(t *testing.T) {
+	synced := pattern(200<<10, 1)
+	const length = 300 << 10
+	disks, on := disksOf(3, vfstest.NewCrashable)
+	forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c, file := cl.dial(ctx, t), filepath.Join(t.TempDir(), "backup")
+		defer c.Close()
+		paths := []string{"/grown", "/unsynced"}
+		for _, path := range paths {
+			write(ctx, t, c, path, synced[:100<<10], true)
+		}
+		takeBackup(ctx, t, cl, file)
+		for _, path := range paths {
+			write(ctx, t, c, path, synced, true)
+		}
+		wantAll := func(when string, want []byte) {
+			reader := cl.dial(ctx, t)
+			defer reader.Close()
+			for _, path := range paths {
+				if got, err := reader.ReadFile(ctx, path); err != nil || !bytes.Equal(got, want) {
+					t.Errorf("%s: %s differs: %d bytes, want %d: %v", when, path, len(got), len(want), err)
+				}
+			}
+		}
+		padding := length - len(synced)
+		check(t, c.Truncate(ctx, "/grown", length))
+		write(ctx, t, c, "/unsynced", slices.Concat(synced, pattern(padding, 2)), false)
+		cl.kills(ctx, t, 0, 1, 2)
+		for i := range disks {
+			disks[i] = disks[i].CrashKeepNothing()
+		}
+		cl.starts(ctx, t, 0, 1, 2)
+		wantAll("after the power failure", slices.Concat(synced, make([]byte, padding)))
+		restoreFromFile(ctx, t, cl, file)
+		wantAll("after the restore", synced)
 	})
 }
 
