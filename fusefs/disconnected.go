@@ -142,17 +142,36 @@ func (s *Server) awaitBegin(ctx context.Context, r fuse.Request) bool {
 		return false
 	}
 	refusal := s.refusal.Load()
+	refused := refusal.given
+	if _, ok := r.(*fuse.ReleaseRequest); ok {
+		refused = nil // No program waits for it, and an inherited handle would keep its locks.
+	}
+	var err error = wire.Interrupted
 	select {
 	case <-s.begun:
 		return true
-	case <-refusal.given:
-		s.sendError(r, errno(refusal.why))
-		return false
+	case <-refused:
+		err = errno(refusal.why)
 	case <-ctx.Done():
 	case <-s.attrs.Done():
 	}
-	s.sendError(r, wire.Interrupted)
+	if r, ok := r.(*fuse.FlushRequest); ok && !s.flushWhenBegun(r) {
+		return true
+	}
+	s.sendError(r, err)
 	return false
+}
+
+// flushWhenBegun leaves it to begin to release the locks of a FLUSH. It returns false if the mount
+// has begun already.
+func (s *Server) flushWhenBegun(r *fuse.FlushRequest) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.hasBegun() {
+		return false
+	}
+	s.unflushed = append(s.unflushed, r)
+	return true
 }
 
 // answerDisconnected answers a request about the root without a backend, and reports whether it

@@ -27,10 +27,7 @@ func inheritConnection(ctx context.Context, w *mountguard.Worker) (connection, *
 	if err != nil {
 		return connection{}, nil, err
 	}
-	v := openSavedState(w)
-	negotiated := wire.Negotiated{Minor: uint32(v.header.Get(headerMinor)), Flags: wire.InitFlags(v.header.Get(headerFlags))}
-	v.inherited, v.orderly = true, v.header.Get(headerPhase) == phasePaused
-	v.resends, v.mountedAt = negotiated.Flags&wire.InitHasResend != 0, time.Unix(0, int64(v.header.Get(headerMountedAt)))
+	v, negotiated := inheritSavedState(w)
 	if err := v.checkRecoverable(); err != nil {
 		unix.Close(fd)
 		if w.Role == mountguard.Recovery {
@@ -44,6 +41,15 @@ func inheritConnection(ctx context.Context, w *mountguard.Worker) (connection, *
 	c, err := connectionOn(fd, negotiated)
 	c.device = v.header.Get(headerDevice)
 	return c, v, err
+}
+
+// inheritSavedState is openSavedState for a file that an earlier process has left.
+func inheritSavedState(w *mountguard.Worker) (*savedState, wire.Negotiated) {
+	v := openSavedState(w)
+	negotiated := wire.Negotiated{Minor: uint32(v.header.Get(headerMinor)), Flags: wire.InitFlags(v.header.Get(headerFlags))}
+	v.inherited, v.orderly = true, v.header.Get(headerPhase) == phasePaused
+	v.resends, v.mountedAt = negotiated.Flags&wire.InitHasResend != 0, time.Unix(0, int64(v.header.Get(headerMountedAt)))
+	return v, negotiated
 }
 
 // checkRecoverable returns the reason why no process may continue from the state file, if any.
@@ -67,7 +73,7 @@ func (v *savedState) checkRecoverable() error {
 func (s *Server) inheritKernelState() {
 	v := s.saved
 	v.inodes = s.attrs.Inherit(v.file)
-	s.dentries.Inherit(v.file)
+	s.dentries.Inherit(v.file, s.attrs.Referenced)
 	if !v.inherited {
 		return
 	}
@@ -176,12 +182,23 @@ func (s *Server) inheritHandles(ctx context.Context, b *sdk, files map[uint64]cl
 			s.owners.inherit(h, fuse.HandleID(key), statefile.Record{})
 		}
 	}
+	flushing := map[statefile.Record]*fileHandle{}
 	for _, r := range s.saved.owners.Records() {
 		h := handles[fuse.HandleID(r.Key())]
 		if h == nil {
-			h = closed(fuse.HandleID(r.Key()), dfs.InodeID(r.Get(1)))
+			h = closed(fuse.HandleID(r.Key()), dfs.InodeID(r.Get(ownerInode)))
 		}
-		s.owners.inherit(h, fuse.HandleID(r.Key()), r)
+		if r.Get(ownerClosed) != 0 {
+			flushing[r] = h
+		} else {
+			s.owners.inherit(h, fuse.HandleID(r.Key()), r)
+		}
+	}
+	for r, h := range flushing { // An owner takes no new lock until this record is removed.
+		if err := h.file.ReleaseLocks(ctx, client.ByteRange, r.Get(ownerID)); err != nil {
+			s.log.Warn("cannot release a file's locks", "inode", h.inode, "error", err)
+		}
+		s.saved.owners.Remove(r)
 	}
 	for id, h := range closing {
 		s.releaseHandle(ctx, id, h)
@@ -202,7 +219,5 @@ func (o *lockOwners) inherit(h *fileHandle, handle fuse.HandleID, owner statefil
 		h.flocked.Store(true)
 		return
 	}
-	handles := o.handlesLocked(h.inode, fuse.LockOwner(owner.Get(0)))
-	o.saved.Remove(handles[handle]) // An owner that locks again during a release has two records.
-	handles[handle] = owner
+	o.handlesLocked(h.inode, fuse.LockOwner(owner.Get(ownerID)))[handle] = owner
 }

@@ -140,6 +140,9 @@ func (o *lockOwners) flushed(inode dfs.InodeID, owner fuse.LockOwner) ownerHandl
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	handles := o.of[inode][owner]
+	for _, saved := range handles {
+		saved.Set(ownerClosed, 1) // The FLUSH may be answered before the release, and is then not resent.
+	}
 	o.forgetLocked(inode, owner)
 	return handles
 }
@@ -334,6 +337,29 @@ func (s *Server) queryLock(ctx context.Context, r *fuse.QueryLockRequest) error 
 // releaseOwner releases the POSIX locks of a process that closes a file. The release continues even
 // if the process stops waiting because it was killed.
 func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.LockOwner) error {
+	done := s.beginReleaseOwner(ctx, h, owner)
+	if done == nil {
+		return nil
+	}
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return dfserr.Errorf(ctx.Err(), "releasing the locks of inode %d", h.inode)
+	}
+}
+
+// releaseAbandonedLocked is releaseOwner for a FLUSH that fails without running. close(2) ends a
+// process's locks even then. It does not wait.
+func (s *Server) releaseAbandonedLocked(ctx context.Context, r *fuse.FlushRequest) {
+	if h := s.files[r.Handle]; h != nil {
+		h.closes.Add(1)
+		s.beginReleaseOwner(ctx, h, r.LockOwner)
+	}
+}
+
+// beginReleaseOwner returns a channel for the result of the release, or nil if there are no locks.
+func (s *Server) beginReleaseOwner(ctx context.Context, h *fileHandle, owner fuse.LockOwner) <-chan error {
 	handles := s.owners.flushed(h.inode, owner)
 	if handles == nil {
 		return nil
@@ -350,12 +376,7 @@ func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.Loc
 		}
 		done <- err
 	})
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return dfserr.Errorf(ctx.Err(), "releasing the locks of inode %d", h.inode)
-	}
+	return done
 }
 
 // releaseHandle releases the locks that were held only through a handle that is now closed. It

@@ -13,6 +13,9 @@ import (
 // send writes the reply to request h and returns the request's buffer to bazil. It reports whether
 // the kernel has accepted the reply.
 func (s *Server) send(h *fuse.Header, r *wire.Reply) bool {
+	if s.opts.observer != nil {
+		s.opts.observer.replying(h.ID)
+	}
 	err := r.Send(s.fd, h.ID)
 	if err != nil && !wire.RequestGone(err) {
 		s.log.Debug("reply refused by the kernel", "error", err)

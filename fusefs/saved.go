@@ -47,6 +47,14 @@ const (
 	handleValues
 )
 
+// The values of a lock owner's record, whose key is the handle.
+const (
+	ownerID = iota
+	ownerInode
+	ownerClosed // the owner has closed the file, and its locks are being released
+	ownerValues
+)
+
 // savedState is the mount's view of the state file. Without a guard, its tables are nil and ignore
 // all changes.
 type savedState struct {
@@ -57,7 +65,7 @@ type savedState struct {
 
 	header   statefile.Record
 	handles  *statefile.Table
-	owners   *statefile.Table // key: the handle; values: the lock owner and the inode
+	owners   *statefile.Table
 	requests *statefile.Table // key: a request that has begun; value: the processes that it has outlived
 	cursors  *statefile.Table // dirTable.save, valid in phasePaused
 
@@ -78,7 +86,7 @@ func openSavedState(w *mountguard.Worker) *savedState {
 	}
 	v.header = v.file.Table(statefile.Kind{Number: 1, Values: headerValues}).Single()
 	v.handles = v.file.Table(statefile.Kind{Number: 5, Values: handleValues})
-	v.owners = v.file.Table(statefile.Kind{Number: 6, Values: 2})
+	v.owners = v.file.Table(statefile.Kind{Number: 6, Values: ownerValues})
 	v.requests = v.file.Table(statefile.Kind{Number: 7, Values: 1})
 	v.cursors = v.file.Table(statefile.Kind{Number: 8, Values: 510})
 	for _, r := range v.requests.Records() {
@@ -160,22 +168,41 @@ func (s *Server) admit(ctx context.Context, r fuse.Request) (statefile.Record, e
 	started, again := v.begun[id]
 	delete(v.begun, id)
 	v.mu.Unlock()
+	if !again {
+		started = v.requests.Add(uint64(id))
+	}
 	switch {
-	case !again:
-		return v.requests.Add(uint64(id)), nil
-	case changes(r):
-		if w, ok := r.(*fuse.WriteRequest); ok {
-			s.discardWritten(w)
-		}
+	case changes(r) && again:
+		s.abandon(ctx, r)
 		s.log.Warn("a change was in progress when the previous worker died; it fails, but may have taken effect", "request", describe(kindOf(r), r))
 		return started, dfserr.Errorf(dfserr.ErrBehindLost, "the mount's worker died during the request")
-	case !v.orderly && !waitsIndefinitely(r):
+	case !changes(r) && !v.orderly && mayGiveUp(r):
 		if started.Set(0, started.Get(0)+1); started.Get(0) >= maxOutlived {
+			s.abandon(ctx, r)
 			s.log.Warn("a request fails because several workers have died while they answered it", "request", describe(kindOf(r), r))
 			return started, dfserr.Errorf(dfserr.ErrBehindLost, "%d workers died during the request", maxOutlived)
 		}
 	}
 	return started, nil
+}
+
+// mayGiveUp reports whether a request fails once it has outlived maxOutlived processes. A RELEASE
+// does not, because its handle would keep its locks for ever.
+func mayGiveUp(r fuse.Request) bool {
+	_, release := r.(*fuse.ReleaseRequest)
+	return !release && !waitsIndefinitely(r)
+}
+
+// abandon does what a request must not leave undone although it fails without running.
+func (s *Server) abandon(ctx context.Context, r fuse.Request) {
+	switch r := r.(type) {
+	case *fuse.WriteRequest:
+		s.discardWritten(r)
+	case *fuse.FlushRequest:
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.releaseAbandonedLocked(ctx, r)
+	}
 }
 
 // changes reports whether a request must not be carried out twice. A page that the kernel writes

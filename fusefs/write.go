@@ -104,6 +104,11 @@ func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest)
 // awaitEarlierParts keeps the parts of a long direct append in order. The kernel may send them all
 // at once, with rising offsets, while it holds the inode's lock.
 func (s *Server) awaitEarlierParts(ctx context.Context, r *fuse.WriteRequest) error {
+	if r.ID&wire.Resent != 0 { // The kernel resends in no particular order, and a mark comes last.
+		if err := s.mark(ctx, s.inodeOf(r.Node)); err != nil {
+			return err
+		}
+	}
 	s.owners.reading.Lock() // every request that was read before this one is in s.running now
 	handle, offset := r.Handle, r.Offset
 	s.owners.reading.Unlock()

@@ -12,6 +12,7 @@ import (
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
+	"dfs/internal/statefile"
 )
 
 // readyTracker returns an AttrTracker on virtual time, with inodes that the kernel references and
@@ -209,4 +210,36 @@ func TestStablePages(t *testing.T) {
 	a.MtimeNS = 100
 	p.BeforeRead(&a, false, 6)
 	check("written around", 6, false, false)
+}
+
+// A worker that dies between counting a lookup and its reply leaves a reference that the kernel
+// never forgets.
+func TestInheritedCountMayBeTooHigh(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		state := statefile.InMemory()
+		tracker := func() *AttrTracker {
+			h := NewAttrTracker(1, func(dfs.InodeID) error { return fuse.ErrNotCached }, func(dfs.InodeID, bool) {})
+			h.Inherit(state)
+			return h
+		}
+		tracker().Ref(2)
+		h := tracker()
+		defer h.Close()
+		h.Ref(2) // for the resent request
+		if h.Created(2, 7); !h.Grant(2, 7, false) {
+			t.Fatal("the inode has no validity")
+		}
+		h.Unref(2, 1)
+		var done atomic.Bool
+		go func() {
+			h.Invalidate(2)
+			done.Store(true)
+		}()
+		if time.Sleep(ShortValidity); done.Load() {
+			t.Error("the invalidation has not waited for a reference that may be in flight")
+		}
+		if time.Sleep(2 * time.Second); !done.Load() {
+			t.Error("the invalidation waits for a FORGET that never comes")
+		}
+	})
 }

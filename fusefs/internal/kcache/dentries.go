@@ -16,13 +16,20 @@ import (
 // explains how the mount uses it.
 type Dentries struct {
 	mu        sync.Mutex
-	locations map[dfs.InodeID]Location // guarded by mu: of the directories that the kernel references
+	locations map[dfs.InodeID]placed   // guarded by mu: of the directories that the kernel references
 	hashed    map[Location]dfs.InodeID // guarded by mu: those that the kernel can still find by name
 	dropping  map[dfs.InodeID]int      // guarded by mu: invalidations in progress, during which the old location stays recorded
 	standIns  map[fuse.NodeID]*standIn // guarded by mu: until the kernel forgets them
 	standInAt map[Location]*standIn    // guarded by mu: those that the next LOOKUP of a rename may get again
 	made      fuse.NodeID              // guarded by mu: number of stand-ins created
-	saved     *statefile.Table         // of the stand-ins; nil without a state file
+
+	savedStandIns, savedParents *statefile.Table // nil without a state file (saved.go)
+}
+
+// placed is the location of a directory. Of an inherited one, only the parent is known.
+type placed struct {
+	Location
+	saved statefile.Record
 }
 
 // standIn is a second node of a directory.
@@ -40,7 +47,7 @@ const firstStandIn fuse.NodeID = 1 << 63
 // NewDentries returns an empty record.
 func NewDentries() *Dentries {
 	return &Dentries{
-		locations: map[dfs.InodeID]Location{}, hashed: map[Location]dfs.InodeID{}, dropping: map[dfs.InodeID]int{},
+		locations: map[dfs.InodeID]placed{}, hashed: map[Location]dfs.InodeID{}, dropping: map[dfs.InodeID]int{},
 		standIns: map[fuse.NodeID]*standIn{}, standInAt: map[Location]*standIn{},
 	}
 }
@@ -57,8 +64,14 @@ func (d *Dentries) Found(p Location, a *wire.Attr) {
 }
 
 func (d *Dentries) setLocked(dir dfs.InodeID, p Location) {
-	d.unhashLocked(dir, d.locations[dir])
-	d.locations[dir], d.hashed[p] = p, dir
+	old, known := d.locations[dir]
+	d.unhashLocked(dir, old.Location)
+	if !known {
+		old.saved = d.savedParents.Add(uint64(dir), uint64(p.Parent))
+	} else if old.Parent != p.Parent {
+		old.saved.Set(0, uint64(p.Parent))
+	}
+	d.locations[dir], d.hashed[p] = placed{p, old.saved}, dir
 }
 
 func (d *Dentries) unhashLocked(dir dfs.InodeID, p Location) {
@@ -73,7 +86,7 @@ func (d *Dentries) unhashLocked(dir dfs.InodeID, p Location) {
 func (d *Dentries) BeginDrop(dir dfs.InodeID) (old Location, end func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if old = d.locations[dir]; d.hashed[old] != dir {
+	if old = d.locations[dir].Location; d.hashed[old] != dir {
 		return old, nil
 	}
 	d.dropping[dir]++
@@ -108,7 +121,8 @@ func (d *Dentries) Gone(inode dfs.InodeID, unless func() bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if p, ok := d.locations[inode]; ok && !unless() {
-		d.unhashLocked(inode, p)
+		d.unhashLocked(inode, p.Location)
+		d.savedParents.Remove(p.saved)
 		delete(d.locations, inode)
 	}
 }
@@ -132,7 +146,7 @@ func (d *Dentries) RefStandIn(p Location, dir dfs.InodeID) fuse.NodeID {
 	in := d.standInAt[p]
 	if in == nil || in.dir != dir {
 		in = &standIn{node: firstStandIn + d.made, dir: dir, at: p}
-		in.saved = d.saved.Add(uint64(in.node), 0, uint64(dir))
+		in.saved = d.savedStandIns.Add(uint64(in.node), 0, uint64(dir))
 		d.made++
 		d.standIns[in.node], d.standInAt[p] = in, in
 	}
@@ -155,7 +169,7 @@ func (d *Dentries) UnrefStandIn(node fuse.NodeID, n uint64) bool {
 	}
 	in.lookups -= min(n, in.lookups)
 	if in.saved.Set(0, in.lookups); in.lookups == 0 {
-		d.saved.Remove(in.saved)
+		d.savedStandIns.Remove(in.saved)
 		if delete(d.standIns, node); d.standInAt[in.at] == in {
 			delete(d.standInAt, in.at)
 		}

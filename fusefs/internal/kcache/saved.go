@@ -48,12 +48,21 @@ func removedAttr(r statefile.Record) wire.Attr {
 	}
 }
 
-// Inherit is AttrTracker.Inherit for the stand-ins. The locations are only hints, and start empty.
-func (d *Dentries) Inherit(state *statefile.File) {
+// Inherit is AttrTracker.Inherit for the stand-ins and the parents of directories. referenced
+// reports whether the kernel references an inode.
+func (d *Dentries) Inherit(state *statefile.File, referenced func(dfs.InodeID) bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.saved = state.Table(statefile.Kind{Number: 4, Values: 2})
-	for _, r := range d.saved.Records() {
+	d.savedStandIns = state.Table(statefile.Kind{Number: 4, Values: 2})
+	d.savedParents = state.Table(statefile.Kind{Number: 9, Values: 1})
+	for _, r := range d.savedParents.Records() {
+		if dir := dfs.InodeID(r.Key()); referenced(dir) {
+			d.locations[dir] = placed{Location{Parent: fuse.NodeID(r.Get(0))}, r}
+		} else {
+			d.savedParents.Remove(r)
+		}
+	}
+	for _, r := range d.savedStandIns.Records() {
 		node := fuse.NodeID(r.Key())
 		d.standIns[node] = &standIn{node: node, lookups: r.Get(0), dir: dfs.InodeID(r.Get(1)), saved: r}
 		d.made = max(d.made, node-firstStandIn+1)
