@@ -91,6 +91,7 @@ release-check: packages ## the packages, and two replayed seeds; run it before a
 
 compat: ## what earlier releases have stored and offered, held against this build; make test-all has it, too
 	$(GO) test -count=1 ./internal/compat/...
+	$(GO) test -count=1 -run '^TestStoredMount' ./fusefs ./cmd/dfs/internal/mount
 
 browser: build $(AXE) ## the web page in Chromium, with a check of accessibility; screenshots in out/browser (needs chromium and npm)
 	cd tools && $(GO) test -count=1 -timeout 10m ./browser -dfs $(CURDIR)/bin/dfs -axe $(CURDIR)/$(AXE) -out $(CURDIR)/out/browser
@@ -126,8 +127,10 @@ sim: ## whole clusters in random minutes and in random weeks, SEEDS seeds or the
 programs: ## real programs on a mount, PostgreSQL, qemu-img and a build of this project among them (needs root)
 	$(GO) test -timeout 20m -run TestPrograms ./fusefs -programs-all
 
+# Half of the random operations run while the mounts restart, so the restarts add little time.
 posix: ## the POSIX cases, the random exerciser, the differential test and real programs on a mount, at full length (needs root)
-	$(GO) test -timeout 240m -run 'TestPosix|TestExercise|TestDifferential|TestPrograms|TestDirectoryStress' ./fusefs -exercise-ops 1000000 -differential-calls 200000 -differential-seed 0 -programs-all -programs-long -stress-ops 1000
+	$(GO) test -timeout 240m -run 'TestPosix|TestExercise|TestDifferential|TestPrograms|TestDirectoryStress' ./fusefs -exercise-ops 500000 -differential-calls 100000 -differential-seed 0 -programs-all -programs-long -stress-ops 1000
+	$(GO) test -timeout 240m -run '^Test(Posix|Exercise|Differential)$$' ./fusefs -exercise-ops 500000 -differential-calls 100000 -differential-seed 0 -restart-every 2s
 
 soak: build ## the random exerciser on two mounts for SOAK while chunkservers are killed and restarted (needs root)
 	$(GO) test -timeout 0 -run 'TestSoak' -v ./fusefs -soak $(SOAK) -soak-dfs $(CURDIR)/bin/dfs

@@ -10,6 +10,10 @@
 // program and SDK. They never change afterwards, because they record what the release promised.
 // Intentional incompatibilities are listed with their reasons in .changed. The script mixed runs
 // two builds together.
+//
+// testdata/mount-state has what a mount's worker leaves to its successor. The tests named
+// TestStoredMount in fusefs and cmd/dfs/internal/mount read it, because they need those packages'
+// internals.
 package compat
 
 import (
