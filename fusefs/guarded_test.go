@@ -189,7 +189,7 @@ func mountRestarting(t testing.TB, attr *syscall.SysProcAttr, m string, options 
 	return dir, p
 }
 
-// metric returns one of a mount's own metrics without labels.
+// metric returns one of a mount's own metrics.
 func metric(t testing.TB, mount, name string) int {
 	t.Helper()
 	return virtualValue(t, mount, "stats", "dfs_fuse_"+name+" ")

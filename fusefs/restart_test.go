@@ -346,6 +346,9 @@ func TestWhatSurvivesWorkers(t *testing.T) {
 			s.trap("stand-in-rename.read", 1)
 			s.must(unix.Rename(s.here+"/run/job/a", s.here+"/run/job/b"))
 			s.must(unix.Access(s.there+"/run/job/b", unix.F_OK))
+			if metric(s, s.mount, `op_errors_total{op="rename"}`) > 0 { // The kernel hides one ESTALE by a retry.
+				s.Error("the successor did not know the stand-in")
+			}
 		},
 		// The successor did not know where the kernel has the directory, and the rename got ESTALE.
 		"the parent of a directory that another mount moves": func(s *scene) {
