@@ -10,8 +10,10 @@ import (
 
 	"dfs/client"
 	"dfs/fusefs/internal/wire"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/statefile"
 )
 
 // Some programs query a mount point without needing the cluster: umount(8) begins with stat(2), and
@@ -25,6 +27,36 @@ type lastKnown struct {
 	root      atomic.Pointer[Attr]
 	totals    atomic.Pointer[Totals]
 	rootQuota atomic.Pointer[client.Quota]
+
+	savedRoot statefile.Record // root in the state file, for a successor that reaches no master
+	realRoot  bool             // root has come from there, and is no placeholder
+}
+
+// rootValues is the number of values in savedRoot.
+const rootValues = 10
+
+// setRoot records the root's attributes. A death in between leaves a mix of two real versions.
+func (k *lastKnown) setRoot(a Attr) {
+	k.root.Store(&a)
+	for i, v := range [rootValues]uint64{
+		uint64(a.UID), uint64(a.GID), uint64(a.Nlink), uint64(a.Length), uint64(a.AtimeNS), uint64(a.MtimeNS), uint64(a.CtimeNS), uint64(a.BtimeNS),
+		uint64(a.Inode), uint64(a.Mode), // last, because it marks the record as filled
+	} {
+		k.savedRoot.Set(i, v)
+	}
+}
+
+// inheritRoot replaces the root's placeholder with what an earlier process has recorded. Programs
+// that already use the mount would otherwise copy the placeholder's mode, as chmod g+r does.
+func (k *lastKnown) inheritRoot() {
+	r := k.savedRoot
+	if k.realRoot = r.Get(9) != 0; k.realRoot {
+		k.root.Store(&Attr{
+			UID: uint32(r.Get(0)), GID: uint32(r.Get(1)), Nlink: uint32(r.Get(2)), Length: int64(r.Get(3)),
+			AtimeNS: int64(r.Get(4)), MtimeNS: int64(r.Get(5)), CtimeNS: int64(r.Get(6)), BtimeNS: int64(r.Get(7)),
+			Inode: dfs.InodeID(r.Get(8)), Mode: uint32(r.Get(9)),
+		})
+	}
 }
 
 // setPlaceholders sets the values for a mount that has not reached its cluster: no capacity, and a
@@ -45,7 +77,7 @@ func (s *Server) refreshLastKnown(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	if a, err := s.backend.GetAttr(ctx, s.root); err == nil {
-		s.lastKnown.root.Store(&a)
+		s.lastKnown.setRoot(a)
 	}
 	if u, err := s.usageAt(ctx, client.Caller{}, s.root); err == nil {
 		s.lastKnown.setUsage(u, true)
@@ -188,7 +220,7 @@ func (s *Server) answerDisconnected(r fuse.Request) bool {
 	case *fuse.ReleaseRequest:
 		_ = s.release(context.Background(), r) // cannot fail for a directory
 	case *fuse.GetattrRequest:
-		if s.opts.idmapped && s.saved.inherited { // the placeholder would lock out the programs that use it
+		if s.opts.idmapped && s.lastKnown.realRoot { // only the kernel checks permissions, so it needs current attributes
 			return false
 		}
 		a := *s.lastKnown.root.Load()
@@ -196,10 +228,10 @@ func (s *Server) answerDisconnected(r fuse.Request) bool {
 	case *fuse.StatfsRequest:
 		s.sendStatfs(r, s.lastKnown.usage(true))
 	case *fuse.GetxattrRequest:
-		if r.Name == flushName && !s.saved.inherited { // there is nothing to flush
+		if r.Name == flushName && !s.lastKnown.realRoot { // there is nothing to flush
 			return s.sendXattr(&r.Header, r.Size, nil) == nil
 		}
-		if s.opts.acl && namespace.IsACLName(r.Name) { // the kernel asks again when the attributes have expired
+		if s.opts.acl && namespace.IsACLName(r.Name) && !s.lastKnown.realRoot { // the placeholder has none
 			s.sendError(r, errno(dfserr.ErrNoAttr))
 			return true
 		}

@@ -13,6 +13,7 @@ import (
 	"dfs/fusefs/internal/kcache"
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/internal/mountguard"
 	"dfs/internal/statefile"
 )
@@ -72,11 +73,13 @@ func (v *savedState) checkRecoverable() error {
 // directories.
 func (s *Server) inheritKernelState() {
 	v := s.saved
+	s.lastKnown.savedRoot = v.file.Table(statefile.Kind{Number: 11, Values: rootValues}).Single()
 	v.inodes = s.attrs.Inherit(v.file)
 	s.dentries.Inherit(v.file, s.attrs.Referenced)
 	if !v.inherited {
 		return
 	}
+	s.lastKnown.inheritRoot()
 	var cursors []byte
 	if v.orderly {
 		cursors = v.cursors.Bytes()
@@ -120,6 +123,11 @@ func (m *Mount) Resume(ctx context.Context, c *client.Client, root dfs.InodeID) 
 	v.inodes = nil
 	b := newSDK(c)
 	s.attach(b, root)
+	for _, f := range files {
+		if !v.orderly && errors.Is(f.Err, dfserr.ErrBehindLost) {
+			s.losses.add(f.Inode)
+		}
+	}
 	s.inheritHandles(ctx, b, files)
 	switch {
 	case v.inherited && !v.orderly:

@@ -44,6 +44,20 @@ func (s *Server) beginRead() {
 	}
 }
 
+// beginReply counts the reply to a READ in s.replying, once it may be sent. A kill while the kernel
+// copies the bytes could fail the read instead of leaving it to the successor.
+func (s *Server) beginReply() {
+	for {
+		s.replying.Add(1)
+		sealed := s.sealed.Load()
+		if sealed == nil {
+			return
+		}
+		s.replying.Add(-1)
+		<-*sealed
+	}
+}
+
 // awaitedByRestart reports whether a request must have ended before a planned restart. The
 // successor repeats the others, which may wait for a long time.
 func (s *Server) awaitedByRestart(r fuse.Request) bool {
@@ -105,6 +119,7 @@ func (s *Server) holdRequests() (release func()) {
 	s.held.Store(&held)
 	return func() {
 		s.held.Store(nil)
+		s.sealed.Store(nil)
 		close(held)
 	}
 }
@@ -131,6 +146,11 @@ func (s *Server) quiesce(ctx context.Context, b *sdk, timeout time.Duration) err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	for s.sealed.Store(s.held.Load()); s.replying.Load() > 0; {
+		if err := sleep(ctx, time.Millisecond); err != nil {
+			return err
+		}
+	}
 	if s.saved.cursors.SetBytes(s.dirs.save()); s.saved.file.Incomplete() {
 		return errors.New("the mount's state file cannot grow; unmount and mount again")
 	}
@@ -150,13 +170,13 @@ func (s *Server) explainPause(ctx context.Context, err error) error {
 	s.mu.Unlock()
 	switch pending := b.Pending(); {
 	case b.Away():
-		return fmt.Errorf("no master has responded %s; try again when 'dfs health' passes", within)
+		return fmt.Errorf("no master has responded %s; try again when 'dfs admin health' passes", within)
 	case !pending.None():
-		return fmt.Errorf("the cluster has not received %s %s; check the chunkservers with 'dfs health', and try again", pending, within)
+		return fmt.Errorf("the cluster has not received %s %s; check the chunkservers with 'dfs admin health', and try again", pending, within)
 	case waiting && !s.saved.resends:
 		return errors.New("a program is waiting for a lock or reading .dfs/accesslog, which only Linux 6.9 or later can carry over; try again when it has finished")
 	}
-	return fmt.Errorf("the mount's requests and writes have not finished %s; check the cluster with 'dfs health', and try again", within)
+	return fmt.Errorf("the mount's requests and writes have not finished %s; check the cluster with 'dfs admin health', and try again", within)
 }
 
 // sleep waits for d, or until ctx ends.

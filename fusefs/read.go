@@ -54,6 +54,8 @@ func (s *Server) readFile(ctx context.Context, r *fuse.ReadRequest) error {
 	s.stats.readBytes.Add(int64(n))
 	out.Bytes = out.Bytes[:wire.OutHeaderSize+n]
 	out.MayBlock = r.Flags&fuse.ReadLockOwner != 0 // the read bypasses the page cache
+	s.beginReply()
+	defer s.replying.Add(-1)
 	s.send(&r.Header, out)
 	return nil
 }

@@ -109,6 +109,16 @@ func newSavedState(w *mountguard.Worker, c connection) *savedState {
 	return v
 }
 
+// readOnly returns whether the kernel's mount is read-only, which the first worker has decided. It
+// may have done so because of its login, which a successor does not know yet.
+func (v *savedState) readOnly(wanted bool) bool {
+	t := v.file.Table(statefile.Kind{Number: 13})
+	if wanted && !v.inherited {
+		t.Add(1)
+	}
+	return wanted || len(t.Records()) > 0
+}
+
 // ending tells the guard not to replace this process.
 func (v *savedState) ending() {
 	if v.worker != nil {

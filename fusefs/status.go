@@ -72,7 +72,7 @@ func (s *Server) controlXattr(ctx context.Context, r *fuse.GetxattrRequest) (ok 
 	if r.Name != flushName {
 		return s.statusXattr(r)
 	}
-	if err := cmp.Or(s.flushAll(ctx, true), s.backend.Flush(ctx)); err != nil {
+	if err := cmp.Or(s.flushAll(ctx, true), s.backend.Flush(ctx), s.losses.reportAll()); err != nil {
 		return true, err
 	}
 	return true, s.sendXattr(&r.Header, r.Size, nil)

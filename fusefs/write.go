@@ -56,10 +56,12 @@ func (s *Server) writeFile(ctx context.Context, r *fuse.WriteRequest) error {
 	if err != nil || at != r.Offset {
 		s.discardWritten(r)
 	}
-	if err == nil {
-		s.wrote(r)
+	if err != nil {
+		s.writeFailed(r, err)
+		return err
 	}
-	return err
+	s.wrote(r)
+	return nil
 }
 
 // write carries out a WRITE and returns the offset at which the bytes went.

@@ -179,6 +179,18 @@ func confined(t *testing.T) func(*Cluster, *client.Config) {
 	}
 }
 
+// A limited client cannot sync a file that it has written once root has taken the file away. That
+// must not prevent every later restart.
+func TestHandoverAfterLosingAccess(t *testing.T) {
+	withLineage(t, Config{Certificates: true}, confined(t), func(l *lineage) {
+		f := l.open(1, "/d/f", os.O_RDWR, pattern(100_000, 1))
+		l.write(f, "not synced")
+		check(l.t, errors.Join(f.Close(), l.other.Chown(l.ctx, "/d/f", 0, 0), l.other.Chmod(l.ctx, "/d/f", 0o600)))
+		time.Sleep(time.Hour) // until the leader no longer remembers its access
+		check(l.t, l.Inodes().PrepareHandover(l.ctx))
+	})
+}
+
 // TestHeirContinues: every kind of open file works after a restart and a crash, for limited logins.
 func TestHeirContinues(t *testing.T) {
 	const (

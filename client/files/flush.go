@@ -70,12 +70,16 @@ func (t *Table) flush(ctx context.Context, atOnce int) error {
 	u.round.Add(1)
 	u.mu.Unlock()
 	var g errgroup.Group
+	var refused error // guarded by u.mu
 	g.SetLimit(atOnce)
 	for id := range maps.Keys(files) {
 		g.Go(func() error {
 			err := t.syncChunks(ctx, id)
 			u.mu.Lock()
 			defer u.mu.Unlock()
+			if noLongerPermitted(err) { // Another attempt would fail too.
+				refused, err = err, nil
+			}
 			if _, listed := u.files[id]; err == nil || listed {
 				t.Masters.Permits.Drop(id)
 			} else {
@@ -84,7 +88,16 @@ func (t *Table) flush(ctx context.Context, atOnce int) error {
 			return err
 		})
 	}
-	return g.Wait()
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	return refused
+}
+
+// noLongerPermitted reports whether a sync has failed because the file has changed its owner or
+// mode, so that a limited client may not learn its chunks any more.
+func noLongerPermitted(err error) bool {
+	return errors.Is(err, dfserr.ErrPermission) || errors.Is(err, dfserr.ErrNoPermit)
 }
 
 // syncChunks makes the chunks of a file durable, unless it has been removed.

@@ -174,7 +174,7 @@ func (t *Table) CreatedUnnamed() (inodes []dfs.InodeID) {
 // modification times, fences their abandoned writes, and learns whether a power failure has lost
 // any of their writes. A failure that a handle will report is no error.
 func (t *Table) Settle(ctx context.Context) error {
-	if err := t.Flush(ctx); err != nil { // first, because its failure is not sticky
+	if err := t.Flush(ctx); err != nil && !noLongerPermitted(err) { // first, because its failure is not sticky
 		return err
 	}
 	var g errgroup.Group

@@ -29,7 +29,8 @@ type ActiveMount struct {
 	c       atomic.Pointer[client.Client] // nil until connected
 	close   func()                        // stops issuing certificates to local users; set with c
 
-	begun        chan error // receives nil once the mount has its client, or why a Standby worker gives up
+	trouble      atomic.Pointer[string] // why the last attempt to begin has failed
+	begun        chan error             // receives nil once the mount has its client, or why a Standby worker gives up
 	stopRetrying context.CancelFunc
 	retrying     sync.WaitGroup
 }
@@ -55,6 +56,7 @@ func (m *Args) Attach(ctx context.Context, where cli.Target) (*ActiveMount, erro
 		}
 	}
 	m.Opts.ReadOnly = m.Opts.ReadOnly || c != nil && c.ReadOnly() // otherwise the master would refuse each change
+	m.Opts.Sync = m.Opts.Sync || m.Opts.Export                    // an NFS client would not repeat a write that dies with a worker
 	a := &ActiveMount{dialErr: err, close: func() {}, begun: make(chan error, 1)}
 	m.Opts.Source, m.Opts.Status = MountSource(where.Masters, m.Subdir), func() []byte { return a.status(m) }
 	if a.mount, err = fusefs.Hold(ctx, m.Dir, m.Opts); err != nil {
@@ -143,6 +145,7 @@ func (m *Args) retry(ctx context.Context, a *ActiveMount, why error, step func()
 	}
 	pause := rpc.Backoff{First: time.Second, Last: 10 * time.Second}
 	for told := error(nil); why != nil && ctx.Err() == nil; why = step() {
+		a.trouble.Store(new(cli.Sentence(why)))
 		if kind := dfserr.Sentinel(why); told == nil || kind != told {
 			told = kind
 			if errors.Is(why, dfserr.ErrNoAccess) {
@@ -157,6 +160,7 @@ func (m *Args) retry(ctx context.Context, a *ActiveMount, why error, step func()
 			break
 		}
 	}
+	a.trouble.Store(nil)
 	return why == nil
 }
 

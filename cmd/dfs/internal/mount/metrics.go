@@ -3,6 +3,7 @@ package mount
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -71,12 +72,14 @@ func (e *metricsEndpoint) start(ctx context.Context) error {
 // listenRetry is the time between a successor's attempts to open its port.
 const listenRetry = 5 * time.Second
 
-// keepStarting is start for a successor, whose programs must not suffer if the port is taken.
-func (e *metricsEndpoint) keepStarting(ctx context.Context) {
+// keepStarting is start for a successor, whose programs must not suffer if the port is taken. It
+// returns a notice for the user then.
+func (e *metricsEndpoint) keepStarting(ctx context.Context) (notice string) {
 	err := e.start(ctx)
 	if err == nil {
-		return
+		return ""
 	}
+	notice = fmt.Sprintf("%v; the mount keeps trying\n", err)
 	e.args.Opts.Logger.Warn("cannot serve metrics; the mount keeps trying", "error", err)
 	ctx, e.cancel = context.WithCancel(ctx)
 	e.starting.Go(func() {
@@ -89,6 +92,7 @@ func (e *metricsEndpoint) keepStarting(ctx context.Context) {
 			}
 		}
 	})
+	return notice
 }
 
 func (e *metricsEndpoint) stop() {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
@@ -144,6 +145,12 @@ func (m *Args) guard(ctx context.Context, env *cli.Env, logTo io.Writer, ready f
 	if err != nil {
 		return err
 	}
+	if target, err := filepath.EvalSymlinks(dir); err == nil { // Unmounting follows no link.
+		dir = target
+	}
+	if log, err := filepath.Abs(m.logFile); err == nil && m.logFile != "" && m.Background && strings.HasPrefix(log, dir+"/") {
+		return errors.New("the log file is below the mount point; write it to another file system")
+	}
 	log, err := m.logger(logTo)
 	if err != nil {
 		return err
@@ -164,6 +171,9 @@ func (m *Args) guard(ctx context.Context, env *cli.Env, logTo io.Writer, ready f
 				if to, err = backgroundLog(s.LogFile); err == nil {
 					err = resettable.ResetOutput(&hclog.LoggerOptions{Output: to})
 				}
+			}
+			if err == nil {
+				err = os.Chdir("/") // The working directory may be on the mount, and would keep it busy.
 			}
 			return encodeSettings(s, err)
 		}}

@@ -49,6 +49,9 @@ func manage(cmd *cobra.Command, env *cli.Env, args []string, restart, status, as
 	verb := "is served by"
 	if restart {
 		next, err := mountguard.Restart(cmd.Context(), s.Guard, env.RunDir)
+		if err != nil && s.Trouble != "" {
+			err = fmt.Errorf("%w (the mount reports: %s)", err, s.Trouble)
+		}
 		if err != nil {
 			return fmt.Errorf("cannot restart %s: %w", wording.Quote(dir), err)
 		}
@@ -75,7 +78,7 @@ var errNoMount = errors.New("mount it with 'dfs mount'")
 func guardedMount(ctx context.Context, dir string) (mountStatus, error) {
 	name := wording.Quote(dir)
 	ctx, cancel := context.WithTimeoutCause(ctx, statusTimeout,
-		fmt.Errorf("the mount on %s does not respond; if its worker is stuck, kill the process %s, and its guard starts another", name, mountguard.WorkerName))
+		fmt.Errorf("the mount on %s does not respond; if its worker is stuck, end it with kill -9, and its guard starts another (ps shows it as '%s %s')", name, mountguard.WorkerName, dir))
 	defer cancel()
 	a, err := askStatus(ctx, dir+"/") // The slash follows a symbolic link.
 	_, fstype, mounted := fusefs.MountedOn(dir)

@@ -15,7 +15,7 @@ type mountStatus struct {
 	Pending string `json:"pending"` // write-back that the cluster does not have yet; empty if none
 	Lost    int    `json:"lost"`    // the number of directories in which write-back changes were lost
 
-	LostFiles int `json:"lost_files,omitempty"` // the number of closed files that were lost, with close=async
+	LostFiles int `json:"lost_files,omitempty"` // the number of closed files that were lost, with close=async or in a crash
 
 	// These are zero for a mount without a guard, and for one of release 0.4.0 or earlier.
 	Guard   mountguard.Address `json:"guard,omitzero"`
@@ -39,7 +39,10 @@ func (a *ActiveMount) status(m *Args) []byte {
 		s.Guard, s.PID, s.Version, s.Trouble = w.Guard, os.Getpid(), m.version, "this mount is starting"
 		if held := a.held.Load(); held != nil {
 			s.Trouble = ""
-			if err := held.Health(); err != nil {
+			s.LostFiles += held.LostFiles()
+			if why := a.trouble.Load(); why != nil {
+				s.Trouble = (*why)[:min(len(*why), maxStatusText)]
+			} else if err := held.Health(); err != nil {
 				s.Trouble = err.Error()
 			}
 		}

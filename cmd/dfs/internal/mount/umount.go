@@ -21,7 +21,7 @@ func UmountCommand(env *cli.Env) *cobra.Command {
 
 If masters or chunkservers are unreachable, the command waits and prints what is still pending. If you interrupt it, DIR stays mounted. With -f it does not wait, and neither does umount(8): the mount's process then keeps running until it has written all changes.
 
-If a mount with close=async has lost closed files, the command unmounts it, prints their number, and fails.`,
+If the mount has lost closed files, with close=async or in a crash of its worker, the command unmounts it, prints their number, and fails.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var last mountStatus

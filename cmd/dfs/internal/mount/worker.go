@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 
 	"github.com/zeebo/xxh3"
+	"golang.org/x/sys/unix"
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
@@ -36,6 +39,11 @@ func work(ctx context.Context, env *cli.Env, w *mountguard.Worker) (err error) {
 		return err
 	}
 	m.Opts.Worker, m.version = w, env.Version
+	if w.Role == mountguard.Standby {
+		if err := checkOutside(m.Dir, logTo); err != nil {
+			return err
+		}
+	}
 	endpoint := &metricsEndpoint{args: m}
 	defer endpoint.stop()
 	if w.Role == mountguard.First { // before mounting, so that nothing gets mounted if the port is taken
@@ -56,10 +64,10 @@ func work(ctx context.Context, env *cli.Env, w *mountguard.Worker) (err error) {
 		return err // The mount goes on with another worker.
 	}
 	if serving {
-		if w.Role == mountguard.Standby {
-			endpoint.keepStarting(ctx)
-		}
 		notice := ""
+		if w.Role == mountguard.Standby {
+			notice = endpoint.keepStarting(ctx)
+		}
 		if a.dialErr != nil {
 			notice = fmt.Sprintf("%v; programs that use %s will block until the cluster is reachable\n", a.dialErr, m.Dir)
 		}
@@ -69,10 +77,30 @@ func work(ctx context.Context, env *cli.Env, w *mountguard.Worker) (err error) {
 		case <-ctx.Done():
 		}
 	}
-	if errors.Is(context.Cause(ctx), mountguard.ErrOrphaned) {
+	switch cause := context.Cause(ctx); {
+	case errors.Is(cause, cli.ErrInterrupted):
+		m.Opts.Logger.Warn("the worker has received a signal, and unmounts; only SIGKILL makes the guard replace it", "dir", m.Dir)
+	case errors.Is(cause, mountguard.ErrOrphaned):
 		m.Opts.Logger.Error("the mount's guard process has died, so the mount ends once it has sent its changes; mount it again", "dir", m.Dir)
 	}
 	return a.Detach(context.WithoutCancel(ctx))
+}
+
+// checkOutside fails if this process needs the mount on dir for its binary or its log. After a
+// crash, the guard and the next worker would then wait for themselves.
+func checkOutside(dir string, logTo io.Writer) error {
+	var mount, binary, log unix.Stat_t
+	var system unix.Statfs_t
+	if unix.Stat(dir, &mount) != nil || unix.Statfs(dir, &system) != nil || system.Type != unix.FUSE_SUPER_MAGIC {
+		return nil
+	}
+	if unix.Stat("/proc/self/exe", &binary) == nil && binary.Dev == mount.Dev {
+		return errors.New("the binary is on the mount itself; copy it to another file system")
+	}
+	if file, ok := logTo.(*os.File); ok && unix.Fstat(int(file.Fd()), &log) == nil && log.Dev == mount.Dev {
+		return errors.New("the log is on the mount itself; write it to another file system")
+	}
+	return nil
 }
 
 // awaitBegin waits until a successor has taken its mount over. serving is false if the mount is
@@ -118,7 +146,7 @@ func savedRoot(w *mountguard.Worker, c *client.Client) (dfs.InodeID, error) {
 		case cluster != c.ClusterID():
 			return 0, dfserr.Errorf(dfserr.ErrNoAccess, "the masters belong to cluster %s, but the mount is of cluster %s", c.ClusterID(), cluster)
 		case r.Get(1) != xxh3.HashString(c.Member()):
-			return 0, dfserr.Errorf(dfserr.ErrNoAccess, "the mount was made with another login than %q; use that login, or unmount and mount again", c.Member())
+			return 0, dfserr.Errorf(dfserr.ErrNoAccess, "this machine is now logged in as %s, but the mount was made with another login; unmount and mount again", c.Member())
 		}
 		return dfs.InodeID(r.Key()), nil
 	}

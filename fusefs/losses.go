@@ -1,0 +1,124 @@
+package fusefs
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"syscall"
+
+	"bazil.org/fuse"
+
+	"dfs/fusefs/internal/wire"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/statefile"
+)
+
+// When writes die with a worker, their descriptors fail. But if the program has nothing more to
+// write, only close(2) tells it so, and a shell ignores that error. A script would then go on to
+// publish a truncated file. So the mount remembers each such file until a write or a sync has
+// reported the loss. Until then, the next open, sync, rename or link of the file fails, once.
+
+// unreportedLosses is the set of those files. It is normally empty, and then costs one atomic load.
+type unreportedLosses struct {
+	table *statefile.Table
+	count atomic.Int64
+
+	mu    sync.Mutex
+	files map[dfs.InodeID]statefile.Record // guarded by mu
+}
+
+func newUnreportedLosses(state *statefile.File) *unreportedLosses {
+	l := &unreportedLosses{table: state.Table(statefile.Kind{Number: 12}), files: map[dfs.InodeID]statefile.Record{}}
+	for _, r := range l.table.Records() {
+		l.files[dfs.InodeID(r.Key())] = r
+	}
+	l.count.Store(int64(len(l.files)))
+	return l
+}
+
+func (l *unreportedLosses) add(inode dfs.InodeID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, ok := l.files[inode]; !ok {
+		l.files[inode] = l.table.Add(uint64(inode))
+		l.count.Add(1)
+	}
+}
+
+// take removes a file from the set, and reports whether it was there.
+func (l *unreportedLosses) take(inode dfs.InodeID) bool {
+	if l.count.Load() == 0 {
+		return false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r, ok := l.files[inode]
+	if ok {
+		l.table.Remove(r)
+		delete(l.files, inode)
+		l.count.Add(-1)
+	}
+	return ok
+}
+
+// reportAll empties the set, and returns an error unless it was empty.
+func (l *unreportedLosses) reportAll() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	n := len(l.files)
+	if n == 0 {
+		return nil
+	}
+	for _, r := range l.files {
+		l.table.Remove(r)
+	}
+	clear(l.files)
+	l.count.Store(0)
+	return dfserr.Errorf(dfserr.ErrBehindLost, "writes to %d files have died with a worker", n)
+}
+
+// LostFiles returns the number of files whose writes have died with an earlier worker, and about
+// which no call but close(2) has told a program. It never waits for the cluster.
+func (m *Mount) LostFiles() int { return int(m.server.losses.count.Load()) }
+
+// reportLoss fails a request that would use such a file. It forgets a file that the request empties
+// or removes.
+func (s *Server) reportLoss(ctx context.Context, r fuse.Request) error {
+	if s.losses.count.Load() == 0 {
+		return nil
+	}
+	inode, discards := s.inodeOf(r.Hdr().Node), false
+	named := func(name string) dfs.InodeID {
+		a, _ := s.backend.Lookup(ctx, s.caller(r.Hdr()), inode, []byte(name)) // The request reports any error.
+		return a.Inode
+	}
+	switch r := r.(type) {
+	case *fuse.FsyncRequest:
+	case *fuse.OpenRequest:
+		discards = uint32(r.Flags)&syscall.O_TRUNC != 0
+	case *fuse.LinkRequest:
+		inode = s.inodeOf(r.OldNode)
+	case *fuse.RenameRequest:
+		inode = named(r.OldName)
+	case *wire.Rename2Request:
+		inode = named(r.OldName)
+	case *fuse.RemoveRequest:
+		inode, discards = named(r.Name), true
+	default:
+		return nil
+	}
+	if !s.losses.take(inode) || discards {
+		return nil
+	}
+	s.log.Warn("a call fails to report that writes to its file have died with a worker", "request", describe(kindOf(r), r), "inode", inode)
+	return dfserr.Errorf(dfserr.ErrBehindLost, "inode %d", inode)
+}
+
+// writeFailed notes the error of a write, which the program cannot miss.
+func (s *Server) writeFailed(r *fuse.WriteRequest, err error) {
+	if r.Flags&fuse.WriteCache == 0 && errors.Is(err, dfserr.ErrBehindLost) {
+		s.losses.take(s.inodeOf(r.Node))
+	}
+}
