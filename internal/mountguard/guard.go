@@ -50,6 +50,8 @@ type Config struct {
 	// because a service manager would start a process again that exits.
 	Idle   bool
 	Logger hclog.Logger
+
+	after func(time.Duration) <-chan time.Time // replaces time.After in tests
 }
 
 // guard is the state of Run.
@@ -73,6 +75,9 @@ type guard struct {
 // Run mounts, or takes a mount over, and guards it until it has ended. It unmounts when ctx ends.
 // The error is that of the last worker, or says why the guard could not replace it.
 func Run(ctx context.Context, cfg Config) (err error) {
+	if cfg.after == nil {
+		cfg.after = time.After
+	}
 	g := &guard{cfg: cfg, settings: cfg.Settings, state: -1}
 	if g.installed, err = installedPath(); err != nil {
 		return err
@@ -157,12 +162,12 @@ func (g *guard) heard(m message) {
 		g.runJobs(w)
 	case kindServing:
 		g.served(w, m)
-	case kindPaused: // The restart that has asked for it has given up.
-		w.send(message{Kind: kindResume})
 	case kindEnding:
 		g.abort()
 	case kindFailed:
-		w.failure = m.Text
+		if m.Pause == 0 {
+			w.failure = m.Text
+		}
 	}
 }
 

@@ -19,7 +19,7 @@ type kind string
 const (
 	kindHello  kind = "hello"  // Role, Settings, Guard; the socket for jobs, and except for First the state file
 	kindStart  kind = "start"  // the connection; the previous worker has exited
-	kindPause  kind = "pause"  // asks for kindPaused or kindFailed
+	kindPause  kind = "pause"  // Pause; asks for kindPaused or kindFailed
 	kindResume kind = "resume" // calls a pause off
 	kindStop   kind = "stop"   // asks the worker to unmount and exit
 )
@@ -29,9 +29,9 @@ const (
 	kindMounted  kind = "mounted"  // the connection and the state file, from the First worker
 	kindPrepared kind = "prepared" // a Standby could take over
 	kindServing  kind = "serving"  // Worker, and in Text a notice for the user
-	kindPaused   kind = "paused"   // a kill would now lose nothing
+	kindPaused   kind = "paused"   // Pause; a kill would now lose nothing
 	kindEnding   kind = "ending"   // the mount is ending, and must not be recovered
-	kindFailed   kind = "failed"   // Text: why a pause has failed, or why the worker is about to exit
+	kindFailed   kind = "failed"   // Text: why the Pause has failed, or without one why the worker is about to exit
 )
 
 // On a control socket. The guard answers kindRestart with kindServing or kindFailed. After
@@ -51,6 +51,9 @@ type message struct {
 	Settings json.RawMessage `json:"settings,omitempty"`
 	Guard    Address         `json:"guard,omitzero"`
 	Worker   Serving         `json:"worker,omitzero"`
+	// Pause numbers a worker's pauses from 1, because the answer to one that was called off may
+	// arrive during the next.
+	Pause int `json:"pause,omitempty"`
 
 	// Descriptors stay numbers, because an os.File would add the connection to Go's poller, and the
 	// guard would then wake up for every request.

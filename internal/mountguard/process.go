@@ -62,6 +62,7 @@ type process struct {
 	exited chan struct{} // closed when cmd.ProcessState is set
 
 	serving bool   // it has sent kindServing
+	pauses  int    // the Pause of the last kindPause
 	failure string // the Text of its last kindFailed that answered no pause
 }
 
@@ -115,8 +116,8 @@ func (g *guard) spawn(b *binary, role Role) (*process, error) {
 var errLate = errors.New("it did not respond in time")
 
 // await waits for a message of one kind. It fails if the worker reports a failure or exits.
-func (p *process) await(ctx context.Context, want kind, timeout time.Duration) (message, error) {
-	m, err := p.link.await(ctx, want, timeout)
+func (p *process) await(ctx context.Context, want kind, late <-chan time.Time) (message, error) {
+	m, err := p.link.await(ctx, want, late)
 	if errors.Is(err, errGone) {
 		p.kill()
 		err = fmt.Errorf("it exited (%v)", p.cmd.ProcessState)
@@ -129,12 +130,8 @@ var (
 	errEnding = errors.New("the file system is being unmounted")
 )
 
-// await waits for a message of one kind, and returns a kindFailed as an error.
-func (l *link) await(ctx context.Context, want kind, timeout time.Duration) (message, error) {
-	var late <-chan time.Time
-	if timeout > 0 {
-		late = time.After(timeout)
-	}
+// await waits for a message of one kind, and returns a kindFailed as an error. late may be nil.
+func (l *link) await(ctx context.Context, want kind, late <-chan time.Time) (message, error) {
 	for {
 		select {
 		case m, ok := <-l.received:

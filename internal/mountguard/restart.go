@@ -33,7 +33,7 @@ func Restart(ctx context.Context, guard Address, runDir string) (Serving, error)
 	}
 	defer l.close()
 	l.send(message{Kind: kindRestart})
-	m, err := l.await(ctx, kindServing, PauseTimeout+3*readyTimeout+3*answerTimeout)
+	m, err := l.await(ctx, kindServing, time.After(PauseTimeout+3*readyTimeout+3*answerTimeout))
 	return m.Worker, guardError(err)
 }
 
@@ -84,7 +84,7 @@ func (g *guard) answer(ctx context.Context, r request) (err error) {
 
 // awaitServing gives a worker that is just starting some seconds to serve.
 func (g *guard) awaitServing() error {
-	for late := time.After(answerTimeout); !g.worker.serving && g.aborted == nil; {
+	for late := g.cfg.after(answerTimeout); !g.worker.serving && g.aborted == nil; {
 		select {
 		case m, ok := <-g.worker.received:
 			if !ok {
@@ -129,7 +129,7 @@ func (g *guard) prepare(ctx context.Context, b *binary) (*process, error) {
 	if err != nil {
 		return nil, refusal("%w", err)
 	}
-	if _, err := next.await(ctx, kindPrepared, readyTimeout); err != nil {
+	if _, err := next.await(ctx, kindPrepared, g.cfg.after(readyTimeout)); err != nil {
 		next.discard()
 		return nil, refusal("the new worker (%s) cannot take over: %w", b.path, err)
 	}
@@ -140,19 +140,20 @@ func (g *guard) prepare(ctx context.Context, b *binary) (*process, error) {
 // if the caller goes away first. After an error the worker is still the current one.
 func (g *guard) retire(ctx context.Context, caller *link) error {
 	w := g.worker
-	w.send(message{Kind: kindPause})
+	w.pauses++
+	w.send(message{Kind: kindPause, Pause: w.pauses})
 	var err error
-	for late := time.After(PauseTimeout + answerTimeout); err == nil; {
+	for late := g.cfg.after(PauseTimeout + answerTimeout); err == nil; {
 		select {
 		case m, ok := <-w.received:
 			switch {
 			case !ok:
 				err = errors.New("the mount's worker has died meanwhile; try again when the mount has recovered")
-			case m.Kind == kindPaused:
+			case m.Kind == kindPaused && m.Pause == w.pauses:
 				w.discard()
 				g.worker = nil
 				return nil
-			case m.Kind == kindFailed:
+			case m.Kind == kindFailed && m.Pause == w.pauses:
 				err = refusal("%s", m.Text)
 			default:
 				if g.heard(m); g.aborted != nil {
@@ -174,10 +175,15 @@ func (g *guard) retire(ctx context.Context, caller *link) error {
 }
 
 // promote makes a prepared worker the current one, or kills it if it does not begin to serve.
+// After errEnding the worker is the current one too, because it still has files to close.
 func (g *guard) promote(next *process) (Serving, error) {
 	g.start(next)
-	m, err := next.await(context.Background(), kindServing, readyTimeout)
-	if err != nil {
+	m, err := next.await(context.Background(), kindServing, g.cfg.after(readyTimeout))
+	if errors.Is(err, errEnding) {
+		g.worker = next
+		g.abort()
+		return Serving{}, err
+	} else if err != nil {
 		next.discard()
 		return Serving{}, fmt.Errorf("the new worker (%s) did not become ready: %w", next.binary.path, err)
 	}

@@ -30,7 +30,7 @@ func (g *guard) takeOver(ctx context.Context, t *TakeOver) error {
 	}
 	defer old.close()
 	old.send(message{Kind: kindTakeOver})
-	offer, err := old.await(ctx, kindOffer, 2*answerTimeout)
+	offer, err := old.await(ctx, kindOffer, g.cfg.after(2*answerTimeout))
 	if err != nil {
 		return guardError(err)
 	}
@@ -45,7 +45,7 @@ func (g *guard) takeOver(ctx context.Context, t *TakeOver) error {
 		return err
 	}
 	old.send(message{Kind: kindPause})
-	start, err := old.await(ctx, kindStart, PauseTimeout+2*answerTimeout)
+	start, err := old.await(ctx, kindStart, g.cfg.after(PauseTimeout+2*answerTimeout))
 	if err == nil {
 		err = g.hold(start)
 	}
@@ -53,11 +53,13 @@ func (g *guard) takeOver(ctx context.Context, t *TakeOver) error {
 		next.discard()
 		return guardError(err)
 	}
-	if _, err := g.promote(next); err != nil {
+	if _, err := g.promote(next); errors.Is(err, errEnding) {
+		next.failure = err.Error() // Run returns it when the worker has exited.
+	} else if err != nil {
 		left := g.conn.Leave()
 		g.conn = nil
 		old.send(failure(err))
-		_, result := old.await(ctx, kindServing, 2*answerTimeout) // it says whether the old binary serves again
+		_, result := old.await(ctx, kindServing, g.cfg.after(2*answerTimeout)) // it says whether the old binary serves again
 		<-left
 		if result == nil || errors.Is(result, errGone) || errors.Is(result, errLate) {
 			return err
@@ -93,7 +95,7 @@ func onlyDescriptor(m message) (int, error) {
 // has changed nothing.
 func (g *guard) handOver(ctx context.Context, heir *link) error {
 	heir.send(message{Kind: kindOffer, Settings: g.settings, fds: []int{g.state}})
-	if _, err := heir.await(ctx, kindPause, readyTimeout+answerTimeout); err != nil {
+	if _, err := heir.await(ctx, kindPause, g.cfg.after(readyTimeout+answerTimeout)); err != nil {
 		return refusal("the new guard did not go on: %w", err)
 	}
 	if err := g.retire(ctx, heir); err != nil {
@@ -101,7 +103,7 @@ func (g *guard) handOver(ctx context.Context, heir *link) error {
 	}
 	heir.send(message{Kind: kindStart, fds: []int{g.conn.Device()}})
 	// This wait has no limit, because the new guard's worker may be serving already.
-	if _, err := heir.await(context.WithoutCancel(ctx), kindServing, 0); errors.Is(err, errGone) {
+	if _, err := heir.await(context.WithoutCancel(ctx), kindServing, nil); errors.Is(err, errGone) {
 		return errors.New("the new guard has ended during the takeover")
 	} else if err != nil {
 		return err

@@ -67,7 +67,7 @@ func RunWorker(ctx context.Context, serve func(context.Context, *Worker) error) 
 		return fmt.Errorf("%s is set, but no guard has started this process: %w", workerVariable, err)
 	}
 	defer l.close()
-	hello, err := l.await(ctx, kindHello, 0)
+	hello, err := l.await(ctx, kindHello, nil)
 	if err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (w *Worker) obey(ctx context.Context) {
 			continue
 		case kindPause:
 			endPause()
-			endPause = w.beginPause(ctx)
+			endPause = w.beginPause(ctx, m.Pause)
 		case kindResume:
 			endPause()
 		case kindStop:
@@ -134,7 +134,7 @@ func (w *Worker) obey(ctx context.Context) {
 //
 // Once the guard has heard kindPaused, it may kill the worker at any moment, so only the guard ends
 // a pause.
-func (w *Worker) beginPause(ctx context.Context) (end func()) {
+func (w *Worker) beginPause(ctx context.Context, number int) (end func()) {
 	calledOff, callOff := context.WithCancel(context.WithoutCancel(ctx))
 	over := make(chan struct{})
 	go func() {
@@ -147,11 +147,13 @@ func (w *Worker) beginPause(ctx context.Context) (end func()) {
 		}
 		switch {
 		case err == nil:
-			w.link.send(message{Kind: kindPaused})
+			w.link.send(message{Kind: kindPaused, Pause: number})
 			<-calledOff.Done()
 			resume()
 		case calledOff.Err() == nil:
-			w.link.send(failure(err))
+			m := failure(err)
+			m.Pause = number
+			w.link.send(m)
 		}
 	}()
 	return func() {

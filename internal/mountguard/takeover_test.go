@@ -1,0 +1,144 @@
+package mountguard
+
+import (
+	"errors"
+	"testing"
+	"time"
+)
+
+// startHeir starts a guard that takes over from another, and changes the settings.
+func startHeir(from *testGuard) *testGuard {
+	from.t.Helper()
+	settings := func(old []byte) ([]byte, error) { return append([]byte(`"after_`), old[1:]...), nil }
+	return startGuard(from.t, Config{TakeOver: &TakeOver{From: from.address, Settings: settings}})
+}
+
+// untilHandover begins a takeover, and leads it to where the new worker has the device.
+func untilHandover(from *testGuard, old *testWorker) (*testGuard, *testWorker) {
+	from.t.Helper()
+	heir := startHeir(from)
+	next := heir.next(Standby)
+	next.order("await")
+	old.expect("pausing")
+	next.follow(old)
+	return heir, next
+}
+
+func TestTakeOver(t *testing.T) {
+	g, old := mounted(t, Config{})
+	heir, next := untilHandover(g, old)
+	next.serve()
+	receive(t, heir.ready)
+	if err := g.ends("left"); err != nil {
+		t.Error(err)
+	}
+	next.kill()
+	next = heir.restarts(heir.recovers())
+	if next.settings != `"after_first"` {
+		t.Errorf("the settings are %s", next.settings)
+	}
+	heir.stops(next)
+}
+
+// A guard under a service manager stays after a takeover, and its end leaves the mount alone.
+func TestIdleAfterTakeOver(t *testing.T) {
+	g, old := mounted(t, Config{Idle: true})
+	heir, next := untilHandover(g, old)
+	next.serve()
+	if got := receive(t, g.ended); got != "left" {
+		t.Errorf("the guard has %s the connection", got)
+	}
+	next = heir.restarts(next)
+	if len(g.result) > 0 {
+		t.Error("the old guard has not stayed")
+	}
+	g.stop()
+	if err := receive(t, g.result); err != nil {
+		t.Error(err)
+	}
+	heir.stops(next)
+}
+
+func TestRefusedTakeOver(t *testing.T) {
+	for want, refuse := range map[string]func(g *testGuard, old *testWorker) *testGuard{
+		"wrong settings": func(g *testGuard, _ *testWorker) *testGuard {
+			settings := func([]byte) ([]byte, error) { return nil, errors.New("wrong settings") }
+			return startGuard(t, Config{TakeOver: &TakeOver{From: g.address, Settings: settings}})
+		},
+		"permission denied": func(g *testGuard, _ *testWorker) *testGuard {
+			return startGuard(t, Config{TakeOver: &TakeOver{From: Address{Socket: g.address.Socket, UID: g.address.UID + 1}}})
+		},
+		"it is broken": func(g *testGuard, _ *testWorker) *testGuard {
+			heir := startHeir(g)
+			heir.next(Standby).order("fail")
+			return heir
+		},
+		"it is busy": func(g *testGuard, old *testWorker) *testGuard {
+			heir := startHeir(g)
+			heir.next(Standby).order("await")
+			old.expect("pausing")
+			old.order("refuse")
+			return heir
+		},
+	} {
+		g, old := mounted(t, Config{})
+		wantError(t, receive(t, refuse(g, old).result), want, unchanged)
+		g.stops(old)
+	}
+}
+
+func TestHeirsWorkerDoesNotServe(t *testing.T) {
+	g, old := mounted(t, Config{})
+	heir, next := untilHandover(g, old)
+	next.kill()
+	old = g.recovers()
+	wantError(t, heir.ends("left"), "did not become ready", "the previous binary serves again")
+	g.stops(g.restarts(old))
+}
+
+func TestHeirDiesAtEachStep(t *testing.T) {
+	// begin plays the part of a new guard until it has the offer.
+	begin := func(g *testGuard) *link {
+		l, err := g.address.dial(t.Context(), "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.send(message{Kind: kindTakeOver})
+		offer, err := l.await(t.Context(), kindOffer, time.After(patience))
+		if offer.discard(); err != nil {
+			t.Fatal(err)
+		}
+		return l
+	}
+	g, old := mounted(t, Config{})
+	begin(g).close()
+	g.stops(old)
+
+	g, old = mounted(t, Config{})
+	heir := begin(g)
+	heir.send(message{Kind: kindPause})
+	old.expect("pausing")
+	heir.close()
+	old.order("refuse")
+	g.stops(old)
+
+	g, old = mounted(t, Config{})
+	heir = begin(g)
+	heir.send(message{Kind: kindPause})
+	old.expect("pausing")
+	old.order("pause")
+	old.expect("exited")
+	heir.close()
+	g.stops(g.recovers())
+}
+
+func TestUnmountDuringTakeOver(t *testing.T) {
+	g, old := mounted(t, Config{})
+	heir, next := untilHandover(g, old)
+	next.order("end")
+	if err := g.ends("left"); err != nil {
+		t.Error(err)
+	}
+	next.order("exit")
+	wantError(t, heir.ends("aborted"), "being unmounted")
+}
