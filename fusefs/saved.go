@@ -9,6 +9,7 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/client"
+	"dfs/fusefs/internal/proc"
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -102,6 +103,9 @@ func newSavedState(w *mountguard.Worker, c connection) *savedState {
 	v.header.Set(headerMinor, uint64(c.Minor))
 	v.header.Set(headerFlags, uint64(c.Flags))
 	v.header.Set(headerDevice, c.device)
+	if namespace := proc.Namespace(); namespace != 0 {
+		v.pidNamespace().Add(namespace)
+	}
 	v.header.Set(headerMountedAt, uint64(v.mountedAt.UnixNano()))
 	if w != nil {
 		w.Mounted(c.fd)
@@ -117,6 +121,15 @@ func (v *savedState) readOnly(wanted bool) bool {
 		t.Add(1)
 	}
 	return wanted || len(t.Records()) > 0
+}
+
+// pidNamespace returns the table whose only key is the pid namespace of the first worker.
+func (v *savedState) pidNamespace() *statefile.Table { return v.file.Table(statefile.Kind{Number: 10}) }
+
+// moved reports whether the mount was made in another pid namespace than this process's.
+func (v *savedState) moved() bool {
+	first := v.pidNamespace().Records()
+	return len(first) > 0 && first[0].Key() != proc.Namespace()
 }
 
 // ending tells the guard not to replace this process.

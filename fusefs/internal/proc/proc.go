@@ -36,6 +36,17 @@ func New() Processes {
 	return Processes{hidden: err != nil || self != strconv.Itoa(os.Getpid())}
 }
 
+// Elsewhere returns the Processes of a mount that was made in another pid namespace. The PIDs in
+// its requests go on referring to that one.
+func Elsewhere() Processes { return Processes{hidden: true} }
+
+// Namespace identifies this process's pid namespace, or returns 0.
+func Namespace() uint64 {
+	var st syscall.Stat_t
+	_ = syscall.Stat("/proc/self/ns/pid", &st) // Without /proc, all processes are invisible anyway.
+	return st.Ino
+}
+
 // hostNamespace is the target of /proc/self/ns/pid in the initial pid namespace (PROC_PID_INIT_INO
 // in linux/proc_ns.h).
 const hostNamespace = "pid:[4026531836]"
