@@ -171,10 +171,7 @@ func (e *env) pids() (pids []int) {
 			pids = append(pids, n.PID)
 		}
 	}
-	if pid := e.mountPID(); pid != 0 {
-		pids = append(pids, pid)
-	}
-	return pids
+	return append(pids, e.mountPIDs()...)
 }
 
 // cpuSeconds returns the user and system time of the processes in pids, and ownCPU.

@@ -143,16 +143,20 @@ func (e *env) unmount() error {
 	return nil
 }
 
-// mountPID returns the pid that the mount reports in .dfs/config, or 0 if there is no mount.
-func (e *env) mountPID() int {
+// mountPIDs returns the worker and the guard that the mount reports in .dfs/config, if there is a
+// mount. Release 0.4.0 reports no guard.
+func (e *env) mountPIDs() (pids []int) {
 	config, err := os.ReadFile(filepath.Join(e.mount, ".dfs", "config"))
 	if e.mount == "" || err != nil {
-		return 0
+		return nil
 	}
-	_, rest, _ := strings.Cut(string(config), "\npid = ")
-	line, _, _ := strings.Cut(rest, "\n")
-	pid, _ := strconv.Atoi(line)
-	return pid
+	for line := range strings.Lines(string(config)) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), " = ")
+		if pid, err := strconv.Atoi(value); err == nil && (name == "pid" || name == "guard_pid") {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
 }
 
 // readFileWhole reads a file from begin to end, 1 MiB at a time.

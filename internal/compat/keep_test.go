@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -336,8 +337,8 @@ func (k *keeper) lost() {
 }
 
 // mounted uses a mount for the operations that have their own log commands, and returns the mount's
-// process.
-func (k *keeper) mounted(bin, dir string) *exec.Cmd {
+// processes. A guard comes before its worker, so that it cannot replace that after a kill.
+func (k *keeper) mounted(bin, dir string) (pids []int) {
 	k.must(os.Mkdir(dir, 0o755))
 	cmd := exec.CommandContext(k.ctx, bin, "mount", strings.Join(k.p.Masters(), ","), dir)
 	cmd.Stderr = os.Stderr
@@ -388,7 +389,13 @@ func (k *keeper) mounted(bin, dir string) *exec.Cmd {
 	for i := range 300 { // more than are reclaimed in one step
 		k.must(os.WriteFile(fmt.Sprintf("%s/%d", tree, i), nil, 0o644))
 	}
-	return cmd
+	config, err := os.ReadFile(filepath.Join(dir, ".dfs", "config"))
+	k.must(err)
+	_, rest, _ := strings.Cut(string(config), "\npid = ")
+	var worker int
+	_, err = fmt.Sscan(rest, &worker)
+	k.must(err)
+	return slices.Compact([]int{cmd.Process.Pid, worker})
 }
 
 // locks takes locks and never releases them.
@@ -404,7 +411,7 @@ func (k *keeper) locks() {
 
 // killed kills all processes while several writers work, and returns how many records and names had
 // been acknowledged.
-func (k *keeper) killed(mounted *exec.Cmd) (records, names int64) {
+func (k *keeper) killed(mounted []int) (records, names int64) {
 	k.must(k.c.MkdirAll(k.ctx, runningNames, 0o755))
 	open, err := k.c.CreateFile(k.ctx, openFile, os.O_RDWR, 0o644, client.CreateOptions{ChunkSize: dfs.MinChunkSize})
 	k.must(err)
@@ -441,7 +448,7 @@ func (k *keeper) killed(mounted *exec.Cmd) (records, names int64) {
 		<-enough
 	}
 	k.must(k.c.RemoveAll(k.ctx, runningDir+"/tree")) // most of it is still to be reclaimed
-	pids := []int{mounted.Process.Pid}
+	pids := mounted
 	for _, role := range []string{"master", "chunkserver"} {
 		for _, n := range k.p.Nodes(role) {
 			pids = append(pids, n.PID)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -140,8 +141,37 @@ func (p processID) stop(ctx context.Context, timeout time.Duration) (forced bool
 	return true, ctx.Err()
 }
 
-// Kill ends the process with SIGKILL and waits until it is gone.
+// Children returns the process's children, or none if the kernel does not list them.
+func (p processID) Children() (children []processID) {
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", p.Pid)) // The pattern is valid.
+	for _, list := range lists {
+		text, _ := os.ReadFile(list) // The thread may have exited.
+		for field := range strings.FieldsSeq(string(text)) {
+			pid, _ := strconv.Atoi(field)
+			if child, err := Identify(pid); err == nil {
+				children = append(children, child)
+			}
+		}
+	}
+	if !p.Alive() { // Another process may have its pid.
+		return nil
+	}
+	return children
+}
+
+// Kill ends the process and its children with SIGKILL, and waits until they are gone. The child of
+// a mount is its worker. It comes second, because the guard would replace it, and may need its
+// answers in order to exit.
 func (p processID) Kill(ctx context.Context) error {
+	children := p.Children()
+	err := p.killAlone(ctx)
+	for _, child := range children {
+		err = errors.Join(err, child.killAlone(ctx))
+	}
+	return err
+}
+
+func (p processID) killAlone(ctx context.Context) error {
 	err := p.Signal(syscall.SIGKILL)
 	if errors.Is(err, ErrNoProcess) {
 		return nil
