@@ -13,6 +13,7 @@ SOAK     ?= 30m
 TRIALS   ?= 30
 CHAOS    ?= 5m
 FREEZES  ?= 100
+RESTARTS ?= 100
 HOST_TESTS := FirstDay|ThreeMachines|MachineReplaced|CablePulled|HalfSwitchedOff|NewAddresses|Names|NothingReadable|BadLine|Renewal|LocksInAnOutage
 AXE      := out/axe-core-4.14.1.js
 AXE_SUM  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
@@ -102,6 +103,9 @@ hosts: ## real clusters in network namespaces: the manual's procedures, CHAOS of
 
 hosts-share: ## the part of hosts that CI runs (needs root)
 	$(TEST) -count=1 -parallel 4 -run '^Test(Runbook|Chaos|LeaderFrozen)$$' ./cmd/dfs -runbook share -chaos 45s -freezes 10
+
+restarts: build ## RESTARTS restarts and kills of a mount's worker under load, the cost of a restart, and faults with real timeouts (needs root)
+	$(GO) test -count=1 -v -timeout 60m -parallel 3 -run '^TestRestart' ./cmd/dfs -restarts $(RESTARTS) -restarts-dfs $(CURDIR)/bin/dfs
 
 mixed: ## this build and that of BASE=commit use each other's servers, as during an upgrade (needs root)
 	internal/compat/mixed $(or $(BASE),$(error say with which commit: BASE=commit))
@@ -215,4 +219,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all test-quick test-long test-race race-share release-check compat browser mixed hosts hosts-share interop doors s3-clients nfs race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-check cover clean
+.PHONY: help build install packages demo test test-all test-quick test-long test-race race-share release-check compat browser mixed hosts hosts-share restarts interop doors s3-clients nfs race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-check cover clean

@@ -42,6 +42,10 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	if os.Getenv(actAsScriptedProgram) != "" {
+		runScriptedProgram()
+		return
+	}
 	suite.Isolate()
 	os.Exit(m.Run())
 }

@@ -1,0 +1,191 @@
+package main
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+)
+
+const (
+	// gapLength is how long a test keeps a short fault in place.
+	gapLength = 1500 * time.Millisecond
+	// beyondSession is longer than a session lives without its client.
+	beyondSession = 40 * time.Second
+)
+
+// TestRestartWithoutChunkservers freezes all chunkservers.
+func TestRestartWithoutChunkservers(t *testing.T) {
+	c := newRestartCluster(t)
+
+	t.Run("a restart waits for the writes", func(t *testing.T) {
+		m := c.mount(t, "")
+		p := m.program()
+		p.ok("open f", "write f a", "sync f")
+		thaw := c.freeze(t, "chunkserver")
+		p.ok("write f b")
+		if *restartRounds > 0 {
+			m.refuses(m.restartCommand(), "chunkservers", "try again", restartRefused)
+		}
+		old := m.worker()
+		result := m.beginRestart()
+		holdFault(gapLength)
+		if len(m.workers()) != 2 {
+			t.Errorf("worker %d was replaced although it has unsent writes", old)
+		}
+		thaw()
+		if out, err := result(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		p.ok("sync f")
+		m.otherProgram().want("b", "cat f")
+	})
+
+	t.Run("a crash loses the writes", func(t *testing.T) {
+		m := c.mount(t, "dirsync")
+		p, other := m.program(), m.otherProgram()
+		p.ok("open clean", "write clean a", "sync clean", "open f", "write f a", "sync f")
+		thaw := c.freeze(t, "chunkserver")
+		p.ok("write f b")
+		m.kill()
+		thaw()
+		p.want("EIO", "sync f", "write f c", "read f", "close f")
+		p.want("a", "read clean")
+		p.ok("write clean b", "close clean", "put f d")
+		other.want("d", "cat f")
+		other.want("b", "cat clean")
+	})
+
+	// The read stands for a request that kills each worker that begins it.
+	t.Run("a request outlives its workers", func(t *testing.T) {
+		m := c.mount(t, "dirsync,no_local_reads")
+		p := m.program()
+		m.otherProgram().ok("put f a")
+		p.ok("open f direct")
+		thaw := c.freeze(t, "chunkserver")
+		p.begin("read f")
+		for range 3 {
+			m.serves()
+			m.awaitRequest()
+			p.waits()
+			m.kill()
+		}
+		p.gets("EIO")
+		thaw()
+		p.want("a", "read f")
+	})
+}
+
+// TestRestartWithoutMasters freezes the leader, and then all masters. It kills none, because the
+// cluster of another test could take the port.
+func TestRestartWithoutMasters(t *testing.T) {
+	c := newRestartCluster(t)
+	c.superviseMasters(t)
+	// holder returns a mount with a locked file, and a check that the file and its lock continue.
+	holder := func(t *testing.T) (_ *guardedMount, _ *scriptedProgram, continues func()) {
+		m := c.mount(t, "dirsync")
+		p, other := m.program(), m.otherProgram()
+		p.ok("open f", "flock f", "write f a", "sync f")
+		other.ok("open f")
+		return m, p, func() {
+			t.Helper()
+			p.want("a", "read f")
+			p.ok("write f a", "sync f")
+			other.want("EAGAIN", "flock f now")
+		}
+	}
+
+	t.Run("the leader fails", func(t *testing.T) {
+		m, _, continues := holder(t)
+		leader := c.leader(t)
+		result := m.beginRestart()
+		thaw := freezeProcesses(t, leader.Pid)
+		if out, err := result(); err != nil && !strings.Contains(out, restartRefused) {
+			t.Errorf("%v: %s", err, out)
+		}
+		continues()
+		thaw()
+
+		leader = c.leader(t)
+		release := m.killAndHold()
+		freezeProcesses(t, leader.Pid)
+		release()
+		continues()
+	})
+
+	t.Run("no master answers", func(t *testing.T) {
+		m, p, continues := holder(t)
+		thaw := c.freeze(t, "master")
+		m.refuses(m.restartCommand(), "cannot reach the cluster", restartRefused)
+		m.kill()
+		p.begin("mkdir d")
+		if out, err := m.begin(exec.Command("df", m.dir))(); err != nil {
+			t.Errorf("df: %v: %s", err, out)
+		}
+		p.waits()
+		thaw()
+		p.gets("ok")
+		continues()
+	})
+
+	t.Run("a directory change is lost", func(t *testing.T) {
+		m := c.mount(t, "")
+		p := m.program()
+		// The mount answers without a master only while it has the directory's delegation.
+		var thaw func()
+		attempts := 0
+		eventually(t, func() error {
+			attempts++
+			p.ok(fmt.Sprint("mkdir d", attempts), fmt.Sprint("cd d", attempts), "mkdir first")
+			thaw = c.freeze(t, "master")
+			p.begin("mkdir second")
+			select {
+			case <-p.answers:
+				return nil
+			case <-time.After(gapLength):
+				thaw()
+				p.gets("ok")
+				return fmt.Errorf("%d changes have waited for the masters", attempts)
+			}
+		})
+		m.kill()
+		m.ends("directory changes", "-o dirsync", "mount it again")
+		thaw()
+		p.want("ENOTCONN", "mkdir third")
+	})
+
+	if *restartRounds == 0 {
+		return
+	}
+	t.Run("the session expires", func(t *testing.T) {
+		m, p, _ := holder(t)
+		p.ok("open plain", "write plain a", "sync plain")
+		other := m.otherProgram()
+		other.ok("open f")
+		release := m.killAndHold()
+		other.ok("flock f", "write f b", "sync f")
+		release()
+		p.want("EIO", "write f c")
+		p.want("a", "read plain")
+		p.ok("write plain b", "close plain")
+		other.want("b", "read f", "cat plain")
+	})
+
+	t.Run("no master answers for longer than the session", func(t *testing.T) {
+		m, p, _ := holder(t)
+		thaw := c.freeze(t, "master")
+		m.kill()
+		p.begin("mkdir d")
+		holdFault(beyondSession)
+		thaw()
+		p.gets("ok")
+		other := m.otherProgram()
+		other.ok("open f")
+		other.begin("flock f now")
+		p.begin("write f b")
+		if got := other.answer() + " " + p.answer(); got != "EAGAIN ok" && got != "ok EIO" {
+			t.Errorf("another client's lock and the holder's write: %s", got)
+		}
+	})
+}
