@@ -133,7 +133,7 @@ func checkQueries(t *testing.T, exported map[string]string) {
 	}
 	histogramSeries := regexp.MustCompile(`_(bucket|count|sum)$`)
 	for _, query := range queries {
-		uses := regexp.MustCompile(`(rate\()?(dfs_\w+)`).FindAllStringSubmatch(query, -1)
+		uses := regexp.MustCompile(`(rate\(|increase\()?(dfs_\w+)`).FindAllStringSubmatch(query, -1)
 		if len(uses) == 0 {
 			t.Errorf("the query %q uses no metric of dfs", query)
 		}
