@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -233,9 +234,16 @@ func (i Inodes) PrepareHandover(ctx context.Context) error {
 	if err := c.files.Settle(ctx); err != nil {
 		return fmt.Errorf("flushing write-back (try again when 'dfs admin report' shows a healthy cluster): %w", err)
 	}
-	s, err := c.masters.OpenSession(ctx)
-	if err == nil {
-		err = s.Renew(ctx)
+	renew := func() error {
+		s, err := c.masters.OpenSession(ctx)
+		if err != nil {
+			return err
+		}
+		return s.Renew(ctx)
+	}
+	err := renew()
+	if errors.Is(err, dfserr.ErrUnknownSession) { // The handles have recorded what ended with it.
+		err = renew()
 	}
 	if err == nil {
 		err = c.masters.Accesses.Report(ctx)

@@ -285,6 +285,9 @@ func (c *Cluster) Down(ctx context.Context) error {
 					err = fmt.Errorf("did not stop within %s and was killed", stopTimeout)
 				}
 				err = errors.Join(err, n.unmountDead())
+				if n.Role == RoleMount && n.mounted(c.Masters) { // another process has taken it over
+					err = errors.Join(err, fusefs.Flush(n.DataDir), fusefs.Unmount(n.DataDir, true))
+				}
 				if err != nil {
 					err = fmt.Errorf("%s: %w", n.Name, err)
 				}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/fusefs"
@@ -121,6 +122,20 @@ func (m *Args) logger(to io.Writer) (hclog.Logger, error) {
 	return hclog.New(&hclog.LoggerOptions{Name: "mount", Level: level, Output: to}), nil
 }
 
+// followLinks returns the directory to which a path leads, because unmounting follows no link. It
+// asks nothing of a file system that is mounted there, which may be dead.
+func followLinks(dir string) string {
+	fd, err := unix.Open(dir, unix.O_PATH|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return dir // Mounting reports the error.
+	}
+	defer unix.Close(fd)
+	if target, err := os.Readlink(fmt.Sprint("/proc/self/fd/", fd)); err == nil {
+		return target
+	}
+	return dir
+}
+
 // cluster returns the cluster to mount.
 func (m *Args) cluster(env *cli.Env) (cli.Target, error) {
 	if m.Masters == "" {
@@ -145,9 +160,7 @@ func (m *Args) guard(ctx context.Context, env *cli.Env, logTo io.Writer, ready f
 	if err != nil {
 		return err
 	}
-	if target, err := filepath.EvalSymlinks(dir); err == nil { // Unmounting follows no link.
-		dir = target
-	}
+	dir = followLinks(dir)
 	if log, err := filepath.Abs(m.logFile); err == nil && m.logFile != "" && m.Background && strings.HasPrefix(log, dir+"/") {
 		return errors.New("the log file is below the mount point; write it to another file system")
 	}

@@ -111,7 +111,7 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 	switch name {
 	case "":
 	case "remount":
-		return errors.New("remounting is not supported; to change a mount, unmount it and mount it again")
+		return errors.New("remounting is not supported; change options with: dfs mount -d --take-over -o OPTIONS DIR")
 	case "ro":
 		m.Opts.ReadOnly = true
 	case "allow_other":

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/fusefs"
+	"dfs/internal/dfserr"
 	"dfs/internal/mountguard"
 	"dfs/internal/wording"
 )
@@ -58,6 +60,8 @@ func manage(cmd *cobra.Command, env *cli.Env, args []string, restart, status, as
 		shown.Version, shown.WorkerPID, verb = next.Version, next.PID, "has restarted with "+wording.Quote(next.Binary)+","
 	} else if s.Trouble != "" {
 		return fmt.Errorf("%s: %s", wording.Quote(dir), s.Trouble)
+	} else if _, err := os.Stat(dir); errors.Is(err, dfserr.Errno(dfserr.ErrStaleInode)) {
+		return fmt.Errorf("%s: the mounted directory no longer exists in the cluster; unmount it", wording.Quote(dir))
 	}
 	if asJSON {
 		cli.EncodeJSON(env.Out, shown, "  ")

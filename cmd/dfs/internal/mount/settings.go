@@ -77,6 +77,9 @@ func (m *Args) succeed(env *cli.Env, dir string, encoded []byte) (settings, erro
 	case m.sourced:
 		s, err = m.settings(env, dir)
 	default:
+		if err := old.checkReversals(m.options); err != nil {
+			return s, err
+		}
 		s = m.placed(s, dir)
 		s.Options, s.Subdir = slices.Concat(s.Options, m.options), cmp.Or(m.Subdir, s.Subdir)
 		if m.Masters != "" {
@@ -99,6 +102,19 @@ func (m *Args) succeed(env *cli.Env, dir string, encoded []byte) (settings, erro
 		}
 	}
 	return s, nil
+}
+
+// checkReversals refuses added options that ask for a default, which the parser ignores, where the
+// mount has the opposite.
+func (m *Args) checkReversals(added []string) error {
+	o := &m.Opts
+	reversed := map[string]bool{"rw": o.ReadOnly, "exec": o.NoExec, "suid": o.NoSetuid, "dev": o.NoDevices, "atime": o.NoAtime, "relatime": o.NoAtime}
+	for name := range strings.SplitSeq(strings.Join(added, ","), ",") {
+		if reversed[name] {
+			return fmt.Errorf("-o %s cannot undo an option of the mount; name the masters and all options, or unmount and mount again", name)
+		}
+	}
+	return nil
 }
 
 type optionValue struct {
