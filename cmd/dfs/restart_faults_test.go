@@ -57,6 +57,34 @@ func TestRestartWithoutChunkservers(t *testing.T) {
 		other.want("b", "cat clean")
 	})
 
+	// A shell ignores the error of close, and would go on to publish the file.
+	t.Run("only close has reported a loss", func(t *testing.T) {
+		m := c.mount(t, "dirsync")
+		p := m.program()
+		names := []string{"renamed", "read", "replaced", "untouched"}
+		for _, name := range names {
+			p.ok("open "+name, "write "+name+" a", "sync "+name)
+		}
+		thaw := c.freeze(t, "chunkserver")
+		for _, name := range names {
+			p.ok("write " + name + " b")
+		}
+		m.kill()
+		thaw()
+		for _, name := range names {
+			p.want("EIO", "close "+name)
+		}
+		m.restart()
+		p.want("EIO", "rename renamed published", "cat read")
+		p.ok("rename renamed published", "put replaced c")
+		p.want("c", "cat replaced")
+		if n := m.metric("unreported_losses"); n != 1 {
+			t.Errorf("%d losses are unreported, want 1", n)
+		}
+		m.refuses(m.command("flush", m.dir), "input/output error")
+		m.ok("flush", m.dir)
+	})
+
 	// The read stands for a request that kills each worker that begins it.
 	t.Run("a request outlives its workers", func(t *testing.T) {
 		m := c.mount(t, "dirsync,no_local_reads")

@@ -57,6 +57,9 @@ func TestRestart(t *testing.T) {
 		"changes in gap": c.changesInGap,
 		"two at once":    c.twoRestarts,
 		"unmount":        c.unmountDuringRestart,
+		"path reused":    c.pathReused,
+		"on the mount":   c.takeOverFromInside,
+		"root in gap":    c.rootInGap,
 		"no resend":      c.kernelCannotResend,
 	})
 }
@@ -287,6 +290,64 @@ func (c *restartCluster) guardKilledWhileDetached(t *testing.T) {
 	awaitExit(t, worker)
 	p.want("ENOTCONN", "write f b")
 	m.otherProgram().want("a", "cat f")
+}
+
+// A stopped mount leaves alone what is mounted on its directory by then.
+func (c *restartCluster) pathReused(t *testing.T) {
+	m := c.mount(t, "")
+	p := m.program()
+	p.ok("open f", "write f a")
+	if err := errors.Join(unix.Unmount(m.dir, unix.MNT_DETACH), unix.Mount("other", m.dir, "tmpfs", 0, "")); err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Unmount(m.dir, unix.MNT_DETACH)
+	m.guard.signal(syscall.SIGTERM)
+	if err := m.guard.wait(t); err != nil {
+		t.Errorf("the guard: %v", err)
+	}
+	if source, _, _ := fusefs.MountedOn(m.dir); source != "other" {
+		t.Errorf("%q is mounted", source)
+	}
+	m.otherProgram().want("a", "cat f")
+}
+
+// A guard must not depend on its own mount.
+func (c *restartCluster) takeOverFromInside(t *testing.T) {
+	m := c.mount(t, "")
+	m.refuses(m.command("mount", "-d", "--take-over", "--log-file", m.here()+"/log", m.dir), "log file is below the mount point")
+	link := m.dir + ".link"
+	if err := os.Symlink(m.dir, link); err != nil {
+		t.Fatal(err)
+	}
+	inside := m.command("mount", "-d", "--take-over", link)
+	inside.Dir = m.here()
+	if out, err := m.begin(inside)(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	m.ok("umount", m.dir)
+}
+
+// A worker that cannot reach the cluster shows the root as it was, because chmod g+r and rsync
+// would make a placeholder permanent. It also says why it cannot serve.
+func (c *restartCluster) rootInGap(t *testing.T) {
+	m := c.unmounted(t)
+	m.logIn("--root")
+	if err := os.Chmod(m.elsewhere(), 0o710); err != nil {
+		t.Fatal(err)
+	}
+	m.start("subdir=" + m.name)
+	worker := m.worker()
+	m.ok("logout")
+	killProcess(t, worker)
+	if info, err := os.Stat(m.dir); err != nil || info.Mode().Perm() != 0o710 {
+		t.Errorf("the root is %v, %v", info, err)
+	}
+	eventually(t, func() error {
+		if out, err := m.begin(m.command("mount", "--status", m.dir))(); err == nil || !strings.Contains(out, "no access") {
+			return fmt.Errorf("the status is %q (%v)", out, err)
+		}
+		return nil
+	})
 }
 
 // Another client acts while the mount has no worker.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
 	"slices"
 	"time"
 
@@ -78,6 +79,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	if cfg.after == nil {
 		cfg.after = time.After
 	}
+	surviveClosedLog()
 	g := &guard{cfg: cfg, settings: cfg.Settings, state: -1}
 	if g.installed, err = installedPath(); err != nil {
 		return err
@@ -102,6 +104,9 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	}
 	return err
 }
+
+// surviveClosedLog keeps Go from ending the process when the reader of its standard error has gone.
+func surviveClosedLog() { signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) }
 
 // release frees what the guard holds. It ends the connection, unless another guard has it.
 func (g *guard) release() {
@@ -209,7 +214,8 @@ func (g *guard) workerExited() (ended bool, err error) {
 	w.discard()
 	switch status := w.cmd.ProcessState; {
 	case g.conn != nil && g.aborted == nil && !g.stopping && g.cfg.Ready == nil:
-		g.cfg.Logger.Warn("the mount's worker has died", "pid", w.cmd.Process.Pid, "status", status.String(), "error", w.failure)
+		// The next worker starts first, because the log may block.
+		defer g.cfg.Logger.Warn("the mount's worker has died", "pid", w.cmd.Process.Pid, "status", status.String(), "error", w.failure)
 	case w.failure != "":
 		return true, errors.New(w.failure)
 	case !status.Success():

@@ -92,7 +92,7 @@ func (g *guard) awaitServing() error {
 			}
 			g.heard(m)
 		case <-late:
-			return errors.New("the mount's worker is still waiting for the masters; try again when they respond")
+			return errors.New("the mount's worker has not reached its cluster yet")
 		}
 	}
 	if g.stopping || g.aborted != nil {
@@ -112,7 +112,11 @@ func (g *guard) restart(ctx context.Context, caller *link) (_ Serving, err error
 			b.file.Close()
 		}
 	}()
-	next, err := g.prepare(ctx, b)
+	var next *process
+	err = g.whileServing(ctx, func(ctx context.Context) (err error) {
+		next, err = g.prepare(ctx, b)
+		return err
+	})
 	if err != nil {
 		return Serving{}, err
 	}
@@ -123,15 +127,39 @@ func (g *guard) restart(ctx context.Context, caller *link) (_ Serving, err error
 	return g.promote(next)
 }
 
+var errWorkerDied = errors.New("the mount's worker has died meanwhile; try again when the mount has recovered")
+
+// whileServing runs a step that changes nothing. It ends the step early if the current worker dies,
+// because programs wait until the guard has replaced that.
+func (g *guard) whileServing(ctx context.Context, step func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	exited := g.worker.exited
+	go func() {
+		select {
+		case <-exited:
+			cancel(errWorkerDied)
+		case <-ctx.Done():
+		}
+	}()
+	switch err := step(ctx); {
+	case errors.Is(err, errWorkerDied):
+		return errWorkerDied
+	case err != nil:
+		return refusal("%w", err)
+	}
+	return nil
+}
+
 // prepare starts a worker that checks whether it could take over. The current one still serves.
 func (g *guard) prepare(ctx context.Context, b *binary) (*process, error) {
 	next, err := g.spawn(b, Standby)
 	if err != nil {
-		return nil, refusal("%w", err)
+		return nil, err
 	}
 	if _, err := next.await(ctx, kindPrepared, g.cfg.after(readyTimeout)); err != nil {
 		next.discard()
-		return nil, refusal("the new worker (%s) cannot take over: %w", b.path, err)
+		return nil, fmt.Errorf("the new worker (%s) cannot take over: %w", b.path, err)
 	}
 	return next, nil
 }
@@ -148,7 +176,7 @@ func (g *guard) retire(ctx context.Context, caller *link) error {
 		case m, ok := <-w.received:
 			switch {
 			case !ok:
-				err = errors.New("the mount's worker has died meanwhile; try again when the mount has recovered")
+				err = errWorkerDied
 			case m.Kind == kindPaused && m.Pause == w.pauses:
 				w.discard()
 				g.worker = nil

@@ -85,8 +85,7 @@ func TestOldWorkerDiesDuringRestart(t *testing.T) {
 	g, old := mounted(t, Config{})
 	result := g.restart(t.Context())
 	next := g.next(Standby)
-	old.kill()
-	next.order("await")
+	old.kill() // The guard does not wait until the new one is prepared.
 	wantError(t, receive(t, result), "has died meanwhile")
 	next.expect("exited")
 	old = g.recovers()

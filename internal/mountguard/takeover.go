@@ -34,15 +34,16 @@ func (g *guard) takeOver(ctx context.Context, t *TakeOver) error {
 	if err != nil {
 		return guardError(err)
 	}
-	if g.state, err = onlyDescriptor(offer); err != nil {
-		return refusal("%w", err)
+	var next *process
+	if g.state, err = onlyDescriptor(offer); err == nil {
+		g.settings, err = t.Settings(offer.Settings)
 	}
-	if g.settings, err = t.Settings(offer.Settings); err != nil {
-		return refusal("%w", err)
+	if err == nil {
+		next, err = g.prepare(ctx, g.binary)
 	}
-	next, err := g.prepare(ctx, g.binary)
 	if err != nil {
-		return err
+		old.send(failure(err)) // for its log
+		return refusal("%w", err)
 	}
 	old.send(message{Kind: kindPause})
 	start, err := old.await(ctx, kindStart, g.cfg.after(PauseTimeout+2*answerTimeout))
@@ -95,15 +96,28 @@ func onlyDescriptor(m message) (int, error) {
 // has changed nothing.
 func (g *guard) handOver(ctx context.Context, heir *link) error {
 	heir.send(message{Kind: kindOffer, Settings: g.settings, fds: []int{g.state}})
-	if _, err := heir.await(ctx, kindPause, g.cfg.after(readyTimeout+answerTimeout)); err != nil {
-		return refusal("the new guard did not go on: %w", err)
+	err := g.whileServing(ctx, func(ctx context.Context) error {
+		if _, err := heir.await(ctx, kindPause, g.cfg.after(readyTimeout+answerTimeout)); err != nil {
+			return fmt.Errorf("the new guard did not go on: %w", err)
+		}
+		return nil
+	})
+	if err == nil {
+		err = g.retire(ctx, heir)
 	}
-	if err := g.retire(ctx, heir); err != nil {
+	if err != nil {
 		return err
 	}
 	heir.send(message{Kind: kindStart, fds: []int{g.conn.Device()}})
-	// This wait has no limit, because the new guard's worker may be serving already.
-	if _, err := heir.await(context.WithoutCancel(ctx), kindServing, nil); errors.Is(err, errGone) {
+	// A worker of the new guard that has locked the state file may be serving already, so the wait
+	// for that has no limit. Without such a worker, the new guard is stopped or stuck.
+	for err = errLate; errors.Is(err, errLate); {
+		_, err = heir.await(context.WithoutCancel(ctx), kindServing, g.cfg.after(answerTimeout))
+		if errors.Is(err, errLate) && !g.stateInUse() {
+			return errors.New("the new guard has stopped responding during the takeover")
+		}
+	}
+	if errors.Is(err, errGone) {
 		return errors.New("the new guard has ended during the takeover")
 	} else if err != nil {
 		return err
@@ -113,4 +127,10 @@ func (g *guard) handOver(ctx context.Context, heir *link) error {
 	unix.Close(g.state)
 	g.state = -1
 	return nil
+}
+
+// stateInUse reports whether a worker may have the lock on the state file.
+func (g *guard) stateInUse() bool {
+	lock := unix.Flock_t{Type: unix.F_WRLCK}
+	return unix.FcntlFlock(uintptr(g.state), unix.F_GETLK, &lock) != nil || lock.Type != unix.F_UNLCK
 }

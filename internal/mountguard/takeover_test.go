@@ -129,6 +129,18 @@ func TestHeirDiesAtEachStep(t *testing.T) {
 	old.order("pause")
 	old.expect("exited")
 	heir.close()
+	old = g.recovers()
+
+	heir = begin(g) // This one is stopped, as by Ctrl-Z.
+	defer heir.close()
+	heir.send(message{Kind: kindPause})
+	old.expect("pausing")
+	old.order("pause")
+	start, err := heir.await(t.Context(), kindStart, time.After(patience))
+	if start.discard(); err != nil {
+		t.Fatal(err)
+	}
+	g.expire()
 	g.stops(g.recovers())
 }
 

@@ -61,6 +61,7 @@ var ErrOrphaned = errors.New("the mount's guard process has died")
 func RunWorker(ctx context.Context, serve func(context.Context, *Worker) error) error {
 	os.Unsetenv(workerVariable)
 	unix.Close(workerBinary)
+	surviveClosedLog()
 	_ = os.WriteFile("/proc/self/comm", []byte(WorkerName), 0) // else ps shows the descriptor's number
 	l, err := linkOn(os.NewFile(workerLink, "guard"))
 	if err != nil {
@@ -100,9 +101,18 @@ func (w *Worker) open(fds []int) (err error) {
 	return err
 }
 
-// lockState waits until no other worker lives that has used the state file.
+// lockState makes sure that no other worker uses the state file. A Recovery worker waits for one
+// whose guard has died. A Standby that finds one has come too late, because the old guard has given
+// up on the takeover.
 func (w *Worker) lockState() error {
-	return os.NewSyscallError("locking the state file", unix.FcntlFlock(w.State.Descriptor().Fd(), unix.F_SETLKW, &unix.Flock_t{Type: unix.F_WRLCK}))
+	command := unix.F_SETLK
+	if w.Role == Recovery {
+		command = unix.F_SETLKW
+	}
+	if err := unix.FcntlFlock(w.State.Descriptor().Fd(), command, &unix.Flock_t{Type: unix.F_WRLCK}); err != nil {
+		return fmt.Errorf("another worker serves the mount (locking its state file: %w)", err)
+	}
+	return nil
 }
 
 // obey carries out the guard's orders until the guard has gone.

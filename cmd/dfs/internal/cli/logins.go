@@ -95,7 +95,7 @@ func LogoutCommand(env *Env) *cobra.Command {
 		Use: "logout [CLUSTER]", Short: "Remove your login for a cluster from this machine", Args: cobra.MaximumNArgs(1),
 		Long: `Remove the certificate that 'dfs login' stored on this machine. CLUSTER is a cluster id or a master's address, and defaults to the current cluster. An address selects every cluster that you have logged in to at that address.
 
-Running mounts and programs keep their access until they exit. To revoke the certificate itself, including any copies, an administrator must run 'dfs admin expel'.`,
+Running mounts and programs keep their access until they exit, but such a mount can no longer restart or recover from a crash. To revoke the certificate itself, including any copies, an administrator must run 'dfs admin expel'.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ending, err := env.loginsFor(cmd.Context(), args)
 			if err != nil {
