@@ -119,7 +119,11 @@ var errLate = errors.New("it did not respond in time")
 func (p *process) await(ctx context.Context, want kind, late <-chan time.Time) (message, error) {
 	m, err := p.link.await(ctx, want, late)
 	if errors.Is(err, errGone) {
-		p.kill()
+		select { // A worker closes its link just before it exits.
+		case <-p.exited:
+		case <-time.After(answerTimeout):
+			p.kill()
+		}
 		err = fmt.Errorf("it exited (%v)", p.cmd.ProcessState)
 	}
 	return m, err

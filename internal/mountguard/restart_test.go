@@ -133,7 +133,7 @@ func TestRestartDuringRecovery(t *testing.T) {
 	w = g.next(Recovery)
 	result := g.restart(t.Context())
 	g.expire()
-	wantError(t, receive(t, result), "still waiting for the masters")
+	wantError(t, receive(t, result), "has not reached its cluster")
 	g.stops(w)
 }
 

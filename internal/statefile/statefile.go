@@ -4,8 +4,8 @@
 // mean.
 //
 // A process may die between any two instructions. Each word is therefore written atomically, and a
-// record exists exactly while its first word, the key, is not 0. The file does not survive a reboot,
-// and neither does a mount.
+// record exists exactly while its first word, the key, is not 0. The file does not survive a
+// reboot, and neither does a mount.
 //
 // Only one process may change the file at a time. Within it, all methods are safe for concurrent
 // use. Table.mu comes before File.mu, and both are leaves for other packages. A nil File has nil

@@ -206,7 +206,8 @@ func (s *Service) attr(ctx context.Context, id dfs.InodeID, n *namespace.Inode) 
 		length, err := s.exactLength(ctx, id, n, false)
 		if err == nil {
 			a := fsm.AttrOf(id, n)
-			// AttrOf omits the flag, because stored results must be equal on masters of all releases.
+			// AttrOf omits the flag, because stored results must be equal on masters of all
+			// releases.
 			a.Length, a.WritesWatched = length, n.WritesWatched
 			s.anticipateDate(id, a)
 			return a, nil

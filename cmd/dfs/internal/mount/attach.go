@@ -57,7 +57,7 @@ func (m *Args) Attach(ctx context.Context, where cli.Target) (*ActiveMount, erro
 	}
 	m.Opts.ReadOnly = m.Opts.ReadOnly || c != nil && c.ReadOnly() // otherwise the master would refuse each change
 	m.Opts.DirSync = m.syncNames || m.Opts.Sync || m.Opts.Export
-	m.Opts.Sync = m.Opts.Sync || m.Opts.Export                    // an NFS client would not repeat a write that dies with a worker
+	m.Opts.Sync = m.Opts.Sync || m.Opts.Export // an NFS client would not repeat a write that dies with a worker
 	a := &ActiveMount{dialErr: err, close: func() {}, begun: make(chan error, 1)}
 	m.Opts.Source, m.Opts.Status = MountSource(where.Masters, m.Subdir), func() []byte { return a.status(m) }
 	if a.mount, err = fusefs.Hold(ctx, m.Dir, m.Opts); err != nil {

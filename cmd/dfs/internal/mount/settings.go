@@ -127,8 +127,16 @@ type optionValue struct {
 func (m *Args) fixedOptions() []optionValue {
 	o := &m.Opts
 	return []optionValue{
-		{"subdir", filepath.Join("/", m.Subdir)}, {"ro", o.ReadOnly}, {"allow_other", o.AllowOther}, {"acl", o.ACL || o.Mapped},
-		{"local_locks", o.LocalLocks}, {"idmap", o.Mapped}, {"noexec", o.NoExec}, {"nosuid", o.NoSetuid}, {"nodev", o.NoDevices},
-		{"max_readahead", o.MaxReadahead}, {"export", o.Export},
+		{"subdir", filepath.Join("/", m.Subdir)},
+		{"ro", o.ReadOnly},
+		{"allow_other", o.AllowOther},
+		{"acl", o.ACL || o.Mapped},
+		{"local_locks", o.LocalLocks},
+		{"idmap", o.Mapped},
+		{"noexec", o.NoExec},
+		{"nosuid", o.NoSetuid},
+		{"nodev", o.NoDevices},
+		{"max_readahead", o.MaxReadahead},
+		{"export", o.Export},
 	}
 }
