@@ -1,6 +1,7 @@
 package mountguard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -134,17 +135,20 @@ var errWorkerDied = errors.New("the mount's worker has died meanwhile; try again
 func (g *guard) whileServing(ctx context.Context, step func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	exited := g.worker.exited
+	w := g.worker
 	go func() {
 		select {
-		case <-exited:
+		case <-w.exited:
+			if w.cmd.ProcessState.Success() {
+				cancel(errEnding)
+			}
 			cancel(errWorkerDied)
 		case <-ctx.Done():
 		}
 	}()
 	switch err := step(ctx); {
-	case errors.Is(err, errWorkerDied):
-		return errWorkerDied
+	case errors.Is(err, errWorkerDied), errors.Is(err, errEnding):
+		return cmp.Or(context.Cause(ctx), err)
 	case err != nil:
 		return refusal("%w", err)
 	}
