@@ -24,6 +24,7 @@ package client
 // An Admin has the identity of its Client, and no more rights. The leader checks each call. Only an
 // administrator may change servers, members, settings and quotas, or accept data loss. The calls
 // about a directory's snapshots and expiry say what its owner may do.
+// [TokenOptions.Provisioner] gives a client a few of these rights below one directory.
 //
 // # Refusals
 //

@@ -26,18 +26,24 @@ type Member struct {
 	// was created with the certificate authority's key. It is "" if an older master did not record
 	// it.
 	AdmittedBy string
+
+	Provisioner bool   // as in the TokenOptions of its token
+	NamePrefix  string // likewise
 }
 
 // Token describes a join token, current or past, without its secret.
 type Token struct {
 	ID      string
 	Role    string
-	Name    string // the name that the new member gets; "" for chunkservers
+	Name    string // the name that the new member gets; "" for chunkservers, and with NamePrefix
 	Users   Users  // the users for which a client may act
 	Ends    time.Time
 	Left    int      // remaining uses
 	MadeBy  string   // as Member.AdmittedBy
 	Members []string // names of the members that have joined with it
+
+	Provisioner bool   // as in TokenOptions
+	NamePrefix  string // likewise
 }
 
 // Users says for which users a client may act, and with which restrictions. Any other user is
@@ -131,6 +137,13 @@ type TokenOptions struct {
 	// KeepKeys keeps the keys that were created under Name, as far as the new limits allow them.
 	// Otherwise a login with the token revokes them.
 	KeepKeys bool
+	// Provisioner lets a client, as root, set the quotas and manage the snapshots of the directories
+	// below Users.Path, and create tokens for that path with its own name as NamePrefix. Users must
+	// allow root, and Name can have 16 characters.
+	Provisioner bool
+	// NamePrefix, in place of Name, admits up to 1,000 clients. Each one's name is the prefix, "-" and
+	// what it passes to 'dfs login --name'. The prefix can have 16 characters.
+	NamePrefix string
 }
 
 // CreateJoinToken returns a token with which 'dfs login' or 'dfs join' admits new members. The
@@ -138,6 +151,11 @@ type TokenOptions struct {
 // the options.
 func (a Admin) CreateJoinToken(ctx context.Context, o TokenOptions) (token string, err error) {
 	req := &dfsv1.MakeTokenRequest{Role: o.Role, Name: o.Name, LifeMs: o.Life.Milliseconds(), Joins: uint32(max(o.Joins, 0)), KeepKeys: o.KeepKeys}
+	if req.Provisioner, req.NamePrefix = o.Provisioner, o.NamePrefix; o.Provisioner || o.NamePrefix != "" {
+		if err := a.c.requireLevelOf(ctx, dfs.LevelProvisioners, "provisioners and name prefixes"); err != nil {
+			return "", err
+		}
+	}
 	if o.Users != nil {
 		in, err := o.Users.internal()
 		if err != nil {
@@ -152,7 +170,8 @@ func (a Admin) CreateJoinToken(ctx context.Context, o TokenOptions) (token strin
 	return r.GetToken(), err
 }
 
-// JoinTokens returns the join tokens that are still usable, in order of expiry.
+// JoinTokens returns the join tokens that are still usable, in order of expiry. A provisioner gets
+// only its own.
 func (a Admin) JoinTokens(ctx context.Context) (tokens []Token, err error) {
 	r, err := ask(ctx, a.c, dfsv1.MasterClient.ListTokens, &dfsv1.ListTokensRequest{})
 	for _, x := range r.GetTokens() {
@@ -178,6 +197,7 @@ func tokenOf(x *dfsv1.TokenInfo) (Token, error) {
 	return Token{
 		ID: x.GetId(), Role: x.GetRole(), Name: x.GetName(), Users: users, Ends: time.Unix(0, x.GetEndsNs()),
 		Left: int(x.GetLeft()), MadeBy: displayName(x.GetMaker()), Members: x.GetJoined(),
+		Provisioner: x.GetProvisioner(), NamePrefix: x.GetNamePrefix(),
 	}, err
 }
 
@@ -193,13 +213,14 @@ func (a Admin) Members(ctx context.Context) (members []Member, err error) {
 		members = append(members, Member{
 			Role: x.GetRole(), Name: x.GetName(), Since: time.Unix(0, x.GetSinceNs()),
 			Expelled: x.GetExpelled(), Users: users, AdmittedBy: displayName(x.GetAdmittedBy()),
+			Provisioner: x.GetProvisioner(), NamePrefix: x.GetNamePrefix(),
 		})
 	}
 	return members, err
 }
 
 // RevokeMember immediately revokes the certificates of a member and of its users, the tokens that
-// it has created, and the tokens for its name. It works even for a name that the leader does not
+// it has created, and the tokens for its name or its NamePrefix. It works even for a name that the leader does not
 // know, because a restored master has forgotten the members that joined after the backup. Revoking
 // the last administrator gives ErrInvalid. The command for it is 'dfs admin expel'.
 func (a Admin) RevokeMember(ctx context.Context, role, name string) error {

@@ -70,7 +70,8 @@ type QuotaChange struct {
 	Space *int64 // bytes
 }
 
-// SetQuota changes a directory's limits. Only an administrator may. A limit below the present use
+// SetQuota changes a directory's limits. Only an administrator may, or a provisioner below its
+// directory. A limit below the present use
 // is accepted, and stops further growth.
 func (a Admin) SetQuota(ctx context.Context, path string, change QuotaChange) error {
 	r, err := ref(ctx, path, false)

@@ -37,7 +37,7 @@ type Snapshot struct {
 	Time      time.Time
 	Creator   uint32        // the user who took it
 	Every     time.Duration // the interval of the schedule that will delete it; 0 if it was taken on request or renamed
-	Protected bool          // only an administrator may delete or rename it
+	Protected bool          // only an administrator, or a provisioner if Every is 0, may delete or rename it
 	Info      *FileInfo     // the directory as it is in the snapshot
 	// Retained is an estimate, usually too high, of the bytes that it keeps, and that neither the
 	// live tree nor a later snapshot of Dir has.
@@ -138,7 +138,7 @@ func (c *Client) explainUnsupported(ctx context.Context, err error) error {
 // could have left. It contains every change that had returned on this client, and everything that
 // other clients had synced or closed.
 //
-// An administrator may take snapshots anywhere, and a directory's owner after Admin.AllowSnapshots.
+// An administrator may take snapshots anywhere, a provisioner below its directory, and a directory's owner after Admin.AllowSnapshots.
 // The error is ErrExist if the name is taken.
 func (c *Client) CreateSnapshot(ctx context.Context, dir, name string) (Snapshot, error) {
 	var reply *dfsv1.CreateSnapshotReply

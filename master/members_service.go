@@ -50,6 +50,10 @@ type TokenOptions struct {
 	Users auth.Users
 	// KeepKeys keeps the keys that were created under Name valid, within the new limits.
 	KeepKeys bool
+	// Provisioner lets a client manage the quotas, snapshots and members of Users.Path.
+	Provisioner bool
+	// NamePrefix, in place of Name, lets each client choose the rest of its name.
+	NamePrefix string
 }
 
 // MakeToken returns a token with which new machines can join. It is for the process that embeds the
@@ -65,15 +69,21 @@ func (m *Master) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, err
 // MakeToken is the RPC for Master.MakeToken.
 func (s masterService) MakeToken(ctx context.Context, r *dfsv1.MakeTokenRequest) (*dfsv1.MakeTokenReply, error) {
 	o := TokenOptions{Role: auth.Role(r.GetRole()), Name: r.GetName(), Life: time.Duration(r.GetLifeMs()) * time.Millisecond, Joins: int(r.GetJoins())}
-	o.KeepKeys = r.GetKeepKeys()
-	var err error
+	o.KeepKeys, o.Provisioner, o.NamePrefix = r.GetKeepKeys(), r.GetProvisioner(), r.GetNamePrefix()
+	l, err := s.lead()
+	if err != nil {
+		return nil, err
+	}
+	if err := l.authz.Authorize(ctx, r); err != nil {
+		return nil, err
+	}
 	if o.Users, err = auth.ParseUsers(r.GetUsers()); err != nil {
 		return nil, err
 	}
 	if r.GetUsers() == "" && o.Role == auth.Client {
 		o.Users = auth.AllButRoot()
 	}
-	token, err := s.Master.MakeToken(ctx, o)
+	token, err := l.members.MakeToken(ctx, members.TokenOptions(o))
 	if err != nil {
 		return nil, err
 	}

@@ -97,6 +97,9 @@ func TestTokensOfClients(t *testing.T) {
 		"--gids 0":                                "",
 		"--gids staff":                            "",
 		"--joins 2 --read-only":                   "",
+		"--provisioner --root":                    "",
+		"--provisioner --path /k8s":               "",
+		"--provisioner --root --path /":           "",
 	} {
 		args := append([]string{"admin", "token"}, strings.Fields(flags)...)
 		code, out, errOut := r.run(append(args, "client", "ws1")...)

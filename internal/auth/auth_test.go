@@ -36,7 +36,7 @@ func holder(t *testing.T, ca *CA, i Identity, at time.Time, life time.Duration) 
 }
 
 func TestIdentity(t *testing.T) {
-	i := Identity{0xabc, Chunkserver, "82b480e62d7cc5e3", 3, ""}
+	i := Identity{0xabc, Chunkserver, "82b480e62d7cc5e3", 3, "", false}
 	if got := i.String(); got != "dfs://0000000000000abc/chunkserver/82b480e62d7cc5e3/3" {
 		t.Error(got)
 	}
@@ -105,7 +105,7 @@ func TestFiles(t *testing.T) {
 	if again.KeyHash() != ca.KeyHash() {
 		t.Error("another CA")
 	}
-	h := holder(t, again, Identity{1, Client, "ws1", 1, ""}, time.Now(), time.Hour)
+	h := holder(t, again, Identity{1, Client, "ws1", 1, "", false}, time.Now(), time.Hour)
 	saved, err := h.Marshal()
 	must(t, err)
 	if got, err := ParseHolder(saved); err != nil || got.Identity() != h.Identity() {
@@ -158,11 +158,11 @@ func handshake(t *testing.T, server, client *tls.Config) (tls.ConnectionState, e
 func TestHandshakes(t *testing.T) {
 	now, life := time.Now(), time.Hour
 	ca, foreign := newCA(t, 1), newCA(t, 1)
-	master := holder(t, ca, Identity{1, Master, "m1", 1, ""}, now, life)
-	server := holder(t, ca, Identity{1, Chunkserver, "00000000000000aa", 1, ""}, now, life)
-	client := holder(t, ca, Identity{1, Client, "ws1", 2, ""}, now, life)
-	expired := holder(t, ca, Identity{1, Client, "old", 1, ""}, now.Add(-48*time.Hour), life)
-	early := holder(t, ca, Identity{1, Client, "early", 1, ""}, now.Add(48*time.Hour), life)
+	master := holder(t, ca, Identity{1, Master, "m1", 1, "", false}, now, life)
+	server := holder(t, ca, Identity{1, Chunkserver, "00000000000000aa", 1, "", false}, now, life)
+	client := holder(t, ca, Identity{1, Client, "ws1", 2, "", false}, now, life)
+	expired := holder(t, ca, Identity{1, Client, "old", 1, "", false}, now.Add(-48*time.Hour), life)
+	early := holder(t, ca, Identity{1, Client, "early", 1, "", false}, now.Add(48*time.Hour), life)
 	stranger := holder(t, foreign, client.Identity(), now, life)
 	plain := &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true}
 	old := client.Client(MasterName)
@@ -225,8 +225,8 @@ func TestHandshakes(t *testing.T) {
 // TestReplace: an existing listener presents the renewed certificate.
 func TestReplace(t *testing.T) {
 	ca, now := newCA(t, 1), time.Now()
-	master := holder(t, ca, Identity{1, Master, "m1", 1, ""}, now.Add(-48*time.Hour), time.Hour)
-	client := holder(t, ca, Identity{1, Client, "ws1", 1, ""}, now, time.Hour)
+	master := holder(t, ca, Identity{1, Master, "m1", 1, "", false}, now.Add(-48*time.Hour), time.Hour)
+	client := holder(t, ca, Identity{1, Client, "ws1", 1, "", false}, now, time.Hour)
 	listening := master.Server()
 	if _, err := handshake(t, listening, client.Client(MasterName)); err == nil {
 		t.Fatal("an expired master was believed")

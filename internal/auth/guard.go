@@ -34,6 +34,9 @@ type Peer struct {
 // certificates, is not limited.
 func (p *Peer) Limited() bool { return p != nil && p.Users.Limited() }
 
+// IsProvisioner reports whether the peer may manage the quotas, snapshots and members of its subtree.
+func (p *Peer) IsProvisioner() bool { return p != nil && p.Identity.Provisioner && p.Users.Path != "" }
+
 // Path returns the subtree to which the peer is confined (Users.Path).
 func (p *Peer) Path() string {
 	if p == nil {
@@ -166,8 +169,8 @@ func (g *Guard) Admit(who any, method string) error {
 	if err := g.admitted(p); err != nil {
 		return err
 	}
-	if !slices.Contains(roles, p.Identity.Role) {
-		if slices.Equal(roles, []Role{Admin}) {
+	if !slices.Contains(roles, p.Identity.Role) && !(p.IsProvisioner() && slices.Contains(roles, Provisioners)) {
+		if slices.Equal(roles, []Role{Admin}) || slices.Equal(roles, []Role{Admin, Provisioners}) {
 			return dfserr.Errorf(dfserr.ErrNoAccess,
 				"%s %s is not allowed to do this: log in as an administrator, with a token from 'dfs admin token admin NAME'",
 				p.Identity.Role, p.Identity.ID)

@@ -46,6 +46,9 @@ type Identity struct {
 	// Users lists the users for which a client may act, and its limits, in the format of
 	// ParseUsers. It is fixed for an admission: changing it takes a new one.
 	Users string
+	// Provisioner lets a client manage the quotas, snapshots and members of its subtree. It too is
+	// fixed for an admission. It is not part of the identity's text.
+	Provisioner bool
 }
 
 // SamePerson reports whether two identity strings name the same machine, or the same user of one
@@ -88,16 +91,13 @@ func (i Identity) url() *url.URL {
 // usersQuery begins the part of an identity's URL that names Users.
 const usersQuery = "users="
 
-// maxName is the longest name, in bytes: with a role it has to fit into a label of a DNS name.
-const maxName = 48
-
 // CheckName returns nil if name can be the ID of an identity: up to 48 lower-case letters, digits
 // and "-", as in a host name. Errors wrap ErrInvalid.
 func CheckName(name string) error {
 	allowed := func(r rune) bool { return r == '-' || r >= 'a' && r <= 'z' || r >= '0' && r <= '9' }
-	if name == "" || len(name) > maxName || strings.ContainsFunc(name, func(r rune) bool { return !allowed(r) }) || strings.Trim(name, "-") != name {
+	if name == "" || len(name) > dfs.MaxMemberName || strings.ContainsFunc(name, func(r rune) bool { return !allowed(r) }) || strings.Trim(name, "-") != name {
 		return dfserr.Errorf(dfserr.ErrInvalid, "invalid name %.100q: use 1 to %d lowercase letters, digits and \"-\", as in a host name",
-			name, maxName)
+			name, dfs.MaxMemberName)
 	}
 	return nil
 }
@@ -132,6 +132,9 @@ func IdentityOf(cert *x509.Certificate) (Identity, error) {
 		return Identity{}, err
 	}
 	for _, e := range cert.Extensions {
+		if e.Id.Equal(provisionerExtension()) {
+			i.Provisioner = true
+		}
 		if !e.Id.Equal(usersExtension()) {
 			continue
 		}
@@ -153,15 +156,22 @@ func IdentityOf(cert *x509.Certificate) (Identity, error) {
 // part. Chunkservers of older releases ignore it.
 func usersExtension() asn1.ObjectIdentifier { return asn1.ObjectIdentifier{2, 25, 0x64667331} }
 
+// provisionerExtension is the OID of the extension that marks a provisioner. The mark is not an
+// option of Users, because chunkservers of older releases reject options that they do not know.
+func provisionerExtension() asn1.ObjectIdentifier { return asn1.ObjectIdentifier{2, 25, 0x64667332} }
+
 // extensions returns the extensions that the identity needs in addition to the URI.
-func (i Identity) extensions() ([]pkix.Extension, error) {
+func (i Identity) extensions() (list []pkix.Extension, err error) {
+	if i.Provisioner {
+		list = append(list, pkix.Extension{Id: provisionerExtension(), Value: asn1.NullBytes})
+	}
 	may, err := ParseUsers(i.Users)
 	text := may.String()
 	if err != nil || may.Plain().String() == text {
-		return nil, err
+		return list, err
 	}
 	value, err := asn1.Marshal(text)
-	return []pkix.Extension{{Id: usersExtension(), Value: value}}, err
+	return append(list, pkix.Extension{Id: usersExtension(), Value: value}), err
 }
 
 // MasterName is the TLS server name of every master.

@@ -7,10 +7,11 @@ import (
 )
 
 // Pseudo-roles for the table of methods. Newcomers matches every encrypted connection, with or
-// without a certificate. Anybody also matches unencrypted ones.
+// without a certificate. Anybody also matches unencrypted ones. Provisioners matches the clients that have Identity.Provisioner.
 const (
-	Newcomers Role = method.Newcomers
-	Anybody   Role = method.Anybody
+	Provisioners Role = method.Provisioners
+	Newcomers    Role = method.Newcomers
+	Anybody      Role = method.Anybody
 )
 
 // methods maps each method to the roles that may call it, according to package method.

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/base32"
 	"encoding/binary"
+	"encoding/hex"
 	"slices"
 	"strings"
 	"time"
@@ -44,6 +45,15 @@ func NewToken(role Role, ca KeyHash, ends time.Time) Token {
 
 // SecretHash returns the hash that the masters store in place of the secret.
 func (t Token) SecretHash() [sha256.Size]byte { return sha256.Sum256(t.Secret[:]) }
+
+// ID returns the id under which the masters list the token.
+func (t Token) ID() string {
+	hash := t.SecretHash()
+	return TokenID(hash[:])
+}
+
+// TokenID is Token.ID for the hash of a secret. The id reveals nothing of the secret.
+func TokenID(secretHash []byte) string { return hex.EncodeToString(secretHash[:6]) }
 
 // String returns the token's text form: dfs1-ROLE- and 93 letters and digits.
 func (t Token) String() string {

@@ -274,6 +274,13 @@ const LevelExpiry = 17
 // LevelHeirs is the apply level from which a session can take over the locks of another.
 const LevelHeirs = 18
 
+// LevelProvisioners is the apply level that added provisioners, and tokens with a name prefix.
+const LevelProvisioners = 19
+
+// MaxMemberName is the length of a member's longest name, in bytes. With a role it has to fit into
+// a label of a DNS name.
+const MaxMemberName = 48
+
 // UploadsPrefix begins the names of the directories in which S3 gateways keep multipart uploads.
 const UploadsPrefix = ".s3-uploads"
 

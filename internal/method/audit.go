@@ -171,7 +171,14 @@ func auditBackup(e *event.Event, r *dfsv1.BackupRequest, _ any) {
 }
 
 func auditMakeToken(e *event.Event, r *dfsv1.MakeTokenRequest, _ any) {
-	e.Op, e.Src, e.Dst = "token", event.Text(dfs.MemberName(r.GetRole(), r.GetName())), event.Text(r.GetUsers())
+	name, rights := r.GetName(), r.GetUsers()
+	if r.GetNamePrefix() != "" {
+		name = r.GetNamePrefix() + "-*"
+	}
+	if r.GetProvisioner() {
+		rights += ";provisioner"
+	}
+	e.Op, e.Src, e.Dst = "token", event.Text(dfs.MemberName(r.GetRole(), name)), event.Text(rights)
 }
 
 func auditRevokeToken(e *event.Event, r *dfsv1.RevokeTokenRequest, _ any) {

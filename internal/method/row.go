@@ -21,6 +21,8 @@ const (
 	Newcomers = "newcomers"
 	// Anybody also matches unencrypted connections.
 	Anybody = "anybody"
+	// Provisioners matches the clients that manage a subtree. Package authz limits their requests.
+	Provisioners = "provisioners"
 )
 
 // Slot says whether a call occupies an admission slot at the leader.

@@ -22,6 +22,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		clients      = []string{client, admin}
 		observers    = []string{client, admin, monitor}
 		admins       = []string{admin}
+		provisioners = []string{admin, Provisioners}
 		chunkservers = []string{chunkserver}
 		masters      = []string{master}
 
@@ -163,13 +164,13 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Master_Revert_FullMethodName:       {roles: admins, audit: logs(auditRevert)},
 		dfsv1.Master_ListSettings_FullMethodName: {roles: admins},
 		dfsv1.Master_SetSettings_FullMethodName:  {roles: admins, audit: logs(auditSetSettings)},
-		dfsv1.Master_SetQuota_FullMethodName:     {roles: admins, audit: logs(auditSetQuota)},
+		dfsv1.Master_SetQuota_FullMethodName:     {roles: provisioners, audit: logs(auditSetQuota)},
 		dfsv1.Master_ListQuotas_FullMethodName:   {roles: admins},
 		dfsv1.Master_RemoveMaster_FullMethodName: {roles: admins, audit: logs(auditRemoveMaster)},
 		dfsv1.Master_HandOver_FullMethodName:     {roles: admins, audit: logs(auditHandOver)},
 		dfsv1.Master_Backup_FullMethodName:       {roles: admins, audit: logs(auditBackup)},
-		dfsv1.Master_MakeToken_FullMethodName:    {roles: admins, audit: logs(auditMakeToken)},
-		dfsv1.Master_ListTokens_FullMethodName:   {roles: admins},
+		dfsv1.Master_MakeToken_FullMethodName:    {roles: provisioners, audit: logs(auditMakeToken)},
+		dfsv1.Master_ListTokens_FullMethodName:   {roles: provisioners},
 		dfsv1.Master_RevokeToken_FullMethodName:  {roles: admins, audit: logs(auditRevokeToken)},
 		dfsv1.Master_ListMembers_FullMethodName:  {roles: admins},
 		dfsv1.Master_Expel_FullMethodName:        {roles: admins, audit: logs(auditExpel)},

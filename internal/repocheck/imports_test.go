@@ -101,7 +101,7 @@ func mayImport() map[string][]string {
 		"master/gc":      {"master/term", "master/fsm", "master/session", "proto/…", "internal/…"},
 		"master/emptier": {"master/fsm", "proto/…", "internal/…"},
 		"master/group":   {"master/term", "master/datadir", "master/fsm", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
-		"master/members": {"master/term", "master/group", "master/fsm", "master/pki", "master/replicas", "proto/…", "internal/…"},
+		"master/members": {"master/term", "master/authz", "master/group", "master/fsm", "master/pki", "master/replicas", "proto/…", "internal/…"},
 		"master/keys":    {"master/term", "master/fsm", "master/pki", "proto/…", "internal/…"},
 		"master/authz":   {"master/term", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
 		"master/meta": {
@@ -111,11 +111,11 @@ func mayImport() map[string][]string {
 		"master/expiry":  {"master/term", "master/meta", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
 		"master/snapdir": {"master/fsm", "proto/…", "internal/…"},
 		"master/snapshots": {
-			"master/term", "master/meta", "master/gc", "master/fsm", "master/pki", "master/replicas", "master/internal/configs", "master/snapdir",
+			"master/term", "master/authz", "master/meta", "master/gc", "master/fsm", "master/pki", "master/replicas", "master/internal/configs", "master/snapdir",
 			"proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "internal/…",
 		},
 		"master/admin": {
-			"master/snapdir", "master/term", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
+			"master/snapdir", "master/term", "master/authz", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
 			"master/repair", "master/replicas", "master/internal/repairer", "master/settings", "proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "internal/…",
 		},
 		"master/restore": {"master/backup", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "proto/…", "master/internal/rebuild", "internal/…"},

@@ -7,7 +7,9 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/master/authz"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -17,7 +19,8 @@ func (a *Service) SetQuota(ctx context.Context, r *dfsv1.SetQuotaRequest) (*dfsv
 		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support quotas: upgrade them, and then run 'dfs admin masters lead'")
 	}
 	caller := fsm.CallerOf(r.GetCaller())
-	if caller.Within != "" || r.GetCaller().GetKey() != "" && caller.UID != 0 { // a gateway with an administrator's login acts for others
+	provisioner := pki.PeerOf(ctx).IsProvisioner()
+	if caller.Within != "" && !provisioner || r.GetCaller().GetKey() != "" && caller.UID != 0 { // a gateway with an administrator's login acts for others
 		return nil, dfserr.Errorf(dfserr.ErrPermission, "only an administrator can set a quota")
 	}
 	if err := fsm.CheckLimits(r.GetLimits()); err != nil {
@@ -28,6 +31,9 @@ func (a *Service) SetQuota(ctx context.Context, r *dfsv1.SetQuotaRequest) (*dfsv
 		return nil, err
 	}
 	dir, _, err := v.ResolveDir(caller, fsm.RefOf(r.GetRef()))
+	if err == nil && provisioner && !authz.Provisions(ctx, v, r.GetCaller(), dir) {
+		err = dfserr.Errorf(dfserr.ErrOutside, "a provisioner can set quotas only as root, and only below %q", pki.PeerOf(ctx).Path())
+	}
 	if v.Close(); err != nil {
 		return nil, err
 	}

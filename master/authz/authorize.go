@@ -52,6 +52,9 @@ func (az *Authorizer) Authorize(ctx context.Context, req any) error {
 	if r, ok := req.(*dfsv1.ReportFailureRequest); ok && v != nil && v.Identity.Role == auth.Chunkserver && r.GetReporter() == 0 {
 		return dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s sent a report as a client", v.Identity.ID)
 	}
+	if r, ok := req.(*dfsv1.MakeTokenRequest); ok && v.IsProvisioner() {
+		return checkProvisionerToken(v, r)
+	}
 	if err := az.applyKeyLimits(ctx, req); err != nil {
 		return err
 	}

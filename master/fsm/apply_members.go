@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/internal/schema"
@@ -17,6 +19,10 @@ import (
 
 // maxTokens bounds the number of stored join tokens.
 const maxTokens = 10_000
+
+// maxProvisionerTokens bounds the stored tokens of one provisioner, so that it cannot use up
+// maxTokens.
+const maxProvisionerTokens = 100
 
 // maxUsersText bounds a token's role, name and users, in bytes. A user can be in thousands of
 // groups.
@@ -32,7 +38,7 @@ func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 	if o.t.rules.manyGroups {
 		most = maxUsersText
 	}
-	if t := r.GetToken(); len(r.GetSecretHash()) != 32 || t.GetRole() == "" || t.GetJoins() == 0 || len(t.GetRole())+len(t.GetName())+len(t.GetUsers()) > most {
+	if t := r.GetToken(); len(r.GetSecretHash()) != 32 || t.GetRole() == "" || t.GetJoins() == 0 || len(t.GetRole())+len(t.GetName())+len(t.GetNamePrefix())+len(t.GetUsers()) > most {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "token for %.100q %.100q with %d uses", t.GetRole(), t.GetName(), t.GetJoins())
 	}
 	maker, err := o.t.member(append(bytes.Clone(schema.KeyMembers), r.GetToken().GetMaker()...))
@@ -43,15 +49,27 @@ func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "%s was expelled or has joined again", r.GetToken().GetMaker())
 	}
 	var old [][]byte
+	type stored struct {
+		key    []byte
+		endsNs int64
+	}
+	var own []stored // if the maker is a provisioner
 	count := 0
 	err = o.t.scan(schema.KeyTokens, nil, func(suffix []byte, v any) bool {
-		if count++; v.(*dfsv1.TokenRecord).GetEndsNs() < o.env.Now-int64(tokenRetention) {
-			old = append(old, append(bytes.Clone(schema.KeyTokens), suffix...))
+		count++
+		switch t := v.(*dfsv1.TokenRecord); {
+		case t.GetEndsNs() < o.env.Now-int64(tokenRetention):
+			old = append(old, slices.Concat(schema.KeyTokens, suffix))
+		case maker.GetProvisioner() && t.GetMaker() == r.GetToken().GetMaker():
+			own = append(own, stored{slices.Concat(schema.KeyTokens, suffix), t.GetEndsNs()})
 		}
 		return true
 	})
 	if err != nil {
 		return nil, err
+	}
+	if len(own) >= maxProvisionerTokens {
+		old = append(old, slices.MinFunc(own, func(a, b stored) int { return cmp.Compare(a.endsNs, b.endsNs) }).key)
 	}
 	if count-len(old) >= maxTokens {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "%d tokens, the limit is %d", count, maxTokens)
@@ -86,9 +104,9 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	if token == nil || token.GetRole() != r.GetRole() {
 		return refuse("This token is unknown; it may have expired long ago")
 	}
-	name := r.GetName()
-	if token.GetName() != "" {
-		name = token.GetName()
+	name, err := nameFor(token, r.GetName())
+	if err != nil {
+		return nil, err
 	}
 	memberKey := schema.AppendMemberKey(nil, r.GetRole(), name)
 	known, err := o.t.member(memberKey)
@@ -97,20 +115,33 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	}
 	for _, j := range token.GetJoined() {
 		if j.GetName() == name && bytes.Equal(j.GetKeyHash(), r.GetKeyHash()) && j.GetAdmission() == known.GetAdmission() && !known.GetExpelled() {
-			return &dfsv1.Result{Admission: known.GetAdmission(), Name: name, Users: known.GetUsers()}, nil // a retry after a lost reply
+			return &dfsv1.Result{Admission: known.GetAdmission(), Name: name, Users: known.GetUsers(), Provisioner: known.GetProvisioner()}, nil // a retry after a lost reply
 		}
 	}
 	switch {
 	case o.env.Now > token.GetEndsNs():
 		return refuse("This token expired on %s", time.Unix(0, token.GetEndsNs()).UTC().Format("2006-01-02 15:04 MST"))
+	case len(token.GetJoined()) >= int(token.GetJoins()) && token.GetNamePrefix() != "":
+		return refuse("This token has reached its limit of uses (%d)", token.GetJoins())
 	case len(token.GetJoined()) >= int(token.GetJoins()):
 		names := make([]string, len(token.GetJoined()))
 		for i, j := range token.GetJoined() {
 			names[i] = j.GetName()
 		}
 		return refuse("This token has reached its limit of uses (%d); it was used by %s", token.GetJoins(), strings.Join(names, ", "))
+	case !mayDisplace(token, known):
+		return nil, dfserr.Errorf(dfserr.ErrNoAccess,
+			"the name %s belongs to a member that did not join with a token like this one: choose another name, or expel that member", name)
 	}
-	next := &dfsv1.MemberRecord{Admission: known.GetAdmission() + 1, SinceNs: o.env.Now, Users: token.GetUsers(), AdmittedBy: token.GetMaker()}
+	if known.GetProvisioner() { // the new admission may be confined to another directory
+		if err := o.revokeIf(func(t *dfsv1.TokenRecord) bool { return t.GetMaker() == dfs.MemberName(r.GetRole(), name) }); err != nil {
+			return nil, err
+		}
+	}
+	next := &dfsv1.MemberRecord{
+		Admission: known.GetAdmission() + 1, SinceNs: o.env.Now, Users: token.GetUsers(), AdmittedBy: token.GetMaker(),
+		Provisioner: token.GetProvisioner(), NamePrefix: token.GetNamePrefix(),
+	}
 	if o.t.rules.keeping && token.GetKeepKeys() && known != nil && !known.GetExpelled() {
 		next.EarlierUsers = append(slices.Clone(known.GetEarlierUsers()), known.GetUsers())
 	}
@@ -118,7 +149,32 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	token.Joined = append(token.Joined, &dfsv1.TokenRecord_Joined{Name: name, KeyHash: r.GetKeyHash(), Admission: next.GetAdmission()})
 	o.t.dirty.set(key, token)
 	o.t.dirty.set(memberKey, next)
-	return &dfsv1.Result{Admission: next.GetAdmission(), Name: name, Users: next.GetUsers(), Created: true}, nil
+	return &dfsv1.Result{Admission: next.GetAdmission(), Name: name, Users: next.GetUsers(), Provisioner: next.GetProvisioner(), Created: true}, nil
+}
+
+// nameFor returns the name that the bearer of a token gets if it asks for one. Errors wrap
+// ErrInvalid.
+func nameFor(token *dfsv1.TokenRecord, asked string) (string, error) {
+	prefix := token.GetNamePrefix()
+	switch room := dfs.MaxMemberName - len(prefix) - len("-"); {
+	case prefix == "":
+		return cmp.Or(token.GetName(), asked), nil
+	case asked == "" || len(asked) > room:
+		return "", dfserr.Errorf(dfserr.ErrInvalid,
+			"this token admits members named %s-NAME: choose a NAME of 1 to %d characters with 'dfs login --name NAME'", prefix, room)
+	}
+	return prefix + "-" + asked, nil
+}
+
+// mayDisplace reports whether the bearer of a token may take the name of a known member, which then
+// loses its access. A bearer that chooses its own name may displace only a member that has joined
+// with the same prefix. If a provisioner made the token, it must also have admitted that member.
+func mayDisplace(token *dfsv1.TokenRecord, known *dfsv1.MemberRecord) bool {
+	if token.GetNamePrefix() == "" || known == nil || known.GetExpelled() {
+		return true
+	}
+	byProvisioner := token.GetMaker() == dfs.MemberName("client", token.GetNamePrefix())
+	return known.GetNamePrefix() == token.GetNamePrefix() && (!byProvisioner || known.GetAdmittedBy() == token.GetMaker())
 }
 
 // expel invalidates a member's certificates. A master that was restored from a backup may not know
@@ -142,16 +198,24 @@ func (o op) expel(r *dfsv1.ExpelCommand) (*dfsv1.Result, error) {
 	next := &dfsv1.MemberRecord{SinceNs: known.GetSinceNs(), Admission: max(known.GetAdmission(), uint64(o.env.Now)), Expelled: true}
 	o.t.dirty.set(key, next)
 	if o.t.rules.expelEndsTokens {
-		err = o.endTokens(r.GetRole(), r.GetName())
+		err = o.endTokens(r.GetRole(), r.GetName(), known.GetNamePrefix())
 	}
 	return &dfsv1.Result{}, err
 }
 
-// endTokens revokes the tokens that a member created, and the tokens for its name.
-func (o op) endTokens(role, name string) error {
+// endTokens revokes the tokens that a member created, and the tokens for its name. If it has joined
+// with a prefix, it may still have such a token, so those end too.
+func (o op) endTokens(role, name, prefix string) error {
+	return o.revokeIf(func(t *dfsv1.TokenRecord) bool {
+		return t.GetMaker() == role+"/"+name || t.GetRole() == role && t.GetName() == name || prefix != "" && t.GetNamePrefix() == prefix
+	})
+}
+
+// revokeIf revokes the tokens that match.
+func (o op) revokeIf(match func(*dfsv1.TokenRecord) bool) error {
 	var ended [][]byte
 	err := o.t.scan(schema.KeyTokens, nil, func(suffix []byte, v any) bool {
-		if t := v.(*dfsv1.TokenRecord); t.GetMaker() == role+"/"+name || t.GetRole() == role && t.GetName() == name {
+		if match(v.(*dfsv1.TokenRecord)) {
 			ended = append(ended, bytes.Clone(suffix))
 		}
 		return true

@@ -70,8 +70,10 @@ const (
 	LevelExpiry = dfs.LevelExpiry
 	// LevelHeirs added EndSessionCommand.heir, which no older log contains.
 	LevelHeirs = dfs.LevelHeirs
+	// LevelProvisioners added TokenRecord.provisioner and name_prefix, which no older log contains.
+	LevelProvisioners = dfs.LevelProvisioners
 	// Level is the highest apply level that this version supports.
-	Level = 18
+	Level = 19
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.

@@ -157,3 +157,27 @@ func TestTokensEnd(t *testing.T) {
 		}
 	}
 }
+
+// A provisioner must not use up the tokens of the whole cluster.
+func TestProvisionerKeepsItsLatestTokens(t *testing.T) {
+	m := newMachine(t)
+	token := func(secret string, r *dfsv1.TokenRecord) {
+		r.Role, r.Joins, r.EndsNs = "client", 1, m.now+int64(time.Hour)
+		m.must(&dfsv1.Command{Op: &dfsv1.Command_Token{Token: &dfsv1.TokenCommand{SecretHash: hash(secret), Token: r}}})
+		m.now += int64(time.Second)
+	}
+	joins := func(secret string) bool {
+		return m.apply(&dfsv1.Command{Op: &dfsv1.Command_Join{Join: &dfsv1.JoinCommand{
+			SecretHash: hash(secret), Role: "client", Name: "n", KeyHash: hash("key"),
+		}}}).GetErrorReason() == ""
+	}
+	token("other", &dfsv1.TokenRecord{Name: "ws"})
+	token("own", &dfsv1.TokenRecord{Name: "k8s", Provisioner: true})
+	joins("own")
+	for i := range maxProvisionerTokens + 1 {
+		token(strings.Repeat("x", i), &dfsv1.TokenRecord{NamePrefix: "k8s", Maker: "client/k8s", MakerAdmission: 1})
+	}
+	if first, second, other := joins(""), joins("x"), joins("other"); first || !second || !other {
+		t.Errorf("the first token admits: %v, the second: %v, another maker's: %v", first, second, other)
+	}
+}

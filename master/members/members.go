@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -15,6 +14,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/master/authz"
 	"dfs/master/fsm"
 	"dfs/master/group"
 	"dfs/master/pki"
@@ -101,7 +101,7 @@ func (s *Service) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.JoinRe
 		}
 	}
 	taken = true
-	who := auth.Identity{Cluster: s.Cluster, Role: role, ID: res.GetName(), Admission: res.GetAdmission(), Users: res.GetUsers()}
+	who := auth.Identity{Cluster: s.Cluster, Role: role, ID: res.GetName(), Admission: res.GetAdmission(), Users: res.GetUsers(), Provisioner: res.GetProvisioner()}
 	s.Log.Info("member joined", "member", who.String(), "replaces", r.GetReplace())
 	reply, err := s.authority.Issue(who, r.GetPublicKey())
 	if err == nil && old != nil {
@@ -182,7 +182,7 @@ func userIdentity(machine auth.Identity, users string) (auth.Identity, error) {
 		known := user.String() == users || as(own.Plain()).String() == users
 		if known && (machine.Role == auth.Client || machine.Role == auth.Admin) {
 			user.ReadOnly, user.Path = own.ReadOnly, own.Path
-			machine.Role, machine.Users = auth.Client, user.String()
+			machine.Role, machine.Users, machine.Provisioner = auth.Client, user.String(), false
 			return machine, nil
 		}
 	}
@@ -211,7 +211,29 @@ type TokenOptions struct {
 	Joins int
 	Users auth.Users
 
-	KeepKeys bool
+	KeepKeys    bool
+	Provisioner bool
+	NamePrefix  string
+}
+
+// checkProvisioning returns an error if Provisioner or NamePrefix does not suit the other options.
+func (o TokenOptions) checkProvisioning(level uint32) error {
+	bad := func(format string, args ...any) error { return dfserr.Errorf(dfserr.ErrInvalid, format, args...) }
+	switch u := o.Users; {
+	case !o.Provisioner && o.NamePrefix == "":
+	case level < fsm.LevelProvisioners:
+		return dfserr.Errorf(dfserr.ErrUnsupported,
+			"some masters do not support provisioners or name prefixes: upgrade them, and then run 'dfs admin masters lead'")
+	case o.Role != auth.Client:
+		return bad("only a client token can be for a provisioner, or have a name prefix")
+	case o.NamePrefix != "" && (o.Name != "" || o.Provisioner || o.KeepKeys):
+		return bad("a token with a name prefix cannot have a name, be for a provisioner, or keep keys")
+	case o.Provisioner && (u.Path == "" || !u.Everybody() || u.ReadOnly || u.Gateway):
+		return bad("a provisioner needs root access to one directory other than /, and cannot be read-only or a gateway: use --root and --path")
+	case len(o.Name+o.NamePrefix) > auth.MaxPrefix:
+		return bad("the name %.100q is too long: it begins the names of other members, so it can have %d characters", o.Name+o.NamePrefix, auth.MaxPrefix)
+	}
+	return nil
 }
 
 // MakeToken returns a token with which new machines can join.
@@ -240,12 +262,15 @@ func (s *Service) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, er
 		return auth.Token{}, dfserr.Errorf(dfserr.ErrUnsupported, "some masters cannot keep keys across a login: upgrade them, and then run 'dfs admin masters lead'")
 	case o.Users.Gateway && o.Users.Groups != nil:
 		return bad("a gateway token cannot map all users to one user: specify its users with --uids")
-	case !role.Numbered() && joins != 1:
-		return bad("token for %d members named %s: each would replace the previous one; create a token with a different name for each",
+	case !role.Numbered() && joins != 1 && o.NamePrefix == "":
+		return bad("token for %d members named %s: each would replace the previous one; create a token with a different name for each, or one with a name prefix",
 			joins, name)
 	}
+	if err := o.checkProvisioning(s.Level); err != nil {
+		return auth.Token{}, err
+	}
 	if !role.Numbered() {
-		if err := auth.CheckName(name); err != nil {
+		if err := auth.CheckName(cmp.Or(o.NamePrefix, name)); err != nil {
 			return auth.Token{}, err
 		}
 	}
@@ -254,6 +279,7 @@ func (s *Service) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, er
 	record := &dfsv1.TokenRecord{
 		Role: string(role), Name: name, EndsNs: token.Ends.UnixNano(),
 		Joins: uint32(joins), Users: o.Users.WithOwnGroups().String(), Maker: byMaster, KeepKeys: o.KeepKeys,
+		Provisioner: o.Provisioner, NamePrefix: o.NamePrefix,
 	}
 	switch v := pki.PeerOf(ctx); {
 	case v == nil || v.Plain:
@@ -272,7 +298,7 @@ func NoCA() error {
 		"this cluster does not use certificates and is limited to one machine ('dfs init' creates a cluster for several machines)")
 }
 
-// ListTokens returns the tokens that can still be used.
+// ListTokens returns the tokens that can still be used. A provisioner gets only its own.
 func (s *Service) ListTokens(ctx context.Context, _ *dfsv1.ListTokensRequest) (*dfsv1.ListTokensReply, error) {
 	v, err := s.Read(ctx, 0)
 	if err != nil {
@@ -281,7 +307,7 @@ func (s *Service) ListTokens(ctx context.Context, _ *dfsv1.ListTokensRequest) (*
 	defer v.Close()
 	reply, now := &dfsv1.ListTokensReply{}, s.Now().UnixNano()
 	err = v.Tokens(func(hash []byte, t *dfsv1.TokenRecord) bool {
-		if info := tokenInfo(hash, t); info.GetLeft() > 0 && now <= info.GetEndsNs() {
+		if info := tokenInfo(hash, t); info.GetLeft() > 0 && now <= info.GetEndsNs() && authz.MaySeeToken(ctx, t) {
 			reply.Tokens = append(reply.Tokens, info)
 		}
 		return true
@@ -290,13 +316,11 @@ func (s *Service) ListTokens(ctx context.Context, _ *dfsv1.ListTokensRequest) (*
 	return reply, err
 }
 
-// tokenID returns a token's display id, which reveals nothing of the secret.
-func tokenID(hash []byte) string { return fmt.Sprintf("%x", hash[:6]) }
-
 func tokenInfo(hash []byte, t *dfsv1.TokenRecord) *dfsv1.TokenInfo {
 	info := &dfsv1.TokenInfo{
-		Id: tokenID(hash), Role: t.GetRole(), Name: t.GetName(), Users: t.GetUsers(),
+		Id: auth.TokenID(hash), Role: t.GetRole(), Name: t.GetName(), Users: t.GetUsers(),
 		EndsNs: t.GetEndsNs(), Maker: t.GetMaker(), Left: t.GetJoins() - uint32(len(t.GetJoined())),
+		Provisioner: t.GetProvisioner(), NamePrefix: t.GetNamePrefix(),
 	}
 	for _, j := range t.GetJoined() {
 		info.Joined = append(info.Joined, j.GetName())
@@ -325,7 +349,7 @@ func (s *Service) findToken(ctx context.Context, id string) (hash []byte, info *
 	}
 	defer v.Close()
 	err = v.Tokens(func(h []byte, t *dfsv1.TokenRecord) bool {
-		if tokenID(h) == id {
+		if auth.TokenID(h) == id {
 			hash, info = bytes.Clone(h), tokenInfo(h, t)
 		}
 		return hash == nil
@@ -358,7 +382,7 @@ func (s *Service) ListMembers(ctx context.Context, _ *dfsv1.ListMembersRequest) 
 		users, _ := auth.ParseUsers(m.GetUsers()) // as MakeToken wrote it
 		reply.Members = append(reply.Members, &dfsv1.ListMembersReply_Member{
 			Role: role, Name: name, SinceNs: m.GetSinceNs(), Expelled: m.GetExpelled(), Users: users.Plain().String(), May: m.GetUsers(),
-			AdmittedBy: m.GetAdmittedBy(),
+			AdmittedBy: m.GetAdmittedBy(), Provisioner: m.GetProvisioner(), NamePrefix: m.GetNamePrefix(),
 		})
 		return true
 	})

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/master/authz"
 	"dfs/master/fsm"
 	"dfs/master/snapdir"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -101,8 +102,9 @@ func toChange(ctx context.Context, v *fsm.View, c *dfsv1.Caller, ref *dfsv1.Ref,
 	case found.Dir() != dir:
 		return 0, dfserr.Errorf(dfserr.ErrInvalid, "snapshot %q was taken of another directory, which contained this one: name that directory", name)
 	case isAdmin(ctx, c):
+	case found.GetEveryNs() == 0 && authz.Provisions(ctx, v, c, dir):
 	case found.GetProtected():
-		return 0, dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can delete or rename snapshot %q, because an administrator or a schedule took it", name)
+		return 0, dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can delete or rename snapshot %q, because an administrator, a provisioner or a schedule took it", name)
 	case !owns(c, &n):
 		return 0, dfserr.Errorf(dfserr.ErrNotPermitted, "only the directory's owner or an administrator can delete or rename snapshot %q", name)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/master/authz"
 	"dfs/master/fsm"
 	"dfs/master/internal/configs"
 	"dfs/master/internal/snapdiff"
@@ -84,11 +85,11 @@ func (s *Service) newSnapshot(ctx context.Context, r *dfsv1.CreateSnapshotReques
 		return nil, err
 	}
 	d, err := v.DirSnapshots(dir)
-	admin := isAdmin(ctx, caller)
+	manages := isAdmin(ctx, caller) || authz.Provisions(ctx, v, caller, dir)
 	switch {
 	case err != nil:
 		return nil, err
-	case admin:
+	case manages:
 	case !d.GetAllowed():
 		return nil, dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can take a snapshot of this directory, or allow its owner to")
 	case !owns(caller, &n):
@@ -101,12 +102,12 @@ func (s *Service) newSnapshot(ctx context.Context, r *dfsv1.CreateSnapshotReques
 	if err := v.CheckNewSnapshot(dir, name); err != nil {
 		return nil, err
 	}
-	if !admin {
+	if !manages {
 		if err := v.CheckRetained(fsm.CallerOf(caller), dir); err != nil {
 			return nil, err
 		}
 	}
-	cmd := &dfsv1.TakeSnapshotCommand{Directory: uint64(dir), Name: name, Creator: fsm.CallerOf(caller).UID, Protected: admin}
+	cmd := &dfsv1.TakeSnapshotCommand{Directory: uint64(dir), Name: name, Creator: fsm.CallerOf(caller).UID, Protected: manages}
 	return cmd, checkRoomForSchedules(v, dir, d.GetSchedules())
 }
 

@@ -3310,13 +3310,14 @@ type Result struct {
 	Changed []*Attr `protobuf:"bytes,13,rep,name=changed,proto3" json:"changed,omitempty"`
 	Names   uint64  `protobuf:"varint,14,opt,name=names,proto3" json:"names,omitempty"` // number of the granted directory delegation, as in OpenReply
 	// Other sessions' delegations on directories that the command accesses, if it was refused because of them.
-	Held      []*BehindRight   `protobuf:"bytes,15,rep,name=held,proto3" json:"held,omitempty"`
-	Refused   []*RefusedChange `protobuf:"bytes,16,rep,name=refused,proto3" json:"refused,omitempty"`      // for ChangeNames: the changes that were refused
-	Reserved  uint64           `protobuf:"varint,17,opt,name=reserved,proto3" json:"reserved,omitempty"`   // for ChangeNames: the first of the reserved inode numbers
-	Tails     []uint64         `protobuf:"varint,18,rep,packed,name=tails,proto3" json:"tails,omitempty"`  // for ChangeNames: the committed files whose tails are still open
-	Admission uint64           `protobuf:"varint,19,opt,name=admission,proto3" json:"admission,omitempty"` // for JoinCommand: the admission number of the member, whose assigned name is in name
-	Name      string           `protobuf:"bytes,20,opt,name=name,proto3" json:"name,omitempty"`
-	Users     string           `protobuf:"bytes,21,opt,name=users,proto3" json:"users,omitempty"` // as in MemberRecord
+	Held        []*BehindRight   `protobuf:"bytes,15,rep,name=held,proto3" json:"held,omitempty"`
+	Refused     []*RefusedChange `protobuf:"bytes,16,rep,name=refused,proto3" json:"refused,omitempty"`      // for ChangeNames: the changes that were refused
+	Reserved    uint64           `protobuf:"varint,17,opt,name=reserved,proto3" json:"reserved,omitempty"`   // for ChangeNames: the first of the reserved inode numbers
+	Tails       []uint64         `protobuf:"varint,18,rep,packed,name=tails,proto3" json:"tails,omitempty"`  // for ChangeNames: the committed files whose tails are still open
+	Admission   uint64           `protobuf:"varint,19,opt,name=admission,proto3" json:"admission,omitempty"` // for JoinCommand: the admission number of the member, whose assigned name is in name
+	Name        string           `protobuf:"bytes,20,opt,name=name,proto3" json:"name,omitempty"`
+	Users       string           `protobuf:"bytes,21,opt,name=users,proto3" json:"users,omitempty"`              // as in MemberRecord
+	Provisioner bool             `protobuf:"varint,40,opt,name=provisioner,proto3" json:"provisioner,omitempty"` // as in MemberRecord
 	// If the command was refused because of Command.unnamed: all directories that would lose their names.
 	Unnames []uint64 `protobuf:"varint,22,rep,packed,name=unnames,proto3" json:"unnames,omitempty"`
 	Granted []uint64 `protobuf:"varint,23,rep,packed,name=granted,proto3" json:"granted,omitempty"` // the directories in Command.grants on which the command granted a delegation
@@ -3496,6 +3497,13 @@ func (x *Result) GetUsers() string {
 		return x.Users
 	}
 	return ""
+}
+
+func (x *Result) GetProvisioner() bool {
+	if x != nil {
+		return x.Provisioner
+	}
+	return false
 }
 
 func (x *Result) GetUnnames() []uint64 {
@@ -3920,7 +3928,7 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"secretHash\"X\n" +
 	"\vLockCommand\x12-\n" +
 	"\arequest\x18\x01 \x01(\v2\x13.dfs.v1.LockRequestR\arequest\x12\x1a\n" +
-	"\bpromised\x18\x02 \x01(\bR\bpromised\"\xe8\x05\n" +
+	"\bpromised\x18\x02 \x01(\bR\bpromised\"\x8a\x06\n" +
 	"\x06Result\x12!\n" +
 	"\ferror_reason\x18\x01 \x01(\tR\verrorReason\x12\x1d\n" +
 	"\n" +
@@ -3944,7 +3952,8 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x05tails\x18\x12 \x03(\x04R\x05tails\x12\x1c\n" +
 	"\tadmission\x18\x13 \x01(\x04R\tadmission\x12\x12\n" +
 	"\x04name\x18\x14 \x01(\tR\x04name\x12\x14\n" +
-	"\x05users\x18\x15 \x01(\tR\x05users\x12\x18\n" +
+	"\x05users\x18\x15 \x01(\tR\x05users\x12 \n" +
+	"\vprovisioner\x18( \x01(\bR\vprovisioner\x12\x18\n" +
 	"\aunnames\x18\x16 \x03(\x04R\aunnames\x12\x18\n" +
 	"\agranted\x18\x17 \x03(\x04R\agranted\x12\x18\n" +
 	"\awatched\x18\x1e \x03(\x04R\awatched\x12\x1d\n" +

@@ -27,7 +27,7 @@ type JoinRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Secret    []byte                 `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"` // the token's secret
 	Role      string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
-	Name      string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`                            // if empty, the master uses the name in the token
+	Name      string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`                            // a name in the token replaces it; a prefix in the token precedes it
 	PublicKey []byte                 `protobuf:"bytes,4,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"` // ECDSA P-256, in PKIX form
 	// The id or address of a dead chunkserver whose id and rack the new machine takes over. If it is set, name is
 	// empty.

@@ -2857,8 +2857,11 @@ type TokenRecord struct {
 	Maker          string `protobuf:"bytes,20,opt,name=maker,proto3" json:"maker,omitempty"`
 	MakerAdmission uint64 `protobuf:"varint,21,opt,name=maker_admission,json=makerAdmission,proto3" json:"maker_admission,omitempty"`
 	KeepKeys       bool   `protobuf:"varint,22,opt,name=keep_keys,json=keepKeys,proto3" json:"keep_keys,omitempty"` // from level 16: the keys that were created under the name stay valid
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	Provisioner    bool   `protobuf:"varint,23,opt,name=provisioner,proto3" json:"provisioner,omitempty"`           // from level 19: the bearer becomes a provisioner
+	// From level 19, in place of name: each bearer's name is this prefix, "-" and a suffix that the bearer chooses.
+	NamePrefix    string `protobuf:"bytes,24,opt,name=name_prefix,json=namePrefix,proto3" json:"name_prefix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TokenRecord) Reset() {
@@ -2954,6 +2957,20 @@ func (x *TokenRecord) GetKeepKeys() bool {
 	return false
 }
 
+func (x *TokenRecord) GetProvisioner() bool {
+	if x != nil {
+		return x.Provisioner
+	}
+	return false
+}
+
+func (x *TokenRecord) GetNamePrefix() string {
+	if x != nil {
+		return x.NamePrefix
+	}
+	return ""
+}
+
 // MemberRecord is the value under z/member/<role>/<name>: a machine that has or had a certificate.
 type MemberRecord struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -2964,6 +2981,8 @@ type MemberRecord struct {
 	AdmittedBy string                 `protobuf:"bytes,20,opt,name=admitted_by,json=admittedBy,proto3" json:"admitted_by,omitempty"` // the creator of the token with which the member joined
 	// From level 16: the users of the admissions just before this one whose keys are still valid, oldest first.
 	EarlierUsers  []string `protobuf:"bytes,21,rep,name=earlier_users,json=earlierUsers,proto3" json:"earlier_users,omitempty"`
+	Provisioner   bool     `protobuf:"varint,22,opt,name=provisioner,proto3" json:"provisioner,omitempty"`                // as in TokenRecord
+	NamePrefix    string   `protobuf:"bytes,23,opt,name=name_prefix,json=namePrefix,proto3" json:"name_prefix,omitempty"` // as in TokenRecord
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3038,6 +3057,20 @@ func (x *MemberRecord) GetEarlierUsers() []string {
 		return x.EarlierUsers
 	}
 	return nil
+}
+
+func (x *MemberRecord) GetProvisioner() bool {
+	if x != nil {
+		return x.Provisioner
+	}
+	return false
+}
+
+func (x *MemberRecord) GetNamePrefix() string {
+	if x != nil {
+		return x.NamePrefix
+	}
+	return ""
 }
 
 // SettingRecord is the value under z/setting/<name>: a cluster setting that was set by a call or in the master's
@@ -3434,7 +3467,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12&\n" +
 	"\x0fformatted_at_ns\x18\x02 \x01(\x03R\rformattedAtNs\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"\xe1\x02\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"\xa4\x03\n" +
 	"\vTokenRecord\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x17\n" +
@@ -3444,11 +3477,14 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x05users\x18\x06 \x01(\tR\x05users\x12\x14\n" +
 	"\x05maker\x18\x14 \x01(\tR\x05maker\x12'\n" +
 	"\x0fmaker_admission\x18\x15 \x01(\x04R\x0emakerAdmission\x12\x1b\n" +
-	"\tkeep_keys\x18\x16 \x01(\bR\bkeepKeys\x1aU\n" +
+	"\tkeep_keys\x18\x16 \x01(\bR\bkeepKeys\x12 \n" +
+	"\vprovisioner\x18\x17 \x01(\bR\vprovisioner\x12\x1f\n" +
+	"\vname_prefix\x18\x18 \x01(\tR\n" +
+	"namePrefix\x1aU\n" +
 	"\x06Joined\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bkey_hash\x18\x02 \x01(\fR\akeyHash\x12\x1c\n" +
-	"\tadmission\x18\x03 \x01(\x04R\tadmission\"\xbf\x01\n" +
+	"\tadmission\x18\x03 \x01(\x04R\tadmission\"\x82\x02\n" +
 	"\fMemberRecord\x12\x1c\n" +
 	"\tadmission\x18\x01 \x01(\x04R\tadmission\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\x1a\n" +
@@ -3456,7 +3492,10 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x05users\x18\x04 \x01(\tR\x05users\x12\x1f\n" +
 	"\vadmitted_by\x18\x14 \x01(\tR\n" +
 	"admittedBy\x12#\n" +
-	"\rearlier_users\x18\x15 \x03(\tR\fearlierUsers\"\x9c\x01\n" +
+	"\rearlier_users\x18\x15 \x03(\tR\fearlierUsers\x12 \n" +
+	"\vprovisioner\x18\x16 \x01(\bR\vprovisioner\x12\x1f\n" +
+	"\vname_prefix\x18\x17 \x01(\tR\n" +
+	"namePrefix\"\x9c\x01\n" +
 	"\rSettingRecord\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\tR\x05value\x12\x15\n" +
 	"\x06set_by\x18\x02 \x01(\tR\x05setBy\x12\x19\n" +

@@ -35,7 +35,10 @@ func runExpel(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	if _, force := sh.Opts["f"]; !force && !slices.ContainsFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name }) {
+	var prefix string
+	if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name }); i >= 0 {
+		prefix = members[i].NamePrefix
+	} else if !sh.Opts.On("f") {
 		return fmt.Errorf("there is no %s named %s; 'dfs admin members' lists the members. "+
 			"Use -f to expel the name anyway, for example a member that joined after the backup from which the master was restored", role, name)
 	}
@@ -55,6 +58,9 @@ func runExpel(ctx context.Context, sh *shell.Shell, args []string) error {
 		return nil
 	}
 	fmt.Fprintf(sh.Out, "Expelled %s %s\n", role, name)
+	if prefix != "" {
+		fmt.Fprintf(sh.Out, "Revoked the tokens for %s-*. The machine can join again if it obtains a new one.\n", prefix)
+	}
 	if len(admitted) > 0 {
 		fmt.Fprintln(sh.Out, "Members that joined with its tokens still have access. To expel them too, run:")
 		for _, m := range admitted {

@@ -58,19 +58,29 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	if specified && (role != "client" || joins != 1) {
-		return cli.Usagef("--root, --user, --uids, --gids, --read-only, --path and --gateway apply only to a token for a single client")
+	o := client.TokenOptions{Role: role, Name: name, Life: life, Joins: joins, KeepKeys: sh.Opts.On("keep-keys"), Provisioner: sh.Opts.On("provisioner")}
+	prefix := sh.Opts.On("prefix")
+	switch {
+	case specified && (role != "client" || joins != 1 && !prefix):
+		return cli.Usagef("--root, --user, --uids, --gids, --read-only, --path and --gateway apply only to a token for a single client, or with --prefix")
+	case (prefix || o.Provisioner) && role != "client":
+		return cli.Usagef("--prefix and --provisioner apply only to a client token")
+	case o.Provisioner && (!sh.Opts.On("root") || users.Path == ""):
+		return cli.Usagef("--provisioner requires --root, and --path with a directory other than /")
+	case prefix:
+		o.Name, o.NamePrefix = "", name
 	}
-	o := client.TokenOptions{Role: role, Name: name, Life: life, Joins: joins, KeepKeys: sh.Opts.On("keep-keys")}
 	if specified {
 		o.Users = &users
 	}
 	if o.KeepKeys && sh.Opts.On("revoke-keys") {
 		return cli.Usagef("--keep-keys and --revoke-keys cannot be used together")
 	}
-	members, err := sh.FS.Cluster.Members(ctx)
-	if err != nil {
-		return err
+	var members []client.Member
+	if !prefix { // a provisioner cannot list them
+		if members, err = sh.FS.Cluster.Members(ctx); err != nil {
+			return err
+		}
 	}
 	holder := slices.IndexFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name && !m.Expelled })
 	if holder >= 0 && !o.KeepKeys && !sh.Opts.On("revoke-keys") {
@@ -86,6 +96,9 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 	if auth.Role(role).Numbered() {
 		verb = "join"
 	}
+	if prefix {
+		verb += " --name NAME"
+	}
 	call, until := fmt.Sprintf("dfs %s %s ", verb, joinAddresses(ctx, sh)), sh.Env.Now().Add(life)
 	if sh.JSON {
 		sh.PrintJSON(map[string]any{"token": token, "command": call + token, "until": until.Format(time.RFC3339), "name_in_use": holder >= 0})
@@ -96,6 +109,9 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 			"If another machine logs in with this token, the current one loses access, including its mounts and programs. "+
 			"Choose another name to keep both",
 			role, name, members[holder].Since.In(sh.Env.Zone).Format(time.DateTime))
+	}
+	if prefix {
+		sh.Notify("Replace NAME with a different word on each machine. The machine then joins as %s-NAME", name)
 	}
 	if users.Gateway {
 		sh.Notify("Log in as the user that runs the gateway. If you installed the deb or rpm package, prefix the command with 'sudo -u dfs-gateway -H'")

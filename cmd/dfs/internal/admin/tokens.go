@@ -28,9 +28,13 @@ func runTokens(ctx context.Context, sh *shell.Shell, args []string) error {
 		}
 		text := fmt.Sprintf("until %s, admits %d, created by %s", k.Ends.In(sh.Env.Zone).Format(time.DateTime), k.Left, orUnknown(k.MadeBy))
 		if k.Role == "client" && k.Users != client.AllButRoot() {
-			text += "; " + k.Users.String()
+			text += "; " + k.Users.String() + asProvisioner(k.Provisioner)
 		}
-		t.Add(k.ID, strings.TrimSpace(k.Role+" "+k.Name), text)
+		name := k.Name
+		if k.NamePrefix != "" {
+			name = k.NamePrefix + "-*"
+		}
+		t.Add(k.ID, strings.TrimSpace(k.Role+" "+name), text)
 	}
 	t.Print(sh.Out)
 	return nil
@@ -43,8 +47,17 @@ func tokenJSON(t client.Token) map[string]any {
 	}
 	if t.Role == "client" {
 		line["users"], line["path"], line["gateway"] = t.Users.String(), t.Users.Path, t.Users.Gateway
+		line["provisioner"], line["name_prefix"] = t.Provisioner, t.NamePrefix
 	}
 	return line
+}
+
+// asProvisioner returns the words that follow the description of a provisioner's users.
+func asProvisioner(is bool) string {
+	if is {
+		return ", as a provisioner"
+	}
+	return ""
 }
 
 // orUnknown returns the maker of a token, or a placeholder: earlier masters did not record it.

@@ -53,12 +53,15 @@ The exit status is 1 if a chunkserver could not be forgotten; the message says w
 			Short: "Create a token with which a user or machine joins the cluster",
 			Long: `The command prints the 'dfs login' or 'dfs join' command to run on the new machine. By default, a token admits one member and expires after a day. 'dfs admin tokens' lists the valid tokens.
 A client machine acts for all of its users except root, which is mapped to nobody (root squash). To change a client's restrictions, log it in again with a new token. If its users have created keys there, add --keep-keys or --revoke-keys.
+With --prefix, many clients share one token, and each chooses the rest of its name. A provisioner, such as the driver for Kubernetes, manages the quotas and snapshots below its directory, and creates tokens for that directory with its own name as the prefix.
 A monitor can run only 'dfs admin report', 'dfs admin servers', 'dfs admin health' and 'dfs df'. An admin has root access to all files. A master receives the private key of the cluster's certificate authority.
 
 Examples:
   dfs admin token chunkserver --joins 5
   dfs admin token client ws1 --uids 1000-1999
-  dfs admin token client backup --root --read-only`,
+  dfs admin token client backup --root --read-only
+  dfs admin token client lab --prefix --joins 50
+  dfs admin token client k8s --root --path /k8s --provisioner`,
 			Flags: []shell.Flag{
 				{Name: "revoke", Value: "id", Help: "revoke a token; members that joined with it keep their access"},
 				{Name: "for", Value: "duration", Help: "lifetime, such as 12h or 7d, at most 30d (default: 24h)"},
@@ -70,6 +73,8 @@ Examples:
 				{Name: "read-only", Help: "client only: allow only reading"},
 				{Name: "path", Value: "dir", Help: "client only: restrict all users, including root, to this directory; its parents show only the path to it"},
 				{Name: "gateway", Help: "client only: allow the client to verify keys, which 'dfs gateway' requires"},
+				{Name: "provisioner", Help: "client only, with --root and --path: allow the client to manage quotas, snapshots and clients below that directory"},
+				{Name: "prefix", Help: "client only: use the name as a prefix, to which each machine adds its own with 'dfs login --name'"},
 				{Name: "keep-keys", Help: "keep the keys that were created under this name, as far as the new restrictions allow them"},
 				{Name: "revoke-keys", Help: "let the login revoke the keys that were created under this name"},
 			},
@@ -83,7 +88,7 @@ Examples:
 		{
 			Name: "expel", Parent: "admin", Usage: "[-f] <role> <name>", Short: "Revoke a member's access immediately",
 			Long: `'dfs admin members' lists the roles and names. You can also identify a chunkserver by its address. The last administrator cannot be expelled.
-Expelling a machine also locks out its users, and revokes the tokens that it created or that were created for its name. Members that joined with its tokens keep their access; the command lists them.
+Expelling a machine also locks out its users, and revokes the tokens that it created or that were created for its name or its prefix. Members that joined with its tokens keep their access; the command lists them.
 
 Example:
   dfs admin expel client ws1`,

@@ -84,7 +84,7 @@ func (c *Cluster) loginHere(ctx context.Context) error {
 	tick := time.NewTicker(cli.ReadyPoll)
 	defer tick.Stop()
 	for {
-		member, err := setup.Login(ctx, c.env, []string{c.Masters[0], "local"}, authority)
+		member, err := setup.Login(ctx, c.env, []string{c.Masters[0], "local"}, authority, "")
 		if err == nil {
 			return c.env.SaveLogin(member)
 		}

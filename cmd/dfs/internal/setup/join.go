@@ -230,14 +230,14 @@ func IdentityIn(dir string) (store.Identity, error) {
 // LoginCommand returns `dfs login`.
 func LoginCommand(env *cli.Env) *cobra.Command {
 	var asJSON bool
-	var keyFile string
+	var keyFile, name string
 	c := &cobra.Command{
 		Use: "login ADDRESS TOKEN", Short: "Log in to a cluster from this machine", Args: cobra.ExactArgs(2),
 		Long: `Log in to the cluster whose master is at ADDRESS. The login applies to all of your commands, mounts and programs on this machine.
 Get the token from 'dfs admin token client NAME'. A token from 'dfs admin token admin NAME' also lets you administer the cluster, and gives root access to all files. If TOKEN is -, the command reads it from standard input, which hides it from other users of this machine.
 If the cluster has no administrator left, 'dfs login --ca-key FILE ADDRESS NAME' creates one. FILE is a master's tls/master/ca.pem, or a copy of it.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			member, err := Login(cmd.Context(), env, args, keyFile)
+			member, err := Login(cmd.Context(), env, args, keyFile, name)
 			if err != nil {
 				return err
 			}
@@ -265,12 +265,14 @@ If the cluster has no administrator left, 'dfs login --ca-key FILE ADDRESS NAME'
 		},
 	}
 	c.Flags().StringVar(&keyFile, "ca-key", "", "file with the key of the cluster's certificate authority; pass the new administrator's name in place of the token")
+	c.Flags().StringVar(&name, "name", "", "for a token that was created with --prefix: the rest of this machine's name; other tokens assign the whole name")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
 
 // Login obtains a membership with a token or, if keyFile is set, with the CA's key in that file.
-func Login(ctx context.Context, env *cli.Env, args []string, keyFile string) (*join.Membership, error) {
+// suffix follows the token's name prefix, if it has one.
+func Login(ctx context.Context, env *cli.Env, args []string, keyFile, suffix string) (*join.Membership, error) {
 	if keyFile == "" {
 		masters, token, err := tokenArgs(ctx, env, args, auth.Client, auth.Admin, auth.Monitor)
 		if err != nil {
@@ -283,7 +285,7 @@ func Login(ctx context.Context, env *cli.Env, args []string, keyFile string) (*j
 		if err != nil {
 			return nil, fmt.Errorf("cannot store certificates: %w", err)
 		}
-		m, err := key.Join(ctx, nil, masters, token, "")
+		m, err := key.Join(ctx, nil, masters, token, suffix)
 		return m, cli.NoMaster(masters, err)
 	}
 	masters, err := cli.ParseMasters(args[0])
