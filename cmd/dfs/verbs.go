@@ -7,6 +7,7 @@ import (
 
 	"dfs/cmd/dfs/internal/admin"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/csi"
 	"dfs/cmd/dfs/internal/daemon"
 	"dfs/cmd/dfs/internal/demo"
 	"dfs/cmd/dfs/internal/expire"
@@ -44,6 +45,7 @@ func daemonCommands(env *cli.Env) []*cobra.Command {
 	return []*cobra.Command{
 		local.MiniCommand(env), local.Command(env), demo.Command(env), setup.InitCommand(env), setup.JoinCommand(env), setup.RelocateCommand(env),
 		setup.LoginCommand(env), cli.LogoutCommand(env), daemon.MasterCommand(env), daemon.ChunkserverCommand(env), daemon.GatewayCommand(env),
+		csi.Command(env, nil),
 	}
 }
 

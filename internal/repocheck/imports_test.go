@@ -187,6 +187,10 @@ func mayImport() map[string][]string {
 			"cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
 			"client", "fusefs", "internal/…",
 		},
+		"cmd/dfs/internal/csi": {
+			"cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
+			"client", "fusefs", "internal/…",
+		},
 		"cmd/dfs/internal/daemon": {
 			"cmd/dfs/internal/config", "cmd/dfs/internal/cli",
 			"master", "chunkserver", "chunkserver/store", "client", "gateway", "internal/…",

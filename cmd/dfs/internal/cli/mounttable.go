@@ -16,9 +16,13 @@ type Mount struct {
 	Dir    string
 	Type   string
 	Source string
+
+	ID, Parent string // of this mount, and of the one on which it is mounted
+	Options    string // of this mount alone, such as "ro,nosuid"
 }
 
-// MountTable lists the mounts of this process. Of two on one directory, the later one is on top.
+// MountTable lists the mounts of this process. Of two on one directory, the later one is usually on
+// top; Parent tells for sure.
 func MountTable() (all []Mount, err error) {
 	text, err := os.ReadFile("/proc/self/mountinfo")
 	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`, `\043`, "#").Replace
@@ -26,11 +30,14 @@ func MountTable() (all []Mount, err error) {
 		mount, system, _ := strings.Cut(line, " - ")
 		at, what := strings.Split(mount, " "), strings.Split(system, " ")
 		var major, minor uint32
-		if len(at) < 5 || len(what) < 2 {
+		if len(at) < 6 || len(what) < 2 {
 			continue
 		}
 		if _, err := fmt.Sscanf(at[2], "%d:%d", &major, &minor); err == nil {
-			all = append(all, Mount{unix.Mkdev(major, minor), unescape(at[3]), unescape(at[4]), what[0], unescape(what[1])})
+			all = append(all, Mount{
+				Device: unix.Mkdev(major, minor), Root: unescape(at[3]), Dir: unescape(at[4]), Type: what[0], Source: unescape(what[1]),
+				ID: at[0], Parent: at[1], Options: at[5],
+			})
 		}
 	}
 	return all, err

@@ -1,0 +1,164 @@
+package csi
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/fusefs"
+)
+
+// If a node's mount is lost, its targets stay dead, and the kubelet does not publish them again. This
+// file binds the new mount there, so that containers work after their next restart.
+
+// rebindInterval is shorter than the kubelet's first delay before it restarts a container.
+const rebindInterval = 5 * time.Second
+
+// subPathsDir is where the kubelet binds the parts of a pod's volumes that containers name as subPath.
+const subPathsDir = "volume-subpaths"
+
+// keepBound calls rebind until ctx ends.
+func (n *node) keepBound(ctx context.Context) {
+	tick := time.NewTicker(rebindInterval)
+	defer tick.Stop()
+	for reported := map[string]error{}; ; {
+		failed := n.rebind(ctx)
+		for target, err := range failed {
+			if reported[target] == nil && ctx.Err() == nil {
+				n.log.Warn("cannot bind the new mount at a dead target; if this lasts, delete its pod", "target", target, "error", err)
+			}
+		}
+		reported = failed
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// rebind repairs the dead targets of this driver, and returns the errors by target.
+func (n *node) rebind(ctx context.Context) map[string]error {
+	table, _ := cli.MountTable() // the next round tries again
+	mount, err := n.mount(table)
+	if err != nil {
+		return nil
+	}
+	pods, err := filepath.EvalSymlinks(filepath.Join(n.kubeletDir, "pods"))
+	if err != nil {
+		return nil // the node has no pods
+	}
+	failed := map[string]error{}
+	for _, m := range table {
+		if !m.IsCluster() || m.Device == mount.Device {
+			continue
+		}
+		if top, _ := topMount(table, m.Dir); top != m {
+			continue
+		}
+		id, subPath, ours := n.volumeAt(pods, m.Dir)
+		switch {
+		case !ours:
+			continue
+		case subPath:
+			err = n.dropSubPath(ctx, m)
+		default:
+			err = n.rebindTarget(ctx, m, id, mount)
+		}
+		if err != nil && !errors.Is(err, errNotDead) {
+			failed[m.Dir] = err
+		}
+	}
+	return failed
+}
+
+// volumeAt returns the id of the volume that the kubelet has recorded for a mount point, if that is
+// this driver's. The mount point is a target, or the kubelet's own bind mount for a subPath.
+func (n *node) volumeAt(pods, dir string) (id string, subPath, ours bool) {
+	const plugin = "kubernetes.io~csi"
+	below, inside := strings.CutPrefix(dir, pods+"/")
+	var volume string
+	switch p := strings.Split(below, "/"); {
+	case !inside || len(p) != 5:
+		return "", false, false
+	case p[1] == "volumes" && p[2] == plugin && p[4] == "mount":
+		volume = filepath.Dir(dir)
+	case p[1] == subPathsDir: // POD/volume-subpaths/VOLUME/CONTAINER/INDEX
+		volume, subPath = filepath.Join(pods, p[0], "volumes", plugin, p[2]), true
+	default:
+		return "", false, false
+	}
+	var record struct{ DriverName, VolumeHandle string }
+	text, err := os.ReadFile(filepath.Join(volume, "vol_data.json"))
+	ours = err == nil && json.Unmarshal(text, &record) == nil && record.DriverName == n.driver
+	return record.VolumeHandle, subPath, ours
+}
+
+func (n *node) rebindTarget(ctx context.Context, old cli.Mount, id string, mount cli.Mount) error {
+	from := origin{static: clusterPath(old)}
+	masters, _, _ := strings.Cut(old.Source, ":/")
+	if h, dynamic := parseVolumeID(id); dynamic {
+		from = dynamicOrigin(h)
+	} else if !slices.ContainsFunc(strings.Split(masters, ","), mount.Names) { // a static volume's id names no cluster
+		return fmt.Errorf("it was bound from %s, but the new mount is of %s", old.Source, mount.Source)
+	}
+	b, err := n.prepare(ctx, from, old.Dir, attributesOf(old))
+	if err != nil {
+		return err
+	}
+	defer b.Close()
+	return n.replaceIfDead(ctx, b, old.Dir)
+}
+
+// errNotDead means that a target has no mount, or one that may still serve its containers.
+var errNotDead = errors.New("the target has no dead mount")
+
+// replaceIfDead puts a binding in place of a dead one of the same volume.
+func (n *node) replaceIfDead(ctx context.Context, b *binding, target string) error {
+	return n.ifDead(ctx, target, func(old cli.Mount) error {
+		if !b.shows(old) {
+			return b.checkSame(old)
+		}
+		err := b.replace(target)
+		if err == nil {
+			n.log.Info("bound the new mount at a dead target", "target", target)
+		}
+		return err
+	})
+}
+
+// dropSubPath unmounts a dead subPath. The kubelet binds it again before it starts the container.
+func (n *node) dropSubPath(ctx context.Context, m cli.Mount) error {
+	return n.ifDead(ctx, m.Dir, func(cli.Mount) error { return detach(m.Dir) })
+}
+
+// ifDead runs fn under the target's lock if its mount is dead, and otherwise returns errNotDead.
+func (n *node) ifDead(ctx context.Context, target string, fn func(cli.Mount) error) error {
+	table, err := cli.MountTable()
+	old, _ := topMount(table, target)
+	if err != nil || !old.IsCluster() {
+		return errors.Join(err, errNotDead)
+	}
+	if _, err := n.statfs(ctx, target); !fusefs.IsDead(err) {
+		return errNotDead
+	}
+	unlock, err := lock(ctx, &n.targets, target)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if table, err = cli.MountTable(); err != nil {
+		return err
+	}
+	if now, _ := topMount(table, target); now.ID != old.ID || now.Device != old.Device { // it was unpublished or replaced meanwhile
+		return errNotDead
+	}
+	return fn(old)
+}
