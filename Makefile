@@ -54,8 +54,9 @@ test: ## the short tier: all tests but those that call suite.Long
 
 # Each package runs once without the race detector, in full. The long tests mostly wait and the detector computes, so they run
 # side by side.
-test-all: test-quick ## all tests, and the short tier with the race detector
+test-all: test-quick ## all tests, the short tier with the race detector, and csi-sanity
 	@$(MAKE) -j2 --no-print-directory test-long test-race
+	@$(MAKE) --no-print-directory csi-sanity
 
 # test-long runs the packages that have long or scaled tests, and test-quick all others.
 LISTED    = $(shell $(GO) list $(PKGS))
@@ -89,6 +90,9 @@ race-share: ## the part of the short tier that CI runs with the race detector
 release-check: packages ## the packages, and two replayed seeds; run it before a release, and after a change to their tools
 	cd tools && $(GO) test ./packages
 	$(MAKE) sim SEEDS=2
+
+csi-sanity: $(TOOLS)/csi-sanity ## the CSI project's conformance tests, on a cluster with TLS and a mount (needs root)
+	$(TEST) -count=1 -run '^TestSanity$$' ./cmd/dfs/internal/csi -sanity $(CURDIR)/$(TOOLS)/csi-sanity
 
 compat: ## what earlier releases have stored and offered, held against this build; make test-all has it, too
 	$(GO) test -count=1 ./internal/compat/...
@@ -210,6 +214,8 @@ out/axe-core-%.js:
 	mkdir -p out && cd out && npm pack --silent --ignore-scripts axe-core@$*
 	tar -xOzf out/axe-core-$*.tgz package/axe.min.js >$@.new
 	echo '$(AXE_SUM)  $@.new' | sha256sum --check --quiet && mv $@.new $@
+$(TOOLS)/csi-sanity: tools/csi-sanity/go.mod
+	cd tools/csi-sanity && $(GO) build -o ../../$(TOOLS)/ github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity
 $(TOOLS)/gofumpt: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ mvdan.cc/gofumpt
 $(TOOLS)/staticcheck: tools/go.mod
@@ -219,4 +225,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all test-quick test-long test-race race-share release-check compat browser mixed hosts hosts-share restarts interop doors s3-clients nfs race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-check cover clean
+.PHONY: help build install packages demo test test-all test-quick test-long test-race race-share release-check csi-sanity compat browser mixed hosts hosts-share restarts interop doors s3-clients nfs race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-check cover clean

@@ -97,6 +97,7 @@ func TestTokensOfClients(t *testing.T) {
 		"--gids 0":                                "",
 		"--gids staff":                            "",
 		"--joins 2 --read-only":                   "",
+		"--provisioner --root --path /k8s":        `everybody, below "/k8s"`,
 		"--provisioner --root":                    "",
 		"--provisioner --path /k8s":               "",
 		"--provisioner --root --path /":           "",

@@ -127,3 +127,15 @@ func TestRefusalsAreAudited(t *testing.T) {
 		}
 	})
 }
+
+func TestAuditShowsProvisionersAndPrefixes(t *testing.T) {
+	for req, want := range map[*dfsv1.MakeTokenRequest][2]string{
+		{Role: "client", Name: "k8s", Users: ";path=/k8s", Provisioner: true}: {"client/k8s", ";path=/k8s;provisioner"},
+		{Role: "client", NamePrefix: "k8s", Users: ";path=/k8s"}:              {"client/k8s-*", ";path=/k8s"},
+	} {
+		var e event.Event
+		if Audit(&e, req, nil); !reflect.DeepEqual(e.Src, event.Text(want[0])) || !reflect.DeepEqual(e.Dst, event.Text(want[1])) {
+			t.Errorf("logged %+v and %+v, want %q", e.Src, e.Dst, want)
+		}
+	}
+}

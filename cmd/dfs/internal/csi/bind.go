@@ -3,6 +3,7 @@ package csi
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
 	"slices"
@@ -90,10 +91,17 @@ func ask[T any](ctx context.Context, n *node, target string, calls func() (T, er
 	}
 }
 
+// statfs fails for a deleted volume, for which the mount itself would report the whole cluster.
 func (n *node) statfs(ctx context.Context, target string) (unix.Statfs_t, error) {
 	return ask(ctx, n, target, func() (st unix.Statfs_t, err error) {
-		err = os.NewSyscallError("statfs "+target, unix.Statfs(target, &st))
-		return st, err
+		var dir unix.Stat_t
+		if err = unix.Statfs(target, &st); err == nil {
+			err = unix.Stat(target, &dir)
+		}
+		if err == nil && dir.Nlink == 0 {
+			err = fs.ErrNotExist
+		}
+		return st, os.NewSyscallError("statfs "+target, err)
 	}, func(unix.Statfs_t) {})
 }
 

@@ -179,14 +179,14 @@ func openStore(ctx context.Context, cfg client.Config, root string) (*store, err
 		return nil, fmt.Errorf("%w; check the addresses of the masters, and that this pod can reach them", err)
 	}
 	s := &store{c: c, root: root}
-	if err := s.checkAccess(ctx, cfg); err != nil {
+	if err := s.setUp(ctx, cfg); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return s, nil
 }
 
-// checkAccess also fills in s.root, if that is empty.
-func (s *store) checkAccess(ctx context.Context, cfg client.Config) error {
+// setUp checks the login, fills in s.root if that is empty, and prepares that directory.
+func (s *store) setUp(ctx context.Context, cfg client.Config) error {
 	login, err := join.Find(ctx, cfg.Network, cfg.LoginDir, cfg.Masters)
 	if err != nil {
 		return err
@@ -203,7 +203,7 @@ func (s *store) checkAccess(ctx context.Context, cfg client.Config) error {
 	if _, err := s.c.Stat(ctx, s.root+"/."); err != nil {
 		return fmt.Errorf("cannot use the directory for the volumes; if it is missing, run 'dfs mkdir -p %s' as an administrator (%w)", s.root, err)
 	}
-	return nil
+	return s.makeLayout(ctx)
 }
 
 func nodeCommand(env *cli.Env) *cobra.Command {

@@ -41,8 +41,10 @@ func (s *store) writeRecord(ctx context.Context, snapshot string, r snapshotReco
 		b.If(client.Absent(s.recordPath(snapshot)))
 	}
 	b.PutFile(s.recordPath(snapshot), text, 0o600)
-	if err = s.c.MkdirAll(ctx, path.Join(s.root, snapshotsDir), 0o700); err == nil {
-		err = s.c.Commit(ctx, &b)
+	if err = s.c.Commit(ctx, &b); errors.Is(err, client.ErrNotExist) {
+		if err = s.makeLayout(ctx); err == nil {
+			err = s.c.Commit(ctx, &b)
+		}
 	}
 	if errors.Is(err, client.ErrConflict) {
 		return aborted("another controller is taking snapshot %s", snapshot)

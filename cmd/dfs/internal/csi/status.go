@@ -69,10 +69,10 @@ func (s *store) explain(err error) error {
 	case inDoubt(err):
 		return unavailable("the cluster at %s has not completed the request: check that this pod can reach it, and run 'dfs admin health' (%v)",
 			strings.Join(s.c.Masters(), ","), err)
-	case errors.Is(err, client.ErrNoAccess):
-		return status.Errorf(codes.Unauthenticated, "the cluster refuses the controller's login: %s (%v)", newTokenAdvice(s.root), err)
 	case errors.Is(err, client.ErrOutside):
 		return status.Error(codes.PermissionDenied, err.Error())
+	case errors.Is(err, client.ErrNoAccess), errors.Is(err, unix.EACCES): // no file's mode keeps root out
+		return status.Errorf(codes.Unauthenticated, "the cluster refuses the controller's login: %s (%v)", newTokenAdvice(s.root), err)
 	case errors.Is(err, client.ErrPermission):
 		return failedPrecondition("%v: if the volume has immutable or append-only files, clear their flags with 'chattr -R -ia' on a mount", err)
 	case errors.Is(err, client.ErrQuota):
@@ -86,7 +86,7 @@ func (s *store) explain(err error) error {
 }
 
 // isGone reports whether a path on a mount leads to nothing, or to a removed directory.
-func isGone(err error) bool { return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESTALE) }
+func isGone(err error) bool { return errors.Is(err, client.ErrNotExist) || errors.Is(err, unix.ESTALE) }
 
 // isDetour reports whether openat2 has refused a path that is not made of plain directories.
 func isDetour(err error) bool {

@@ -131,10 +131,12 @@ func (s *store) build(ctx context.Context, o order, progress func(client.Restore
 		return 0, err
 	}
 	incoming := path.Join(s.dir(o.name), incomingPrefix+rand.Text())
-	if from.volume == "" {
-		err = s.makeEmpty(ctx, incoming, o.record)
-	} else {
+	var b client.Batch
+	if from.volume != "" {
 		err = s.copy(ctx, o, from, incoming, progress)
+	} else if err = s.c.Mkdir(ctx, incoming, 0o700); err == nil {
+		err = s.c.Chown(ctx, incoming, int(o.record.UID), int(o.record.GID))
+		b.Chmod(incoming, namespace.FileMode(namespace.TypeDir|o.record.Mode))
 	}
 	if err != nil {
 		return 0, err
@@ -146,19 +148,30 @@ func (s *store) build(ctx context.Context, o order, progress func(client.Restore
 	if err != nil {
 		return 0, err
 	}
-	var b client.Batch
 	b.If(client.Absent(s.data(o.name)))
 	b.Setxattr(s.dir(o.name), recordName, text)
 	b.Rename(incoming, s.data(o.name))
-	return size, s.c.Commit(ctx, &b)
+	if err = s.c.Commit(ctx, &b); errors.Is(err, client.ErrNotExist) {
+		err = aborted("another controller has taken over the creation of volume %s", o.name)
+	}
+	return size, err
 }
 
-// makeDir creates a volume's outer directory, or clears it of earlier attempts. Only root may enter
-// its parent. The directory itself is open, because a pod passes it on the way into a snapshot.
+// makeLayout creates the driver's own directories, which only root may enter. They can vanish again
+// when the masters are restored.
+func (s *store) makeLayout(ctx context.Context) error {
+	if err := s.c.MkdirAll(ctx, path.Join(s.root, volumesDir), 0o700); err != nil {
+		return err
+	}
+	return s.c.MkdirAll(ctx, path.Join(s.root, snapshotsDir), 0o700)
+}
+
+// makeDir creates a volume's outer directory, or clears it of earlier attempts. The directory is open
+// to all users, because a pod passes it on the way into a snapshot.
 func (s *store) makeDir(ctx context.Context, volume string) error {
 	err := s.c.Mkdir(ctx, s.dir(volume), 0o755)
 	if errors.Is(err, client.ErrNotExist) {
-		if err = s.c.MkdirAll(ctx, path.Join(s.root, volumesDir), 0o700); err == nil {
+		if err = s.makeLayout(ctx); err == nil {
 			err = s.c.Mkdir(ctx, s.dir(volume), 0o755)
 		}
 	}
@@ -166,16 +179,6 @@ func (s *store) makeDir(ctx context.Context, volume string) error {
 		return s.discardAttempts(ctx, volume)
 	}
 	return err
-}
-
-func (s *store) makeEmpty(ctx context.Context, dir string, r volumeRecord) error {
-	if err := s.c.Mkdir(ctx, dir, 0o700); err != nil {
-		return err
-	}
-	if err := s.c.Chown(ctx, dir, int(r.UID), int(r.GID)); err != nil {
-		return err
-	}
-	return s.c.Chmod(ctx, dir, namespace.FileMode(namespace.TypeDir|r.Mode))
 }
 
 // discardAttempts removes the unfinished trees of a volume. It renames each first, because a large
