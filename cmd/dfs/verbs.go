@@ -12,6 +12,7 @@ import (
 	"dfs/cmd/dfs/internal/demo"
 	"dfs/cmd/dfs/internal/expire"
 	"dfs/cmd/dfs/internal/fscmd"
+	"dfs/cmd/dfs/internal/kube"
 	"dfs/cmd/dfs/internal/local"
 	"dfs/cmd/dfs/internal/setup"
 	"dfs/cmd/dfs/internal/shell"
@@ -45,8 +46,15 @@ func daemonCommands(env *cli.Env) []*cobra.Command {
 	return []*cobra.Command{
 		local.MiniCommand(env), local.Command(env), demo.Command(env), setup.InitCommand(env), setup.JoinCommand(env), setup.RelocateCommand(env),
 		setup.LoginCommand(env), cli.LogoutCommand(env), daemon.MasterCommand(env), daemon.ChunkserverCommand(env), daemon.GatewayCommand(env),
-		csi.Command(env, nil),
+		csiCommand(env),
 	}
+}
+
+// csiCommand returns `dfs csi`: the driver, with the logins and commands that the Helm chart needs.
+func csiCommand(env *cli.Env) *cobra.Command {
+	c := csi.Command(env, kube.NewCredentials(env))
+	c.AddCommand(kube.MountCommand(env), kube.ReadyCommand())
+	return c
 }
 
 // shellVerbs returns the file verbs, in the order of the help.

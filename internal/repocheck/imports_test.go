@@ -201,6 +201,7 @@ func mayImport() map[string][]string {
 			"client", "cmd/dfs/internal/synccmd", "internal/…",
 		},
 		"cmd/dfs/internal/guard":    {"cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "fusefs", "internal/…"},
+		"cmd/dfs/internal/kube":     {"cmd/dfs/internal/mount", "cmd/dfs/internal/cli", "client", "internal/…"},
 		"cmd/dfs/internal/exclude":  {"cmd/dfs/internal/shell", "cmd/dfs/internal/config"},
 		"cmd/dfs/internal/manual":   {"cmd/dfs/internal/setup", "cmd/dfs/internal/mount", "cmd/dfs/internal/shell", "cmd/dfs/internal/config", "cmd/dfs/internal/cli", "master/settings", "internal/…"},
 		"cmd/dfs/internal/expire":   {"cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "internal/…"},

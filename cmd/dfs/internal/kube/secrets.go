@@ -1,0 +1,128 @@
+package kube
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"dfs/cmd/dfs/internal/cli"
+)
+
+const (
+	// serviceAccountDir is where the kubelet puts a pod's credentials for the API server.
+	serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
+	// apiTimeout bounds one request to the API server.
+	apiTimeout = 15 * time.Second
+	// maxReply bounds a reply, in bytes. A Secret holds at most 1 MiB.
+	maxReply = 4 << 20
+)
+
+// errConflict means that a Secret has changed since it was read.
+var errConflict = errors.New("another controller has changed it")
+
+// secrets reads and writes the Secrets in the namespace of this pod.
+type secrets struct {
+	server     string // host:port; "" outside a pod
+	accountDir string
+}
+
+// secretsOf returns the Secrets of the pod in which the process runs.
+func secretsOf(env *cli.Env) secrets {
+	s := secrets{accountDir: serviceAccountDir}
+	if host := env.Getenv("KUBERNETES_SERVICE_HOST"); host != "" {
+		s.server = net.JoinHostPort(host, cmp.Or(env.Getenv("KUBERNETES_SERVICE_PORT"), "443"))
+	}
+	return s
+}
+
+// secret has the fields of a Secret that this package uses.
+type secret struct {
+	Metadata struct {
+		Name    string `json:"name"`
+		Version string `json:"resourceVersion"`
+	} `json:"metadata"`
+	Data map[string][]byte `json:"data"`
+}
+
+// get reads a Secret.
+func (s secrets) get(ctx context.Context, name string) (*secret, error) {
+	got, err := s.call(ctx, http.MethodGet, name, nil)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the Secret %s: %w", name, err)
+	}
+	return got, nil
+}
+
+// set changes some keys of a Secret, and updates read to the result. It returns errConflict if the
+// Secret has changed since read was current.
+func (s secrets) set(ctx context.Context, read *secret, data map[string][]byte) error {
+	patch, err := json.Marshal(secret{Metadata: read.Metadata, Data: data})
+	if err != nil {
+		return err
+	}
+	got, err := s.call(ctx, http.MethodPatch, read.Metadata.Name, patch)
+	if err != nil {
+		return fmt.Errorf("cannot write the Secret %s: %w", read.Metadata.Name, err)
+	}
+	*read = *got
+	return nil
+}
+
+// call makes one request for a Secret. It reads the service account each time, because the kubelet
+// replaces its token about hourly.
+func (s secrets) call(ctx context.Context, method, name string, patch []byte) (*secret, error) {
+	if s.server == "" {
+		return nil, errors.New("KUBERNETES_SERVICE_HOST is not set; this command runs only in a pod")
+	}
+	namespace, err1 := os.ReadFile(filepath.Join(s.accountDir, "namespace"))
+	bearer, err2 := os.ReadFile(filepath.Join(s.accountDir, "token"))
+	authority, err3 := os.ReadFile(filepath.Join(s.accountDir, "ca.crt"))
+	if err := cmp.Or(err1, err2, err3); err != nil {
+		return nil, fmt.Errorf("the pod has no service account: %w", err)
+	}
+	address := fmt.Sprintf("https://%s/api/v1/namespaces/%s/secrets/%s", s.server, bytes.TrimSpace(namespace), url.PathEscape(name))
+	req, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(patch))
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(bearer)))
+	if patch != nil {
+		req.Header.Set("Content-Type", "application/merge-patch+json")
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(authority) // without a certificate, the handshake fails
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
+	reply, err := (&http.Client{Transport: transport, Timeout: apiTimeout}).Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer reply.Body.Close()
+	body := json.NewDecoder(io.LimitReader(reply.Body, maxReply))
+	if reply.StatusCode == http.StatusOK {
+		got := &secret{}
+		return got, body.Decode(got)
+	}
+	var status struct{ Message string }
+	_ = body.Decode(&status) // a proxy's reply is not JSON
+	reason := cmp.Or(status.Message, reply.Status)
+	switch reply.StatusCode {
+	case http.StatusConflict:
+		return nil, errConflict
+	case http.StatusNotFound, http.StatusForbidden:
+		return nil, fmt.Errorf("%s. Run 'helm upgrade' to restore the chart's Secrets and roles", reason)
+	}
+	return nil, errors.New(reason)
+}
