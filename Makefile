@@ -42,8 +42,10 @@ install: build ## bin/dfs and its manual under PREFIX (/usr/local), and /sbin/mo
 	ln -sf $(PREFIX)/bin/dfs $(DESTDIR)/sbin/mount.dfs
 	ln -sf $(PREFIX)/bin/dfs $(DESTDIR)/sbin/mount.fuse.dfs
 
-packages: build ## a deb and an rpm, with systemd units, and a container image, in out/packages
+static:
 	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=auto -ldflags "-s -w -X main.version=$(VERSION)" -o bin/static/dfs ./cmd/dfs
+
+packages: build static ## a deb and an rpm, with systemd units, and a container image, in out/packages
 	cd tools && $(GO) run ./packages -version '$(VERSION)'
 
 demo: build ## a real cluster: store, kill a chunkserver and the leader mid-write, repair, read everything back
@@ -125,6 +127,9 @@ s3-clients: build ## boto3, the JavaScript SDK, S3A, aws, rclone, restic, DuckDB
 nfs: build ## a libnfs client uses a mount through NFS-Ganesha; needs root
 	tools/interop/nfs/run
 
+kubernetes: static ## the Helm chart on a real Kubernetes of one node, in namespaces of its own; STEPS picks some (needs root)
+	tools/kubernetes/run test $(STEPS)
+
 race: ## all tests with the race detector, also the long ones
 	$(TEST) -race -timeout 2h $(PKGS)
 
@@ -197,6 +202,9 @@ gen-docs: build ## generate only the reference pages: commands, configuration an
 	bin/dfs man --markdown dfs.toml.5 >docs/reference/configuration.md
 	bin/dfs man --markdown mount.dfs.8 >docs/reference/mount-options.md
 
+gen-manifests: ## render deploy/manifests from the Helm chart (needs helm)
+	$(GO) test -count=1 -run TestManifestsMatchTheChart ./deploy -rewrite
+
 gen-check: ## fail when generated code or a generated reference page is out of date
 	@command -v protoc >/dev/null || { echo "protoc is missing: install Debian's package protobuf-compiler"; exit 1; }
 	@rm -rf out/gen && mkdir -p out/gen && cp -r proto docs/reference out/gen
@@ -225,4 +233,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all test-quick test-long test-race race-share release-check csi-sanity compat browser mixed hosts hosts-share restarts interop doors s3-clients nfs race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-check cover clean
+.PHONY: help build install static packages kubernetes demo test test-all test-quick test-long test-race race-share release-check csi-sanity compat browser mixed hosts hosts-share restarts interop doors s3-clients nfs race sim alerts planted programs posix soak crash fuzz bench scale scale-small bench-peers stalls lint fmt fmt-check gen gen-proto gen-docs gen-alerts gen-manifests gen-check cover clean

@@ -28,7 +28,7 @@ func TestText(t *testing.T) {
 	var paths, registries, leftovers []finding
 	for _, name := range r.files {
 		text := r.read(t, name)
-		if text == nil || name == "go.sum" || name == "tools/go.sum" {
+		if text == nil || path.Base(name) == "go.sum" {
 			continue
 		}
 		for i, line := range strings.Split(string(text), "\n") {

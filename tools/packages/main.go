@@ -26,20 +26,27 @@ func main() {
 	static := flag.String("static", "../bin/static/dfs", "path of the statically linked dfs binary, for the container image")
 	version := flag.String("version", "0", "version of the binaries")
 	out := flag.String("out", "../out/packages", "output directory")
+	onlyImage := flag.Bool("only-image", false, "build no deb and no rpm")
 	flag.Parse()
+	if *onlyImage {
+		*binary = ""
+	}
 	if err := build(*binary, *static, *version, *out); err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
 		os.Exit(1)
 	}
 }
 
+// build writes the image of the static binary and, unless binary is "", the deb and the rpm.
 func build(binary, static, version, out string) error {
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
 	version = release(version)
-	if err := systemPackages(binary, version, out); err != nil {
-		return err
+	if binary != "" {
+		if err := systemPackages(binary, version, out); err != nil {
+			return err
+		}
 	}
 	data, err := image(static, version)
 	if err != nil {

@@ -1,0 +1,50 @@
+{{/* The labels of one component, given a list of the chart's context and the component's name. */}}
+{{- define "dfs.labels" -}}
+app.kubernetes.io/name: dfs
+app.kubernetes.io/instance: {{ (first .).Release.Name }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{/* The masters' addresses, separated by commas. */}}
+{{- define "dfs.masters" -}}
+{{- $list := join "," .Values.masters }}
+{{- required "set masters to the addresses of the masters, as in --set 'masters={10.0.0.1,10.0.0.2,10.0.0.3}'. In an upgrade, add --reuse-values" $list }}
+{{- end }}
+
+{{/* Not empty if the chart supports snapshots. */}}
+{{- define "dfs.snapshots" -}}
+{{- $enabled := toString .Values.snapshots.enabled }}
+{{- if not (has $enabled (list "auto" "true" "false")) }}
+{{- fail "snapshots.enabled must be auto, true or false" }}
+{{- end }}
+{{- if or (eq $enabled "true") (and (eq $enabled "auto") (.Capabilities.APIVersions.Has "snapshot.storage.k8s.io/v1")) }}yes{{ end }}
+{{- end }}
+
+{{/* This installation's directory on each node, and the mount point in it. */}}
+{{- define "dfs.hostDir" -}}
+{{ clean (printf "%s/%s" .Values.hostDir .Values.driverName) }}
+{{- end }}
+{{- define "dfs.mountDir" -}}
+{{ include "dfs.hostDir" . }}/mounts/dfs
+{{- end }}
+
+{{/* What every container of dfs has. kubectl describe shows the end of a failed container's log. */}}
+{{- define "dfs.container" -}}
+image: {{ .Values.image | quote }}
+imagePullPolicy: {{ .Values.imagePullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/* What both pods on a node have. */}}
+{{- define "dfs.nodePod" -}}
+priorityClassName: system-node-critical
+enableServiceLinks: false
+imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+nodeSelector: {{ toJson (merge (dict "kubernetes.io/os" "linux") .Values.node.nodeSelector) }}
+tolerations: {{ toJson .Values.node.tolerations }}
+securityContext: {runAsUser: 0, runAsGroup: 0}
+{{- end }}
+
+{{- define "dfs.unprivileged" -}}
+securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+{{- end }}

@@ -1,0 +1,43 @@
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: {{ .Values.driverName }}
+spec:
+  attachRequired: false
+  podInfoOnMount: false
+  # The kubelet would otherwise change the group of every file whenever a pod starts.
+  fsGroupPolicy: None
+  volumeLifecycleModes: [Persistent]
+{{- with .Values.storageClass }}
+{{- if .create }}
+{{- if not (and (kindIs "string" .mode) (regexMatch "^[0-7]{3,4}$" (toString .mode))) }}
+{{- fail "storageClass.mode must be octal digits in quotes, as in mode: \"2770\" or --set-string storageClass.mode=2770" }}
+{{- end }}
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: {{ .name }}
+  {{- if .default }}
+  annotations:
+    storageclass.kubernetes.io/is-default-class: "true"
+  {{- end }}
+provisioner: {{ $.Values.driverName }}
+allowVolumeExpansion: true
+reclaimPolicy: {{ .reclaimPolicy }}
+parameters:
+  {{- /* A number from a file of values is a float, which quote would print with an exponent. */}}
+  uid: {{ .uid | toJson | trimAll "\"" | quote }}
+  gid: {{ .gid | toJson | trimAll "\"" | quote }}
+  mode: {{ .mode | quote }}
+{{- end }}
+{{- end }}
+{{- if include "dfs.snapshots" . }}
+---
+apiVersion: snapshot.storage.k8s.io/v1
+kind: VolumeSnapshotClass
+metadata:
+  name: {{ .Values.snapshots.className }}
+driver: {{ .Values.driverName }}
+deletionPolicy: {{ .Values.snapshots.deletionPolicy }}
+{{- end }}

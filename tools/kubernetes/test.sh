@@ -1,0 +1,332 @@
+# The steps of 'make kubernetes', which run on the node. The arguments name steps; "install" always comes first, and the
+# others are independent of each other. $ROUNDS (10) is the number of upgrades and of kills.
+set -eEuo pipefail
+. "$REPO/tools/kubernetes/functions.sh"
+all=(guide lifecycle upgrades plugin_kills worker_kills lost_mount expelled many_volumes cpu uninstall)
+rounds=${ROUNDS:-10} chart=$REPO/deploy/helm/dfs mount=/var/lib/dfs-csi/csi.dfs/mounts/dfs
+[ $# -gt 0 ] || set -- "${all[@]}"
+
+# The output of the commands goes to a log, and only results to the terminal.
+exec 3>&1 >>"$CLUSTER/logs/test" 2>&1
+say() { echo "$*" && echo "$*" >&3; }
+fail() {
+  echo "$*"
+  false
+}
+failed() {
+  [ "$BASH_SUBSHELL" = 0 ] || return 0
+  tail -n 20 "$CLUSTER/logs/test" >&3
+  kubectl describe pods,pvc -A >"$CLUSTER/logs/describe" || true
+  cp -rL /var/log/pods "$CLUSTER/logs" || true
+  echo "FAILED  $step, at line $1 of test.sh; $CLUSTER/logs has the logs" >&3
+}
+trap 'failed $LINENO' ERR
+same() { [ "$1" = "$2" ] || fail "got \"$1\", want \"$2\""; }
+prints() { "${@:2}" | grep -- "$1" >/dev/null; }
+await() { kubectl wait --timeout 5m "$@"; }
+
+# claim prints a claim with the name $1 and the size $2. $3 has further fields of its spec.
+claim() {
+  echo "--- "$'\n'"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $1},
+    spec: {accessModes: [ReadWriteMany], resources: {requests: {storage: $2}}, ${3:-storageClassName: dfs}}}"
+}
+
+# pod starts the pod $1 as user 1000, with the claim $2 on /data, and waits until it runs the script $3.
+pod() {
+  kubectl create -f - <<EOF
+apiVersion: v1
+kind: Pod
+metadata: {name: $1}
+spec:
+  terminationGracePeriodSeconds: 0
+  securityContext: {runAsUser: 1000}
+  volumes: [{name: data, persistentVolumeClaim: {claimName: $2}}]
+  containers:
+    - name: main
+      image: localhost/busybox:1
+      volumeMounts: [{name: data, mountPath: /data}]
+      command:
+        - sh
+        - -c
+        - |
+$(sed 's/^/          /' <<<"${3:-sleep infinity}")
+EOF
+  await --for condition=Ready "pod/$1"
+}
+
+# with_volume is pod with a new claim of the same name.
+with_volume() {
+  claim "$1" 1Gi | kubectl create -f -
+  pod "$1" "$1" "${2:-}"
+}
+
+inside() { kubectl exec "$1" -- sh -ec "$2"; }
+remove() { kubectl delete --timeout 5m pod,pvc "$@" --ignore-not-found; }
+restarts() { kubectl get pod "$1" -o 'jsonpath={.status.containerStatuses[0].restartCount}'; }
+mount_pid() { dfs mount --status --json $mount | sed -n "s/.*\"$1_pid\": *\([0-9]*\).*/\1/p"; }
+plugin_pid() { pgrep -f '^/usr/bin/dfs csi node '; }
+# replaced succeeds if the command that follows $1 prints another process id than that.
+replaced() { local now && now=$("${@:2}") && [ -n "$now" ] && [ "$now" != "$1" ]; }
+token() { dfs admin token client k8s --root --path /k8s --provisioner | grep -o 'dfs1-client-[a-z0-9]*'; }
+three_pods() { same "$(kubectl get pods -n dfs --no-headers | wc -l)" 3; }
+no_volumes() { same "$(kubectl get pv -o name)$(dfs ls -C /k8s/volumes /k8s/snapshots)" ""; }
+
+# settled waits until only the driver's current pods are left, and ready.
+settled() {
+  for workload in deployment/dfs-controller daemonset/dfs-node daemonset/dfs-mount; do
+    kubectl rollout status -n dfs --timeout 5m $workload
+  done
+  retry three_pods
+}
+
+upgrade() {
+  helm upgrade dfs "$chart" -n dfs --reuse-values "$@"
+  settled
+}
+
+# A pod that runs one of these scripts prints nothing but errors, and "done" with its number of rounds after /data/stop
+# has appeared. Both keep a file and their working directory open throughout.
+writer='cd /data; exec 3>>log; n=0
+until [ -e stop ]; do
+  n=$((n + 1))
+  echo $n >&3 && echo $n >new && sync new && mv new last && [ "$(cat last)" = $n ] || echo "round $n failed"
+  sleep 0.1
+done
+seq $n | cmp - log; echo done $n; sleep infinity'
+reader='cd /data; head -c 1000000 /dev/urandom >file; sum=$(md5sum <file); seq 100000 >lines; exec 3<lines; n=0; sync file lines; touch reading
+until [ -e stop ]; do
+  n=$((n + 1))
+  read -r line <&3 && [ "$line" = $n ] && [ "$(dd if=file iflag=direct bs=64k status=none | md5sum)" = "$sum" ] || echo "round $n failed"
+  sleep 0.1
+done
+echo done $n; sleep infinity'
+
+# finish stops the script of the pod $1, which must have seen no error during $2.
+finish() {
+  inside "$1" 'touch /data/stop'
+  retry prints '^done' kubectl logs "$1"
+  same "$(kubectl logs "$1" | grep -v '^done')" ""
+  same "$(restarts "$1")" 0
+  say "        0 errors in $(kubectl logs "$1" | cut -d' ' -f2) rounds of the $1, during $2"
+  remove "$1"
+}
+
+# The chart is installed with an expired token and without the CRDs for snapshots. Upgrades then supply both.
+step_install() {
+  local expired
+  dfs mkdir /k8s
+  expired=$(dfs admin token client k8s --root --path /k8s --provisioner --for 1s | grep -o 'dfs1-client-[a-z0-9]*')
+  sleep 2
+  helm install dfs "$chart" -n dfs --create-namespace --set 'masters={10.0.0.1,10.0.0.2,10.0.0.3}' --set "token=$expired"
+  claim first 1Gi | kubectl create -f -
+  retry prints 'token expired.*helm upgrade' kubectl describe pvc first
+  upgrade --set "token=$(token)"
+  pod first first
+  prints k8s-kube dfs admin members
+  remove first
+  add_snapshots
+  upgrade
+  kubectl get volumesnapshotclass dfs
+}
+
+step_lifecycle() {
+  local sum size='df -k /data | awk "END {print \$(NF-4)}"'
+  claim a 16Mi | kubectl create -f -
+  pod a a
+  same "$(inside a "$size")" 16384
+  sum=$(inside a 'head -c 5000000 /dev/urandom >/data/file; md5sum /data/file')
+  inside a 'dd if=/dev/zero of=/data/big bs=1M count=20 conv=fsync 2>&1 | grep -i "quota exceeded"'
+  kubectl patch pvc a -p '{"spec": {"resources": {"requests": {"storage": "64Mi"}}}}'
+  await pvc/a --for 'jsonpath={.status.capacity.storage}=64Mi'
+  retry prints '^65536$' inside a "$size"
+  inside a 'dd if=/dev/zero of=/data/big bs=1M count=20 conv=fsync; rm /data/big'
+
+  echo '{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: s},
+    spec: {volumeSnapshotClassName: dfs, source: {persistentVolumeClaimName: a}}}' | sed '1i---' | kubectl create -f -
+  await volumesnapshot/s --for 'jsonpath={.status.readyToUse}=true'
+  inside a 'echo later >/data/later'
+  claim clone 64Mi 'storageClassName: dfs, dataSource: {kind: PersistentVolumeClaim, name: a}' | kubectl create -f -
+  pod clone clone
+  same "$(inside clone 'md5sum /data/file; cat /data/later')" "$sum"$'\n'later
+
+  # The snapshot outlives its volume.
+  remove a clone
+  await --for delete pv --all
+  claim restored 64Mi 'storageClassName: dfs, dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: s}' | kubectl create -f -
+  pod restored restored
+  same "$(inside restored 'md5sum /data/*')" "$sum"
+  kubectl delete --timeout 5m volumesnapshot s
+  remove restored
+  retry no_volumes
+}
+
+# The examples of the guide, with the image that the node has.
+step_guide() {
+  dfs mkdir -p /k8s/datasets
+  echo hello | dfs put -f - /k8s/datasets/file
+  awk '/^```/ { yaml = $0 == "```yaml"; if (yaml) print "---"; next } yaml' "$REPO/docs/guide/kubernetes.md" |
+    sed 's|image: busybox.*|image: localhost/busybox:1|' >"$TMPDIR/guide.yaml"
+  kubectl create -f "$TMPDIR/guide.yaml"
+  await --for condition=Ready pod/hello
+  await pvc/restored --for 'jsonpath={.status.phase}=Bound'
+  same "$(inside hello 'cat /data/hello.txt')" hello
+  claim team 1Gi 'storageClassName: dfs-team' | kubectl create -f -
+  pod team team
+  same "$(inside team 'stat -c "%g %a" /data')" "2000 2770"
+  pod datasets datasets
+  same "$(inside datasets 'cat /data/file')" hello
+  inside datasets 'touch /data/new 2>&1 | grep Read-only'
+  remove team datasets
+  kubectl delete --timeout 5m --grace-period 1 --ignore-not-found -f "$TMPDIR/guide.yaml"
+  retry no_volumes
+  same "$(dfs cat /k8s/datasets/file)" hello
+}
+
+step_upgrades() {
+  local n guard tags=(0.4.0 next)
+  with_volume writer "$writer"
+  for ((n = 1; n <= rounds; n++)); do
+    guard=$(mount_pid guard)
+    upgrade --set "image=localhost/dfs:${tags[n % 2]}"
+    replaced "$guard" mount_pid guard
+  done
+  # A pod that cannot take the mount over must not become ready, or Kubernetes would stop the old one.
+  guard=$(mount_pid guard)
+  helm upgrade dfs "$chart" -n dfs --reuse-values --set 'mount.options={ro}'
+  retry prints CrashLoopBackOff kubectl get pods -n dfs
+  helm rollback dfs -n dfs
+  settled
+  same "$(mount_pid guard)" "$guard"
+  finish writer "$rounds upgrades of the chart, a refused one and its rollback"
+}
+
+step_plugin_kills() {
+  local n pid
+  with_volume writer "$writer"
+  for ((n = 1; n <= rounds; n++)); do
+    pid=$(plugin_pid)
+    kill -KILL "$pid"
+    retry replaced "$pid" plugin_pid
+  done
+  finish writer "$rounds kills of the plug-in"
+}
+
+step_worker_kills() {
+  local n pid
+  with_volume reader "$reader"
+  retry inside reader 'test -e /data/reading'
+  for ((n = 1; n <= rounds; n++)); do
+    ((n == 1)) || sleep 15 # The guard gives up after five deaths in a minute.
+    pid=$(mount_pid worker)
+    kill -KILL "$pid"
+    retry replaced "$pid" mount_pid worker
+  done
+  finish reader "$rounds kills of the mount's worker"
+}
+
+# The mount's container is killed, and then its pod is deleted. Each time the user's container fails, and must restart.
+step_lost_mount() {
+  local how before
+  with_volume user 'while ls /data >/dev/null; do sleep 1; done; exit 1'
+  inside user 'echo kept >/data/file'
+  for how in killed deleted; do
+    before=$(restarts user)
+    if [ $how = killed ]; then
+      kill -KILL "$(mount_pid guard)" "$(mount_pid worker)"
+    else
+      kubectl delete pod -n dfs -l app.kubernetes.io/component=mount
+    fi
+    retry replaced "$before" restarts user
+    retry prints kept inside user 'cat /data/file'
+    settled
+  done
+  remove user
+}
+
+step_expelled() {
+  with_volume user
+  inside user 'echo kept >/data/file'
+  dfs admin expel client k8s-kube
+  inside user '! timeout 20 touch /data/new'
+  kubectl rollout restart -n dfs daemonset/dfs-mount
+  settled
+  retry prints kept inside user 'touch /data/new; cat /data/file'
+  remove user
+}
+
+# census prints the number of dfs processes in the node's pods, and of the sessions on the leader.
+census() {
+  local n
+  echo "$(find /proc -maxdepth 2 -name exe -lname /usr/bin/dfs | wc -l) processes and" \
+    "$(for n in 1 2 3; do on node$n busybox wget -qO- 127.0.0.1:7480/metrics; done | sed -n 's/^dfs_master_sessions //p' | sort -n | tail -n 1) sessions"
+}
+
+step_many_volumes() {
+  local n one volumes= mounts=
+  with_volume one
+  inside one 'echo 1 >/data/file'
+  sleep 40 # The sessions of killed processes expire.
+  one=$(census)
+  for ((n = 2; n <= 100; n++)); do
+    volumes+="{name: v$n, persistentVolumeClaim: {claimName: v$n}}, " mounts+="{name: v$n, mountPath: /data/$n}, "
+  done
+  for ((n = 2; n <= 100; n++)); do claim v$n 1Gi; done | kubectl create -f -
+  echo "--- "$'\n'"{apiVersion: v1, kind: Pod, metadata: {name: many}, spec: {terminationGracePeriodSeconds: 0, volumes: [$volumes],
+    containers: [{name: main, image: \"localhost/busybox:1\", volumeMounts: [$mounts]}]}}" | kubectl create -f -
+  await --for condition=Ready pod/many
+  inside many 'for dir in /data/*; do echo 1 >$dir/file; done'
+  same "$(census)" "$one"
+  say "        $one with 100 volumes, as with one"
+  remove --all
+  retry no_volumes
+}
+
+# cpu_of runs the command that follows $1 with a script that writes and reads in the directory $1. It prints the CPU time of
+# the script and of the mount, in ticks.
+cpu_of() {
+  local script="cd $1; busybox dd if=/dev/zero of=big bs=1M count=128 conv=fsync status=none
+    busybox dd if=big of=/dev/null bs=1M iflag=direct status=none
+    n=0; while [ \$n -lt 200 ]; do n=\$((n + 1)); echo \$n >small\$n; read -r line <small\$n; done
+    busybox rm big small*; read -r stat </proc/self/stat; echo \$stat"
+  local worker before own
+  worker=/proc/$(mount_pid worker)/stat
+  before=$(awk '{print $14 + $15}' "$worker")
+  own=$("${@:2}" busybox sh -ec "$script" | awk '{print $14 + $15 + $16 + $17}')
+  echo $((own + $(awk '{print $14 + $15}' "$worker") - before))
+}
+
+# Times are printed, but cannot fail the test.
+step_cpu() {
+  local n dir in_pod=0 on_node=0
+  with_volume bench
+  dir=$mount/volumes/$(kubectl get pvc bench -o 'jsonpath={.spec.volumeName}')/data
+  cpu_of /data kubectl exec bench -- # warms up
+  for n in pod node node pod pod node node pod; do
+    if [ $n = pod ]; then
+      in_pod=$((in_pod + $(cpu_of /data kubectl exec bench --)))
+    else
+      on_node=$((on_node + $(cpu_of "$dir" setpriv --reuid 1000 --inh-caps +dac_read_search --ambient-caps +dac_read_search)))
+    fi
+  done
+  say "        CPU time in a pod: $(awk "BEGIN {printf \"%.2f\", $in_pod / $on_node}") times that on the node's mount ($in_pod and $on_node ticks)"
+  remove bench
+}
+
+step_uninstall() {
+  retry no_volumes
+  helm uninstall dfs -n dfs
+  await -n dfs --for delete pod --all
+  same "$(findmnt -rn -t fuse.dfs || true)" ""
+}
+
+for step; do
+  [[ " ${all[*]} " = *" $step "* ]] || { echo "$step is none of: ${all[*]}" >&3; exit 2; }
+done
+helm status dfs -n dfs || set -- install "$@"
+for step; do
+  began=$SECONDS
+  "step_$step"
+  # The API server refuses what the chart's roles lack, and the sidecars log that.
+  same "$(grep -rh 'is forbidden' /var/log/pods/dfs_* || true)" ""
+  say "ok      $step ($((SECONDS - began)) s)"
+done
