@@ -42,7 +42,7 @@ install: build ## bin/dfs and its manual under PREFIX (/usr/local), and /sbin/mo
 	ln -sf $(PREFIX)/bin/dfs $(DESTDIR)/sbin/mount.dfs
 	ln -sf $(PREFIX)/bin/dfs $(DESTDIR)/sbin/mount.fuse.dfs
 
-static:
+static: ## bin/static/dfs, without cgo, for the container image
 	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=auto -ldflags "-s -w -X main.version=$(VERSION)" -o bin/static/dfs ./cmd/dfs
 
 packages: build static ## a deb and an rpm, with systemd units, and a container image, in out/packages
