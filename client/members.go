@@ -137,12 +137,12 @@ type TokenOptions struct {
 	// KeepKeys keeps the keys that were created under Name, as far as the new limits allow them.
 	// Otherwise a login with the token revokes them.
 	KeepKeys bool
-	// Provisioner lets a client, as root, set the quotas and manage the snapshots of the directories
-	// below Users.Path, and create tokens for that path with its own name as NamePrefix. Users must
-	// allow root, and Name can have 16 characters.
+	// Provisioner lets a client, as root, set the quotas and manage the snapshots of the
+	// directories below Users.Path, and create tokens for that path with its own name as
+	// NamePrefix. Users must allow root, and Name can have 16 characters.
 	Provisioner bool
-	// NamePrefix, in place of Name, admits up to 1,000 clients. Each one's name is the prefix, "-" and
-	// what it passes to 'dfs login --name'. The prefix can have 16 characters.
+	// NamePrefix, in place of Name, admits up to 1,000 clients. Each one's name is the prefix, "-"
+	// and what it passes to 'dfs login --name'. The prefix can have 16 characters.
 	NamePrefix string
 }
 
@@ -220,9 +220,10 @@ func (a Admin) Members(ctx context.Context) (members []Member, err error) {
 }
 
 // RevokeMember immediately revokes the certificates of a member and of its users, the tokens that
-// it has created, and the tokens for its name or its NamePrefix. It works even for a name that the leader does not
-// know, because a restored master has forgotten the members that joined after the backup. Revoking
-// the last administrator gives ErrInvalid. The command for it is 'dfs admin expel'.
+// it has created, and the tokens for its name or its NamePrefix. It works even for a name that the
+// leader does not know, because a restored master has forgotten the members that joined after the
+// backup. Revoking the last administrator gives ErrInvalid. The command for it is 'dfs admin
+// expel'.
 func (a Admin) RevokeMember(ctx context.Context, role, name string) error {
 	_, err := ask(ctx, a.c, dfsv1.MasterClient.Expel, &dfsv1.ExpelRequest{Role: role, Name: name})
 	return err

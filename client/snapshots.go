@@ -138,8 +138,8 @@ func (c *Client) explainUnsupported(ctx context.Context, err error) error {
 // could have left. It contains every change that had returned on this client, and everything that
 // other clients had synced or closed.
 //
-// An administrator may take snapshots anywhere, a provisioner below its directory, and a directory's owner after Admin.AllowSnapshots.
-// The error is ErrExist if the name is taken.
+// An administrator may take snapshots anywhere, a provisioner below its directory, and a
+// directory's owner after Admin.AllowSnapshots. The error is ErrExist if the name is taken.
 func (c *Client) CreateSnapshot(ctx context.Context, dir, name string) (Snapshot, error) {
 	var reply *dfsv1.CreateSnapshotReply
 	err := c.aboutSnapshots(ctx, "create snapshot", dir, func(r *dfsv1.Ref) error {

@@ -103,9 +103,7 @@ func (p *provisioned) checkInside() {
 		t.Error("the provisioner's snapshot is not protected")
 	}
 	for name, c := range map[string]*client.Client{"a node": p.node, "a user of the provisioner": p.provisioner.As(ann)} {
-		if err := c.Admin().SetQuota(ctx, v, space); !errors.Is(err, client.ErrNoAccess) && !errors.Is(err, client.ErrOutside) {
-			t.Errorf("%s sets a quota: %v", name, err)
-		}
+		p.refused(name+" sets a quota", c.Admin().SetQuota(ctx, v, space), client.ErrPermission)
 		p.refused(name+" takes a snapshot", second(c.CreateSnapshot(ctx, v, "n")), client.ErrNotPermitted)
 		p.refused(name+" deletes a snapshot", c.DeleteSnapshot(ctx, v, "s"), client.ErrNotPermitted)
 		p.refused(name+" renames a snapshot", c.RenameSnapshot(ctx, v, "s", "t"), client.ErrNotPermitted)
@@ -148,7 +146,7 @@ func (p *provisioned) checkOutside() {
 	session, err := m.OpenSession(ctx, &dfsv1.OpenSessionRequest{Client: "raw"})
 	p.must(err)
 	byNumber := func(path string) *dfsv1.Ref {
-		r, err := m.GetAttr(ctx, &dfsv1.GetAttrRequest{Caller: root, Ref: pathRef(path)})
+		r, err := m.GetAttr(ctx, &dfsv1.GetAttrRequest{Caller: root, Ref: pathRef(path), Snapshots: true})
 		p.must(err)
 		return &dfsv1.Ref{Inode: r.GetAttr().GetInode(), Permit: r.GetAttr().GetPermit(), Snapshot: r.GetAttr().GetSnapshot()}
 	}
@@ -263,7 +261,7 @@ func (p *provisioned) checkNames() {
 	}
 	old := p.node
 	p.node, _ = p.logIn(token, "n1")
-	p.refused("a node's earlier login", second(old.Stat(ctx, poolDir)), client.ErrNoAccess)
+	p.refused("a node's earlier login", second(old.StatFS(ctx)), client.ErrNoAccess)
 	members, err := p.admin.Admin().Members(ctx)
 	p.must(err)
 	for _, m := range members {
@@ -279,7 +277,7 @@ func (p *provisioned) checkExpulsions() {
 	token := p.token(p.provisioner, nodeOptions())
 	expelled, _ := p.logIn(token, "n2")
 	p.must(p.admin.Admin().RevokeMember(ctx, "client", "k8s-n2"))
-	p.refused("an expelled node", second(expelled.Stat(ctx, poolDir)), client.ErrNoAccess)
+	p.refused("an expelled node", second(expelled.StatFS(ctx)), client.ErrNoAccess)
 	p.refused("the token that an expelled node has seen", joinWith(token), dfserr.ErrNoAccess)
 	token = p.token(p.provisioner, nodeOptions())
 	p.logIn(token, "n2")

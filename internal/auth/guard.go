@@ -34,7 +34,8 @@ type Peer struct {
 // certificates, is not limited.
 func (p *Peer) Limited() bool { return p != nil && p.Users.Limited() }
 
-// IsProvisioner reports whether the peer may manage the quotas, snapshots and members of its subtree.
+// IsProvisioner reports whether the peer may manage the quotas, snapshots and members of its
+// subtree.
 func (p *Peer) IsProvisioner() bool { return p != nil && p.Identity.Provisioner && p.Users.Path != "" }
 
 // Path returns the subtree to which the peer is confined (Users.Path).

@@ -7,7 +7,8 @@ import (
 )
 
 // Pseudo-roles for the table of methods. Newcomers matches every encrypted connection, with or
-// without a certificate. Anybody also matches unencrypted ones. Provisioners matches the clients that have Identity.Provisioner.
+// without a certificate. Anybody also matches unencrypted ones. Provisioners matches the clients
+// that have Identity.Provisioner.
 const (
 	Provisioners Role = method.Provisioners
 	Newcomers    Role = method.Newcomers

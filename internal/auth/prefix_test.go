@@ -24,8 +24,8 @@ func TestSuffixOf(t *testing.T) {
 	}
 }
 
-// Chunkservers of earlier releases read the URI and the extension for users, and reject what they do
-// not know there.
+// Chunkservers of earlier releases read the URI and the extension for users, and reject what they
+// do not know there.
 func TestProvisionerMarkIsSeparate(t *testing.T) {
 	ca, err := NewCA(1, time.Now())
 	if err != nil {

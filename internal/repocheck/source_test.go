@@ -142,7 +142,8 @@ func receiverName(d *ast.FuncDecl) string {
 
 // checkErrorTable finds gRPC codes and errnos outside the one table. It exempts internal/vfs, which
 // passes on the disk's errors; errno.go of fusefs/internal/wire, which names the errnos of
-// /dev/fuse; status.go of the CSI driver, whose codes another specification prescribes; and generated stubs, which return Unimplemented.
+// /dev/fuse; status.go of the CSI driver, whose codes another specification prescribes; and
+// generated stubs, which return Unimplemented.
 func checkErrorTable(s *source) (found []finding) {
 	if s.test || s.generated || s.path == "internal/dfserr/table.go" || s.path == "cmd/dfs/internal/csi/status.go" {
 		return nil

@@ -27,8 +27,8 @@ func topMount(table []cli.Mount, dir string) (cli.Mount, bool) {
 	return cli.Mount{}, false
 }
 
-// rootOf returns a mount's directory within its file system. The kernel also calls one deleted whose
-// name it has only dropped from its cache.
+// rootOf returns a mount's directory within its file system. The kernel also calls one deleted
+// whose name it has only dropped from its cache.
 func rootOf(m cli.Mount) string { return strings.TrimSuffix(m.Root, "//deleted") }
 
 // clusterPath returns the directory of the cluster that a mount shows.
@@ -57,8 +57,9 @@ func (n *node) mount(table []cli.Mount) (cli.Mount, error) {
 	return m, nil
 }
 
-// ask runs system calls that block while a mount is frozen or has no master. Only one goroutine asks
-// for each target, so repeated calls use up no threads. discard gets a result that comes too late.
+// ask runs system calls that block while a mount is frozen or has no master. Only one goroutine
+// asks for each target, so repeated calls use up no threads. discard gets a result that comes too
+// late.
 func ask[T any](ctx context.Context, n *node, target string, calls func() (T, error), discard func(T)) (none T, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, n.timeout)
 	defer cancel()
@@ -136,8 +137,8 @@ func (n *node) prepare(ctx context.Context, from origin, target string, attribut
 	return ask(ctx, n, target, func() (*binding, error) { return b, b.open(mount.Dir, below, from.cluster) }, (*binding).Close)
 }
 
-// open works from one descriptor of the mount, so that the checks hold for what it binds, even if the
-// mount is replaced or unmounted meanwhile.
+// open works from one descriptor of the mount, so that the checks hold for what it binds, even if
+// the mount is replaced or unmounted meanwhile.
 func (b *binding) open(mountDir, below, cluster string) error {
 	top, err := unix.Open(mountDir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -166,7 +167,8 @@ func (b *binding) open(mountDir, below, cluster string) error {
 	if b.fd, err = unix.OpenTree(dir, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_EMPTY_PATH); err != nil {
 		return os.NewSyscallError("open_tree", err)
 	}
-	// Unless the binding is private, a mount on top of it also appears on the volume's other targets.
+	// Unless the binding is private, a mount on top of it also appears on the volume's other
+	// targets.
 	if err = unix.MountSetattr(b.fd, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_set: b.attributes, Propagation: unix.MS_PRIVATE}); err != nil {
 		b.Close()
 	}
@@ -192,9 +194,9 @@ func (b *binding) attach(target string, flags int) error {
 // moveMountBeneath is MOVE_MOUNT_BENEATH of Linux 6.5.
 const moveMountBeneath = 0x200
 
-// replace puts the binding in place of a target's mount. At no moment does the target show the node's
-// own directory, on which a container might start. An older kernel can only cover the old mount, and
-// refuses even that if it has dropped the name of the volume's directory.
+// replace puts the binding in place of a target's mount. At no moment does the target show the
+// node's own directory, on which a container might start. An older kernel can only cover the old
+// mount, and refuses even that if it has dropped the name of the volume's directory.
 func (b *binding) replace(target string) error {
 	err := b.attach(target, moveMountBeneath)
 	switch {

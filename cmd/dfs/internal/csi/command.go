@@ -28,8 +28,8 @@ import (
 type Credentials interface {
 	// AddFlags adds flags to 'dfs csi controller'. Without them, the other methods do nothing.
 	AddFlags(*pflag.FlagSet)
-	// Login leaves a login in loginDir. The controller calls it before each attempt to dial, and shows
-	// its error to users.
+	// Login leaves a login in loginDir. The controller calls it before each attempt to dial, and
+	// shows its error to users.
 	Login(ctx context.Context, masters []string, loginDir string, log hclog.Logger) error
 	// Keep runs from the successful dial until ctx ends.
 	Keep(ctx context.Context, c *client.Client, log hclog.Logger)

@@ -49,8 +49,8 @@ func newController(log hclog.Logger) *controller {
 	return c
 }
 
-// connect dials in the background until that succeeds, and then runs keep. Meanwhile calls fail with
-// the reason, which Kubernetes shows among the events of the claim.
+// connect dials in the background until that succeeds, and then runs keep. Meanwhile calls fail
+// with the reason, which Kubernetes shows among the events of the claim.
 func (c *controller) connect(dial func(context.Context) (*store, error), keep func(context.Context, *client.Client)) {
 	c.tasks.Go(func() {
 		for pause := (rpc.Backoff{First: time.Second, Last: 30 * time.Second}); ; {

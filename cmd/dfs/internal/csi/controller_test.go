@@ -88,7 +88,8 @@ func (r *rig) lifeSteps() []step {
 	}
 }
 
-// live runs lifeSteps. Before each step it calls disturb, after which repeating the call must succeed.
+// live runs lifeSteps. Before each step it calls disturb, after which repeating the call must
+// succeed.
 func (r *rig) live(how string, disturb func(step)) {
 	r.t.Helper()
 	for _, s := range r.lifeSteps() {

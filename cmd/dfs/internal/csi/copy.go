@@ -89,8 +89,8 @@ func (s *store) copy(ctx context.Context, o order, from source, dst string, prog
 	return s.dropCloneSnapshot(ctx, o)
 }
 
-// freeingTime is how long the leader may take to begin freeing a deleted volume. It then works faster
-// than a restore.
+// freeingTime is how long the leader may take to begin freeing a deleted volume. It then works
+// faster than a restore.
 const freeingTime = 3 * time.Second
 
 // awaitFreed waits if a volume has just been deleted. Until the leader has freed its files, their

@@ -9,8 +9,8 @@ import (
 	"dfs/client"
 )
 
-// The layout below the driver's directory, and the ids that Kubernetes stores for it. Both are stored
-// data (docs/design/csi.md).
+// The layout below the driver's directory, and the ids that Kubernetes stores for it. Both are
+// stored data (docs/design/csi.md).
 
 const (
 	volumesDir   = "volumes"   // has a directory for each volume, with its quota and snapshots

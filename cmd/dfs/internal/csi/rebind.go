@@ -15,13 +15,14 @@ import (
 	"dfs/fusefs"
 )
 
-// If a node's mount is lost, its targets stay dead, and the kubelet does not publish them again. This
-// file binds the new mount there, so that containers work after their next restart.
+// If a node's mount is lost, its targets stay dead, and the kubelet does not publish them again.
+// This file binds the new mount there, so that containers work after their next restart.
 
 // rebindInterval is shorter than the kubelet's first delay before it restarts a container.
 const rebindInterval = 5 * time.Second
 
-// subPathsDir is where the kubelet binds the parts of a pod's volumes that containers name as subPath.
+// subPathsDir is where the kubelet binds the parts of a pod's volumes that containers name as
+// subPath.
 const subPathsDir = "volume-subpaths"
 
 // keepBound calls rebind until ctx ends.

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// registration answers the kubelet's service pluginregistration.Registration, which the kubelet calls
-// on each socket in its directory plugins_registry. Its two messages are encoded by hand, as the
-// unknown fields of an empty one, because their generated code comes with Kubernetes' modules.
+// registration answers the kubelet's service pluginregistration.Registration, which the kubelet
+// calls on each socket in its directory plugins_registry. Its two messages are encoded by hand, as
+// the unknown fields of an empty one, because their generated code comes with Kubernetes' modules.
 type registration struct {
 	driver, socket string
 	log            hclog.Logger

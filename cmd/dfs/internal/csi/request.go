@@ -81,7 +81,8 @@ func parseParameters(parameters map[string]string) (volumeRecord, error) {
 // alwaysSet are the attributes of every target.
 const alwaysSet = unix.MOUNT_ATTR_NOSUID | unix.MOUNT_ATTR_NODEV
 
-// mountAttributes returns the MOUNT_ATTR flags for a capability, or an error if the driver lacks it.
+// mountAttributes returns the MOUNT_ATTR flags for a capability, or an error if the driver lacks
+// it.
 func mountAttributes(c *spec.VolumeCapability) (uint64, error) {
 	attributes := uint64(alwaysSet)
 	switch mode := c.GetAccessMode().GetMode(); {

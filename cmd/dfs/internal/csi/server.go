@@ -34,14 +34,14 @@ func (identity) GetPluginCapabilities(context.Context, *spec.GetPluginCapabiliti
 	}}, nil
 }
 
-// Probe always succeeds. The sidecars make no other call until it does, so a claim would get no event
-// that says what is wrong.
+// Probe always succeeds. The sidecars make no other call until it does, so a claim would get no
+// event that says what is wrong.
 func (identity) Probe(context.Context, *spec.ProbeRequest) (*spec.ProbeResponse, error) {
 	return &spec.ProbeResponse{Ready: wrapperspb.Bool(true)}, nil
 }
 
-// intercept logs failures, and ends a call shortly before its caller gives up, so that the user sees
-// the driver's explanation. It never logs a request, which may have secrets.
+// intercept logs failures, and ends a call shortly before its caller gives up, so that the user
+// sees the driver's explanation. It never logs a request, which may have secrets.
 func intercept(log hclog.Logger) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 		if deadline, ok := ctx.Deadline(); ok {
@@ -59,8 +59,9 @@ func intercept(log hclog.Logger) grpc.UnaryServerInterceptor {
 	}
 }
 
-// serveSocket serves gRPC on a Unix socket until stop is called, which waits for the running calls. It
-// replaces a socket that a killed process has left. An error that ends the server goes to failed.
+// serveSocket serves gRPC on a Unix socket until stop is called, which waits for the running calls.
+// It replaces a socket that a killed process has left. An error that ends the server goes to
+// failed.
 func serveSocket(ctx context.Context, socket string, log hclog.Logger, failed func(error), register func(*grpc.Server)) (stop func(), err error) {
 	if err := os.MkdirAll(filepath.Dir(socket), 0o750); err != nil {
 		return nil, err

@@ -52,7 +52,8 @@ func (s *store) writeRecord(ctx context.Context, snapshot string, r snapshotReco
 	return err
 }
 
-// findSnapshot returns a snapshot that was taken of the volume itself, and not of a directory above it.
+// findSnapshot returns a snapshot that was taken of the volume itself, and not of a directory above
+// it.
 func (s *store) findSnapshot(ctx context.Context, volume, name string) (client.Snapshot, error) {
 	all, _, err := s.c.Snapshots(ctx, s.dir(volume))
 	for _, one := range all {

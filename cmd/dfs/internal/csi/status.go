@@ -13,8 +13,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// CSI prescribes the code for each failure, and Kubernetes acts on it. This file is the driver's own
-// table of those codes, and of the errnos of the system calls for mounts.
+// CSI prescribes the code for each failure, and Kubernetes acts on it. This file is the driver's
+// own table of those codes, and of the errnos of the system calls for mounts.
 
 func invalid(format string, args ...any) error {
 	return status.Errorf(codes.InvalidArgument, format, args...)
@@ -59,8 +59,8 @@ func inDoubt(err error) bool {
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
-// explain gives an error of the SDK its code, and says what to do. Kubernetes repeats a call that is
-// Unavailable until it has a definite answer, even if the claim has been deleted meanwhile.
+// explain gives an error of the SDK its code, and says what to do. Kubernetes repeats a call that
+// is Unavailable until it has a definite answer, even if the claim has been deleted meanwhile.
 func (s *store) explain(err error) error {
 	if _, decided := err.(interface{ GRPCStatus() *status.Status }); decided || err == nil {
 		return err

@@ -80,8 +80,8 @@ func (s *store) setSize(ctx context.Context, volume string, size int64) error {
 	return s.c.Admin().SetQuota(ctx, s.dir(volume), client.QuotaChange{Space: new(size * dfs.DefaultReplication)})
 }
 
-// create returns the size of the volume that it has created, or that already matches the order. Unless
-// it returns Unavailable, a failure leaves nothing behind.
+// create returns the size of the volume that it has created, or that already matches the order.
+// Unless it returns Unavailable, a failure leaves nothing behind.
 func (s *store) create(ctx context.Context, o order, progress func(client.RestoreTotals)) (int64, error) {
 	size, err := s.existing(ctx, o)
 	if !isNotFound(err) {
@@ -117,7 +117,8 @@ func (s *store) existing(ctx context.Context, o order) (int64, error) {
 }
 
 // build prepares a tree under a name that only this attempt uses. So if another controller has
-// discarded the tree and begun its own, the final rename fails, and cannot publish an incomplete one.
+// discarded the tree and begun its own, the final rename fails, and cannot publish an incomplete
+// one.
 func (s *store) build(ctx context.Context, o order, progress func(client.RestoreTotals)) (int64, error) {
 	from, err := s.sourceOf(ctx, o)
 	if err != nil {
@@ -166,8 +167,8 @@ func (s *store) makeLayout(ctx context.Context) error {
 	return s.c.MkdirAll(ctx, path.Join(s.root, snapshotsDir), 0o700)
 }
 
-// makeDir creates a volume's outer directory, or clears it of earlier attempts. The directory is open
-// to all users, because a pod passes it on the way into a snapshot.
+// makeDir creates a volume's outer directory, or clears it of earlier attempts. The directory is
+// open to all users, because a pod passes it on the way into a snapshot.
 func (s *store) makeDir(ctx context.Context, volume string) error {
 	err := s.c.Mkdir(ctx, s.dir(volume), 0o755)
 	if errors.Is(err, client.ErrNotExist) {
