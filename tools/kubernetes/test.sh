@@ -64,6 +64,7 @@ inside() { kubectl exec "$1" -- sh -ec "$2"; }
 remove() { kubectl delete --timeout 5m pod,pvc "$@" --ignore-not-found; }
 restarts() { kubectl get pod "$1" -o 'jsonpath={.status.containerStatuses[0].restartCount}'; }
 mount_pid() { dfs mount --status --json $mount | sed -n "s/.*\"$1_pid\": *\([0-9]*\).*/\1/p"; }
+cpu_ticks() { awk '{print $14 + $15}' "$1/stat"; }
 plugin_pid() { pgrep -f '^/usr/bin/dfs csi node '; }
 # replaced succeeds if the command that follows $1 prints another process id than that.
 replaced() { local now && now=$("${@:2}") && [ -n "$now" ] && [ "$now" != "$1" ]; }
@@ -226,15 +227,16 @@ step_worker_kills() {
 
 # The mount's container is killed, and then its pod is deleted. Each time the user's container fails, and must restart.
 step_lost_mount() {
-  local how before
+  local how before worker
   with_volume user 'while ls /data >/dev/null; do sleep 1; done; exit 1'
   inside user 'echo kept >/data/file'
   for how in killed deleted; do
-    before=$(restarts user)
+    before=$(restarts user) worker=$(mount_pid worker)
     if [ $how = killed ]; then
-      kill -KILL "$(mount_pid guard)" "$(mount_pid worker)"
+      kill -KILL "$(mount_pid guard)" "$worker"
     else
       kubectl delete pod -n dfs -l app.kubernetes.io/component=mount
+      kill -KILL "$worker" || true # With cgroups, runc would have killed all processes of the container.
     fi
     retry replaced "$before" restarts user
     retry prints kept inside user 'cat /data/file'
@@ -262,7 +264,7 @@ census() {
 }
 
 step_many_volumes() {
-  local n one volumes= mounts=
+  local n one plugin ticks volumes= mounts=
   with_volume one
   inside one 'echo 1 >/data/file'
   sleep 40 # The sessions of killed processes expire.
@@ -277,6 +279,10 @@ step_many_volumes() {
   inside many 'for dir in /data/*; do echo 1 >$dir/file; done'
   same "$(census)" "$one"
   say "        $one with 100 volumes, as with one"
+  plugin=/proc/$(plugin_pid)
+  ticks=$(cpu_ticks "$plugin")
+  sleep 30
+  say "        the idle plug-in: $(awk '/^VmRSS/ {print int($2 / 1024)}' "$plugin/status") MiB, and $(($(cpu_ticks "$plugin") - ticks)) ticks of 3000"
   remove --all
   retry no_volumes
 }
@@ -289,10 +295,10 @@ cpu_of() {
     n=0; while [ \$n -lt 200 ]; do n=\$((n + 1)); echo \$n >small\$n; read -r line <small\$n; done
     busybox rm big small*; read -r stat </proc/self/stat; echo \$stat"
   local worker before own
-  worker=/proc/$(mount_pid worker)/stat
-  before=$(awk '{print $14 + $15}' "$worker")
+  worker=/proc/$(mount_pid worker)
+  before=$(cpu_ticks "$worker")
   own=$("${@:2}" busybox sh -ec "$script" | awk '{print $14 + $15 + $16 + $17}')
-  echo $((own + $(awk '{print $14 + $15}' "$worker") - before))
+  echo $((own + $(cpu_ticks "$worker") - before))
 }
 
 # Times are printed, but cannot fail the test.
