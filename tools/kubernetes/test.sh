@@ -70,6 +70,7 @@ plugin_pid() { pgrep -f '^/usr/bin/dfs csi node '; }
 replaced() { local now && now=$("${@:2}") && [ -n "$now" ] && [ "$now" != "$1" ]; }
 token() { dfs admin token client k8s --root --path /k8s --provisioner | grep -o 'dfs1-client-[a-z0-9]*'; }
 three_pods() { same "$(kubectl get pods -n dfs --no-headers | wc -l)" 3; }
+mounts() { same "$(findmnt -rn -t fuse.dfs | wc -l)" "$1"; }
 no_volumes() { same "$(kubectl get pv -o name)$(dfs ls -C /k8s/volumes /k8s/snapshots)" ""; }
 
 # settled waits until only the driver's current pods are left, and ready.
@@ -145,7 +146,7 @@ step_lifecycle() {
   echo '{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: s},
     spec: {volumeSnapshotClassName: dfs, source: {persistentVolumeClaimName: a}}}' | sed '1i---' | kubectl create -f -
   await volumesnapshot/s --for 'jsonpath={.status.readyToUse}=true'
-  inside a 'echo later >/data/later'
+  inside a 'cmp /data/file /data/.snapshot/*/file; echo later >/data/later'
   claim clone 64Mi 'storageClassName: dfs, dataSource: {kind: PersistentVolumeClaim, name: a}' | kubectl create -f -
   pod clone clone
   same "$(inside clone 'md5sum /data/file; cat /data/later')" "$sum"$'\n'later
@@ -288,16 +289,17 @@ step_many_volumes() {
 }
 
 # cpu_of runs the command that follows $1 with a script that writes and reads in the directory $1. It prints the CPU time of
-# the script and of the mount, in ticks.
+# the script and of the mount, in ticks. The time that the script's process has used before it, as runc, does not count.
 cpu_of() {
-  local script="cd $1; busybox dd if=/dev/zero of=big bs=1M count=128 conv=fsync status=none
+  local script="cd $1; read -r stat </proc/self/stat; echo \$stat
+    busybox dd if=/dev/zero of=big bs=1M count=32 conv=fsync status=none
     busybox dd if=big of=/dev/null bs=1M iflag=direct status=none
-    n=0; while [ \$n -lt 200 ]; do n=\$((n + 1)); echo \$n >small\$n; read -r line <small\$n; done
+    n=0; while [ \$n -lt 50 ]; do n=\$((n + 1)); echo \$n >small\$n; read -r line <small\$n; done
     busybox rm big small*; read -r stat </proc/self/stat; echo \$stat"
   local worker before own
   worker=/proc/$(mount_pid worker)
   before=$(cpu_ticks "$worker")
-  own=$("${@:2}" busybox sh -ec "$script" | awk '{print $14 + $15 + $16 + $17}')
+  own=$("${@:2}" busybox sh -ec "$script" | awk '{ticks = $14 + $15 + $16 + $17 - ticks} END {print ticks}')
   echo $((own + $(cpu_ticks "$worker") - before))
 }
 
@@ -307,12 +309,13 @@ step_cpu() {
   with_volume bench
   dir=$mount/volumes/$(kubectl get pvc bench -o 'jsonpath={.spec.volumeName}')/data
   cpu_of /data kubectl exec bench -- # warms up
-  for n in pod node node pod pod node node pod; do
+  for n in $(printf 'pod node node pod %.0s' {1..6}); do
     if [ $n = pod ]; then
       in_pod=$((in_pod + $(cpu_of /data kubectl exec bench --)))
     else
       on_node=$((on_node + $(cpu_of "$dir" setpriv --reuid 1000 --inh-caps +dac_read_search --ambient-caps +dac_read_search)))
     fi
+    echo "$in_pod ticks in the pod, and $on_node on the node"
   done
   say "        CPU time in a pod: $(awk "BEGIN {printf \"%.2f\", $in_pod / $on_node}") times that on the node's mount ($in_pod and $on_node ticks)"
   remove bench
@@ -320,9 +323,10 @@ step_cpu() {
 
 step_uninstall() {
   retry no_volumes
+  retry mounts 1 # The kubelet unpublishes a volume some seconds after its pod was deleted.
   helm uninstall dfs -n dfs
   await -n dfs --for delete pod --all
-  same "$(findmnt -rn -t fuse.dfs || true)" ""
+  mounts 0
 }
 
 for step; do
