@@ -3,6 +3,7 @@ package mountguard
 import (
 	"context"
 	"crypto/rand"
+	"crypto/subtle"
 	"errors"
 	"fmt"
 	"net"
@@ -23,8 +24,12 @@ import (
 // The guard listens on an abstract socket, which needs no directory that its user may write. Only
 // its own network namespace reaches that, so it also listens on a file of the same name in the run
 // directory if it can.
+//
+// The root of any container in that network namespace can find and reach the abstract socket. A
+// caller must therefore also have the key, which only a process that sees the mount point can read.
 type Address struct {
 	Socket string `json:"socket"` // a random name
+	Key    string `json:"key"`
 	PID    int    `json:"pid"`    // in the guard's own namespace
 	UID    int    `json:"uid"`
 }
@@ -74,7 +79,7 @@ type control struct {
 
 func listen(runDir string, log hclog.Logger) (*control, error) {
 	c := &control{
-		address:  Address{Socket: socketPrefix + strings.ToLower(rand.Text()[:16]), PID: os.Getpid(), UID: os.Geteuid()},
+		address:  Address{Socket: socketPrefix + strings.ToLower(rand.Text()[:16]), Key: rand.Text(), PID: os.Getpid(), UID: os.Geteuid()},
 		requests: make(chan request), closed: make(chan struct{}),
 	}
 	if err := c.listenOn("@" + c.address.Socket); err != nil {
@@ -157,6 +162,8 @@ func (c *control) forward(l *link, uid int) error {
 	switch {
 	case m.Kind != kindRestart && m.Kind != kindTakeOver:
 		return fmt.Errorf("the mount's guard does not know the request %q; unmount and mount again to upgrade it", m.Kind)
+	case subtle.ConstantTimeCompare([]byte(m.Guard.Key), []byte(c.address.Key)) != 1:
+		return refusal("permission denied: the request lacks the key from the mount's status")
 	case m.Kind == kindTakeOver && uid != c.address.UID:
 		return fmt.Errorf("permission denied: only the user who runs the mount (uid %d) may take it over", c.address.UID)
 	case c.busy.Swap(true):

@@ -33,7 +33,7 @@ func Restart(ctx context.Context, guard Address, runDir string) (Serving, error)
 		return Serving{}, err
 	}
 	defer l.close()
-	l.send(message{Kind: kindRestart})
+	l.send(message{Kind: kindRestart, Guard: guard})
 	m, err := l.await(ctx, kindServing, time.After(PauseTimeout+3*readyTimeout+3*answerTimeout))
 	return m.Worker, guardError(err)
 }

@@ -37,7 +37,7 @@ func followOrders(ctx context.Context, w *Worker) error {
 		return err
 	}
 	report := func(words ...any) { fmt.Fprintln(test, words...) }
-	report(w.Role, os.Getpid(), w.Guard.Socket, string(w.Settings))
+	report(w.Role, os.Getpid(), w.Guard.Socket, w.Guard.Key, string(w.Settings))
 	orders, pauses := make(chan string, 16), make(chan error, 16)
 	go func() {
 		for lines := bufio.NewScanner(test); lines.Scan(); {
@@ -198,7 +198,7 @@ func (g *testGuard) next(want Role) *testWorker {
 	w := &testWorker{t: g.t, conn: conn, reports: bufio.NewScanner(conn)}
 	var role Role
 	g.address = Address{PID: os.Getpid(), UID: os.Geteuid()}
-	if _, err := fmt.Sscan(w.report(), &role, &w.pid, &g.address.Socket, &w.settings); err != nil || role != want {
+	if _, err := fmt.Sscan(w.report(), &role, &w.pid, &g.address.Socket, &g.address.Key, &w.settings); err != nil || role != want {
 		g.t.Fatalf("the worker's role is %q (%v), want %s", role, err, want)
 	}
 	return w

@@ -29,7 +29,7 @@ func (g *guard) takeOver(ctx context.Context, t *TakeOver) error {
 		return err
 	}
 	defer old.close()
-	old.send(message{Kind: kindTakeOver})
+	old.send(message{Kind: kindTakeOver, Guard: t.From})
 	offer, err := old.await(ctx, kindOffer, g.cfg.after(2*answerTimeout))
 	if err != nil {
 		return guardError(err)

@@ -68,6 +68,9 @@ func TestRefusedTakeOver(t *testing.T) {
 		"permission denied": func(g *testGuard, _ *testWorker) *testGuard {
 			return startGuard(t, Config{TakeOver: &TakeOver{From: Address{Socket: g.address.Socket, UID: g.address.UID + 1}}})
 		},
+		"lacks the key": func(g *testGuard, _ *testWorker) *testGuard { // as from a container that only shares the network
+			return startGuard(t, Config{TakeOver: &TakeOver{From: Address{Socket: g.address.Socket, UID: g.address.UID}}})
+		},
 		"it is broken": func(g *testGuard, _ *testWorker) *testGuard {
 			heir := startHeir(g)
 			heir.next(Standby).order("fail")
@@ -103,7 +106,7 @@ func TestHeirDiesAtEachStep(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		l.send(message{Kind: kindTakeOver})
+		l.send(message{Kind: kindTakeOver, Guard: g.address})
 		offer, err := l.await(t.Context(), kindOffer, time.After(patience))
 		if offer.discard(); err != nil {
 			t.Fatal(err)
