@@ -229,7 +229,7 @@ func TestRestartCost(t *testing.T) {
 	if *restartRounds > 0 {
 		inodes, files = 100_000, 1000
 	}
-	m := c.mount(t, "")
+	m := c.mount(t, "close=async") // so that filling it takes no commit for each file
 	p, empty := m.program(), m.metric("state_file_bytes")
 	inEachDirectory := func(order string) {
 		for i := range inodes / 1000 {
