@@ -141,16 +141,18 @@ func originTable(w *mountguard.Worker) *statefile.Table {
 // savedRoot returns the directory that earlier workers have served, or 0. It fails if they had
 // another cluster or login than c, whose inodes and permits would mean something else.
 func savedRoot(w *mountguard.Worker, c *client.Client) (dfs.InodeID, error) {
-	for _, r := range originTable(w).Records() {
-		switch cluster := dfs.ClusterID(r.Get(0)); {
-		case cluster != c.ClusterID():
-			return 0, dfserr.Errorf(dfserr.ErrNoAccess, "the masters belong to cluster %s, but the mount is of cluster %s", c.ClusterID(), cluster)
-		case r.Get(1) != xxh3.HashString(c.Member()):
-			return 0, dfserr.Errorf(dfserr.ErrNoAccess, "this machine is now logged in as %s, but the mount was made with another login; unmount and mount again", c.Member())
-		}
-		return dfs.InodeID(r.Key()), nil
+	records := originTable(w).Records()
+	if len(records) == 0 {
+		return 0, nil
 	}
-	return 0, nil
+	r := records[0]
+	switch cluster := dfs.ClusterID(r.Get(0)); {
+	case cluster != c.ClusterID():
+		return 0, dfserr.Errorf(dfserr.ErrNoAccess, "the masters belong to cluster %s, but the mount is of cluster %s", c.ClusterID(), cluster)
+	case r.Get(1) != xxh3.HashString(c.Member()):
+		return 0, dfserr.Errorf(dfserr.ErrNoAccess, "this machine is now logged in as %s, but the mount was made with another login; unmount and mount again", c.Member())
+	}
+	return dfs.InodeID(r.Key()), nil
 }
 
 // saveRoot writes the record that savedRoot reads, unless it exists.
