@@ -57,7 +57,7 @@ type Credentials struct {
 
 	cluster cluster // set by Login
 	log     hclog.Logger
-	ignored string // the id of a token that was refused while the stored login worked
+	ignored string // the id of a token that the log has reported as unused
 	// made is the last node token that this process created. It is used again if the Secret could
 	// not be written, so that a lasting failure does not create a token at each attempt.
 	made string
@@ -87,8 +87,8 @@ func (k *Credentials) Login(ctx context.Context, masters []string, loginDir stri
 	return err
 }
 
-// Keep stores each renewed login and keeps the nodes' token usable, until ctx ends. It also picks
-// up a new token. It dials by itself, because the driver's client may still use an earlier login.
+// Keep stores each renewed login and keeps the nodes' token usable, until ctx ends. It replaces a
+// refused login. It dials by itself, because the driver's client may still use an earlier login.
 func (k *Credentials) Keep(ctx context.Context, _ *client.Client, log hclog.Logger) {
 	for k.loginSecret != "" {
 		pause := checkEvery
@@ -123,8 +123,8 @@ func (k *Credentials) login(ctx context.Context) (m *join.Membership, err error)
 	return m, err
 }
 
-// tryLogin prefers a token that has not been used yet to the stored login. A bad token is only
-// logged while that login works, because 'helm rollback' brings used tokens back.
+// tryLogin uses the token only if the masters accept no stored login. What a token grants shows
+// only after its use, and by then it has displaced the member with its name.
 func (k *Credentials) tryLogin(ctx context.Context) (*join.Membership, error) {
 	s, err := k.secrets.get(ctx, k.loginSecret)
 	if err != nil {
@@ -141,20 +141,21 @@ func (k *Credentials) tryLogin(ctx context.Context) (*join.Membership, error) {
 		}
 	}
 	token, err := k.readToken()
-	if err == nil && (refusal != nil || token.ID() != string(s.Data[tokenIDKey]) && token.ID() != k.ignored) {
+	if refusal == nil {
+		if err == nil && token.ID() != string(s.Data[tokenIDKey]) && token.ID() != k.ignored {
+			k.ignored = token.ID()
+			k.log.Info("not using the token, because the controller's login works; to replace that login, expel it first",
+				"member", stored.Holder.Identity().String())
+		}
+		return k.storeRenewed(ctx, s, stored)
+	}
+	if err == nil {
 		var m *join.Membership
 		if m, err = k.useToken(ctx, s, token, stored); !refused(err) {
 			return m, err
 		}
-		if refusal == nil {
-			k.ignored = token.ID()
-			k.log.Warn("ignoring the token; the controller keeps its login", "error", err)
-		}
 	}
-	if refusal != nil {
-		return nil, fmt.Errorf("%w, and cannot log in: %w. %s", refusal, err, newTokenAdvice(stored))
-	}
-	return k.storeRenewed(ctx, s, stored)
+	return nil, fmt.Errorf("%w, and cannot log in: %w. %s", refusal, err, newTokenAdvice(stored))
 }
 
 // newTokenAdvice says how to replace a login, which may be nil.

@@ -46,6 +46,8 @@ func TestControllerKilledAtEveryStep(t *testing.T) {
 			for _, apply := range []bool{false, true} {
 				if !replacing {
 					r.api.empty()
+				} else {
+					must(t, r.admin.Admin().RevokeMember(t.Context(), "client", "k8s"))
 				}
 				token := r.token()
 				r.api.intercept(func(n int, _ *http.Request) (int, bool) {
@@ -139,6 +141,23 @@ func TestBadTokens(t *testing.T) {
 			t.Errorf("%s: the token has replaced a working login", c.reason)
 		}
 	}
+}
+
+// Using a token with the controller's own name would displace its login.
+func TestWrongTokenWithTheSameName(t *testing.T) {
+	r := newRig(t)
+	r.working(r.token())
+	who := r.stored().Holder.Identity()
+	elsewhere := func(o *client.TokenOptions) { o.Users.Path = "/other" }
+	for _, change := range []func(*client.TokenOptions){func(o *client.TokenOptions) { o.Provisioner = false }, elsewhere} {
+		if r.working(r.token(change)); r.stored().Holder.Identity() != who {
+			t.Error("the token has replaced a working login")
+		}
+	}
+	must(t, r.admin.Admin().RevokeMember(t.Context(), "client", "k8s"))
+	_, err := r.start(r.token(elsewhere))
+	wantError(t, err, "volumes are in /k8s")
+	r.working(r.token())
 }
 
 func TestMonthsLater(t *testing.T) {
