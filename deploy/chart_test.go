@@ -73,6 +73,8 @@ func TestValues(t *testing.T) {
 		{args: good + "--set=mount.options={noatime,noacl}", has: `"--options=noatime,noacl"`},
 		{args: good + "--set=storageClass.mode=2770", fails: true, has: "--set-string"},
 		{args: good + "--set-json=storageClass.uid=1000650000", has: `uid: "1000650000"`},
+		{args: good + "--set=storageClass.gid=0 --set-string=storageClass.mode=0770", has: "gid: \"0\"\n  mode: \"0770\"", lacks: "uid:"},
+		{args: good, lacks: "parameters:"}, // a mode would open the copy of a closed volume
 		{args: good, has: "kind: StorageClass", lacks: "VolumeSnapshotClass"},
 		{args: good, has: "csi-resizer", lacks: "csi-snapshotter"},
 		{args: good + snapshots, has: "kind: VolumeSnapshotClass"},

@@ -37,10 +37,6 @@ metadata:
 provisioner: csi.dfs
 allowVolumeExpansion: true
 reclaimPolicy: Delete
-parameters:
-  uid: "0"
-  gid: "0"
-  mode: "0777"
 ---
 # Source: dfs/templates/rbac.yaml
 # Only the sidecars use these permissions.

@@ -26,9 +26,10 @@ storageClass:
   default: false
   reclaimPolicy: Delete
   # The owner and mode of a new volume's top directory. Kubernetes does not let an upgrade change them.
-  uid: 0
-  gid: 0
-  mode: "0777"
+  # Without them, an empty volume gets 0, 0 and "0777", and a copy keeps those of its source.
+  uid: null
+  gid: null
+  mode: null
 
 snapshots:
   # With auto, the chart supports snapshots if the cluster has the CRDs of snapshot.storage.k8s.io.

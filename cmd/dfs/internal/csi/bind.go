@@ -113,6 +113,7 @@ type binding struct {
 	dir        string // in the cluster
 	root       string // as in the mount table
 	attributes uint64
+	movable    bool // as in origin
 }
 
 // Close discards the mount, unless it has been attached.
@@ -133,13 +134,13 @@ func (n *node) prepare(ctx context.Context, from origin, target string, attribut
 		return nil, err
 	}
 	// A target inherits the restrictions of the node's mount.
-	b := &binding{dir: path.Join(clusterPath(mount), below), root: path.Join(rootOf(mount), below), attributes: attributes | attributesOf(mount)}
-	return ask(ctx, n, target, func() (*binding, error) { return b, b.open(mount.Dir, below, from.cluster) }, (*binding).Close)
+	b := &binding{dir: path.Join(clusterPath(mount), below), root: path.Join(rootOf(mount), below), attributes: attributes | attributesOf(mount), movable: from.movable}
+	return ask(ctx, n, target, func() (*binding, error) { return b, b.open(mount.Dir, below, from) }, (*binding).Close)
 }
 
 // open works from one descriptor of the mount, so that the checks hold for what it binds, even if
 // the mount is replaced or unmounted meanwhile.
-func (b *binding) open(mountDir, below, cluster string) error {
+func (b *binding) open(mountDir, below string, from origin) error {
 	top, err := unix.Open(mountDir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return os.NewSyscallError("open "+mountDir, err)
@@ -149,8 +150,8 @@ func (b *binding) open(mountDir, below, cluster string) error {
 	if err != nil {
 		return fmt.Errorf("cannot identify the cluster at %s: %w", mountDir, err)
 	}
-	if cluster != "" && cluster != mounted.String() {
-		return notFound("the volume is unknown: %s", otherCluster(cluster, mounted))
+	if from.cluster != "" && from.cluster != mounted.String() {
+		return notFound("the volume is unknown: %s", otherCluster(from.cluster, mounted))
 	}
 	dir, err := unix.Openat2(top, below, &unix.OpenHow{
 		Flags: unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_NO_XDEV,
@@ -164,6 +165,14 @@ func (b *binding) open(mountDir, below, cluster string) error {
 		return os.NewSyscallError("open "+b.dir, err)
 	}
 	defer unix.Close(dir)
+	if from.static == "" { // a volume whose record cannot be read stays usable
+		text := make([]byte, maxRecordBytes)
+		if n, err := unix.Getxattr(fmt.Sprintf("/proc/self/fd/%d/%s", top, path.Dir(below)), recordName, text); err == nil {
+			if err := parseVolumeRecord(text[:n]).checkName(from.dynamic.volume, path.Dir(b.dir)); err != nil {
+				return err
+			}
+		}
+	}
 	if b.fd, err = unix.OpenTree(dir, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_EMPTY_PATH); err != nil {
 		return os.NewSyscallError("open_tree", err)
 	}
@@ -178,10 +187,15 @@ func (b *binding) open(mountDir, below, cluster string) error {
 // shows reports whether a mount is of the binding's directory.
 func (b *binding) shows(m cli.Mount) bool { return m.IsCluster() && clusterPath(m) == b.dir }
 
+// succeeds reports whether a target's mount is of a directory that the binding's has replaced.
+func (b *binding) succeeds(m cli.Mount) bool {
+	return b.movable && m.IsCluster() && m.Root != "/" && !b.shows(m) && attributesOf(m) == b.attributes
+}
+
 // checkSame returns an error unless a target's mount is what the binding would be.
 func (b *binding) checkSame(m cli.Mount) error {
 	if !b.shows(m) || attributesOf(m) != b.attributes {
-		return alreadyExists("%s already has another volume, or other options (%s of %s, %s)", m.Dir, m.Root, m.Source, m.Options)
+		return alreadyExists("%s already has another volume, or other options (%s of %s, %s): delete the pod", m.Dir, m.Root, m.Source, m.Options)
 	}
 	return nil
 }

@@ -199,7 +199,7 @@ func (c *controller) restoredFrom(id string) (volumes []string) {
 		select {
 		case <-work.done:
 		default:
-			if work.order.record.Snapshot == id {
+			if work.order.recipe.Snapshot == id {
 				volumes = append(volumes, name)
 			}
 		}
@@ -229,13 +229,16 @@ func (c *controller) onVolume(ctx context.Context, id string, fn func(s *store, 
 }
 
 // storeFor returns the store in which to delete a volume or snapshot. To report success for one of
-// another cluster would make Kubernetes forget data that still exists.
+// another cluster or directory would make Kubernetes forget data that still exists.
 func (c *controller) storeFor(h handle) (*store, error) {
 	s, err := c.connected()
-	if err == nil && h != s.handle(h.volume, h.snapshot) {
+	if err != nil {
+		return nil, err
+	}
+	if h.cluster != s.c.ClusterID().String() {
 		return nil, failedPrecondition("cannot delete %s: %s", h, otherCluster(h.cluster, s.c.ClusterID()))
 	}
-	return s, err
+	return s, h.checkRoot(s.root)
 }
 
 func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeRequest) (*spec.DeleteVolumeResponse, error) {
@@ -249,7 +252,10 @@ func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeReque
 	if _, err := c.storeFor(h); err != nil {
 		return nil, err
 	}
-	return &spec.DeleteVolumeResponse{}, c.onVolume(ctx, r.GetVolumeId(), func(s *store, volume string) error { return s.delete(ctx, volume) })
+	return &spec.DeleteVolumeResponse{}, c.onVolume(ctx, r.GetVolumeId(), func(s *store, volume string) error {
+		c.log.Info("deleting a volume", "volume", volume, "dir", s.dir(volume))
+		return s.delete(ctx, volume)
+	})
 }
 
 func (c *controller) ControllerExpandVolume(ctx context.Context, r *spec.ControllerExpandVolumeRequest) (*spec.ControllerExpandVolumeResponse, error) {
@@ -275,7 +281,7 @@ func (c *controller) ValidateVolumeCapabilities(ctx context.Context, r *spec.Val
 		return nil, checkCapabilities(nil)
 	}
 	if err := c.onVolume(ctx, r.GetVolumeId(), func(s *store, volume string) error {
-		_, err := s.sizeOf(ctx, volume)
+		_, err := s.open(ctx, volume)
 		return err
 	}); err != nil {
 		return nil, err
@@ -333,5 +339,6 @@ func (c *controller) DeleteSnapshot(ctx context.Context, r *spec.DeleteSnapshotR
 	if volumes := c.restoredFrom(r.GetSnapshotId()); len(volumes) > 0 {
 		return nil, failedPrecondition("the snapshot is being copied into %s, and can be deleted after that", strings.Join(volumes, ", "))
 	}
+	c.log.Info("deleting a snapshot", "snapshot", h.snapshot, "volume", h.volume)
 	return &spec.DeleteSnapshotResponse{}, s.explain(s.deleteSnapshot(ctx, h.volume, h.snapshot))
 }

@@ -237,7 +237,7 @@ func TestLateControllerPublishesNoPartialTree(t *testing.T) {
 
 func TestBadRequests(t *testing.T) {
 	inMemory(t, func(r *rig) {
-		a, foreign := r.id("a"), "00000000000000aa:a"
+		a, foreign := r.id("a"), foreignID()
 		r.do(create(volumeRequest("a", "")), create(volumeRequest("b", "")), snapshot(a, "s"))
 		r.must(r.admin.MkdirAll(r.ctx, testRoot+"/static/data", 0o755))
 		with := func(change func(*spec.CreateVolumeRequest)) call {
@@ -294,6 +294,13 @@ func TestBadRequests(t *testing.T) {
 			{"a snapshot of no volume", snapshot("", "t"), codes.InvalidArgument, "no volume id"},
 			{"deleting in another cluster", remove(foreign), codes.FailedPrecondition, "addresses of the masters"},
 			{"deleting a snapshot there", removeSnapshot(foreign + ":s"), codes.FailedPrecondition, "addresses of the masters"},
+		}
+		other := r.elsewhereID()
+		for i, c := range []call{
+			remove(other), removeSnapshot(other + ":s"), expand(other, 2*testSize, 0), snapshot(other, "t"),
+			create(volumeRequest("new", other)), create(volumeRequest("new", other+":s")),
+		} {
+			rows = append(rows, row{fmt.Sprint("call ", i, " for another directory"), c, codes.FailedPrecondition, "another directory"})
 		}
 		for _, id := range []string{foreign, r.id("missing"), r.id(""), r.id(".."), r.id("../static"), r.id("b/../a"), r.id("a/"), a + "\n", "a", testRoot + "/static"} {
 			rows = append(rows,
@@ -363,9 +370,10 @@ func TestFullVolumes(t *testing.T) {
 			request.CapacityRange.RequiredBytes = 1000
 			return create(request)
 		}
-		r.do(create(volumeRequest("a", "")))
+		r.do(small("a", ""))
+		r.must(r.ctl.store.setSize(r.ctx, "a", testSize))
 		r.fill("a")
-		r.must(r.admin.Admin().SetQuota(r.ctx, path.Dir(dataOf("a")), client.QuotaChange{Space: new(int64(3000))}))
+		r.must(r.ctl.store.setSize(r.ctx, "a", 1000))
 		r.do(snapshot(r.id("a"), "s"), small("b", r.id("a", "s")), small("c", r.id("a"))) // although they do not fit
 		r.expectFilled("from a full volume", "b")
 		if err := r.admin.WriteFile(r.ctx, dataOf("b")+"/more", largeFile, 0o644); !errors.Is(err, client.ErrQuota) {
@@ -377,6 +385,8 @@ func TestFullVolumes(t *testing.T) {
 		r.must(r.admin.Admin().SetQuota(r.ctx, testRoot, client.QuotaChange{Space: new(int64(10 * len(largeFile)))}))
 		r.expect("a clone in a full directory", create(volumeRequest("d", r.id("a")))(r.ctx, r.ctl), codes.ResourceExhausted, "dfs quota set")
 		r.expectLayout("after that", "a[data @s] b[data] @s")
+		r.must(r.admin.Admin().SetQuota(r.ctx, testRoot, client.QuotaChange{Space: new(int64(3))}))
+		r.do(snapshot(r.id("a"), "full"))
 	})
 }
 

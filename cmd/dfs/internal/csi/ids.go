@@ -3,6 +3,7 @@ package csi
 import (
 	"crypto/sha256"
 	"fmt"
+	"path"
 	"regexp"
 	"strings"
 
@@ -21,7 +22,7 @@ const (
 var (
 	plainName  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]{0,47}$`)
 	hashedName = regexp.MustCompile(`^h_[0-9a-f]{32}$`)
-	clusterID  = regexp.MustCompile(`^[0-9a-f]{16}$`)
+	idPrefix   = regexp.MustCompile(`^[0-9a-f]{16}-[0-9a-f]{8}$`)
 )
 
 // fileName returns the name under which a volume or a snapshot is stored. CSI allows almost any
@@ -34,18 +35,33 @@ func fileName(name string) string {
 	return fmt.Sprintf("h_%x", sum[:16])
 }
 
-// handle is the parsed id of a dynamic volume, CLUSTER:VOLUME, or of a snapshot,
-// CLUSTER:VOLUME:SNAPSHOT. Its names are safe to use in a path.
-type handle struct{ cluster, volume, snapshot string }
+// rootHash stands for the driver's directory in an id.
+func rootHash(root string) string {
+	sum := sha256.Sum256([]byte(path.Join("/", root)))
+	return fmt.Sprintf("%x", sum[:4])
+}
+
+// handle is the parsed id of a dynamic volume, CLUSTER-ROOT:VOLUME, or of a snapshot,
+// CLUSTER-ROOT:VOLUME:SNAPSHOT. ROOT is a rootHash. Its names are safe to use in a path.
+type handle struct{ cluster, root, volume, snapshot string }
 
 func (h handle) String() string {
-	return strings.TrimSuffix(h.cluster+":"+h.volume+":"+h.snapshot, ":")
+	return strings.TrimSuffix(h.cluster+"-"+h.root+":"+h.volume+":"+h.snapshot, ":")
+}
+
+// checkRoot returns an error unless the id was made for the directory root.
+func (h handle) checkRoot(root string) error {
+	if h.root != rootHash(root) {
+		return failedPrecondition("%s was created in another directory than %s: install the driver with a token for that directory", h, root)
+	}
+	return nil
 }
 
 // parseVolumeID reports false for an id that the driver has not made, such as a static volume's.
 func parseVolumeID(id string) (handle, bool) {
-	cluster, volume, _ := strings.Cut(id, ":")
-	return handle{cluster: cluster, volume: volume}, clusterID.MatchString(cluster) && isFileName(volume)
+	prefix, volume, _ := strings.Cut(id, ":")
+	cluster, root, _ := strings.Cut(prefix, "-")
+	return handle{cluster: cluster, root: root, volume: volume}, idPrefix.MatchString(prefix) && isFileName(volume)
 }
 
 func parseSnapshotID(id string) (handle, bool) {

@@ -178,7 +178,14 @@ func volumeRequest(name, source string) *spec.CreateVolumeRequest {
 }
 
 func (r *rig) id(names ...string) string {
-	return strings.Join(append([]string{r.admin.ClusterID().String()}, names...), ":")
+	return strings.Join(append([]string{r.admin.ClusterID().String() + "-" + rootHash(testRoot)}, names...), ":")
+}
+
+// foreignID and elsewhereID are ids of a volume "a" in another cluster, and in another directory.
+func foreignID() string { return handle{"00000000000000aa", rootHash(testRoot), "a", ""}.String() }
+
+func (r *rig) elsewhereID() string {
+	return handle{r.admin.ClusterID().String(), rootHash("/pool/other"), "a", ""}.String()
 }
 
 func dataOf(volume string) string { return path.Join(testRoot, volumesDir, volume, dataDir) }

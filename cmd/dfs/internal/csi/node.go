@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/async"
 )
@@ -40,13 +41,19 @@ const mountTimeout = 30 * time.Second
 // origin says where a volume's files are.
 type origin struct {
 	cluster string // "" if any will do
-	below   string // the path from the driver's directory
+	dynamic handle // the id of a dynamic volume
 	static  string // or else the path in the cluster
+	// movable says that the target is known to be this static volume's. If it shows another path, an
+	// administrator has renamed its directory.
+	movable bool
 }
 
 func dynamicOrigin(h handle) origin {
-	return origin{cluster: h.cluster, below: path.Join(volumesDir, h.volume, dataDir)}
+	return origin{cluster: h.cluster, dynamic: h}
 }
+
+// dataPath returns the path of a dynamic volume's files from the driver's directory.
+func dataPath(volume string) string { return path.Join(volumesDir, volume, dataDir) }
 
 func parseOrigin(id string, attributes map[string]string) (origin, error) {
 	h, dynamic := parseVolumeID(id)
@@ -68,15 +75,17 @@ func parseOrigin(id string, attributes map[string]string) (origin, error) {
 
 // on returns the volume's path from the top of the node's mount.
 func (o origin) on(mount cli.Mount) (string, error) {
-	if o.static == "" {
-		return o.below, nil
-	}
 	root := clusterPath(mount)
+	if o.static == "" {
+		return dataPath(o.dynamic.volume), o.dynamic.checkRoot(root)
+	}
 	below, inside := strings.CutPrefix(o.static, strings.TrimSuffix(root, "/")+"/")
-	first, _, _ := strings.Cut(below, "/")
-	if !inside || first == "" || first == volumesDir || first == snapshotsDir { // those go with their claims
-		return "", invalid("a static volume must be below %s, and outside its directories %s and %s, but its path is %.200q",
-			root, volumesDir, snapshotsDir, o.static)
+	parts := strings.Split(below, "/")
+	reserved := slices.Contains([]string{"", volumesDir, snapshotsDir, client.SnapshotDirName}, parts[0]) // these show many volumes
+	inVolume := len(parts) > 2 && parts[0] == volumesDir && isFileName(parts[1]) && parts[2] == dataDir
+	if !inside || reserved && !inVolume {
+		return "", invalid("a static volume must be below %s, and either in %s or outside %s, %s and %s, but its path is %.200q",
+			root, dataPath("NAME"), volumesDir, snapshotsDir, client.SnapshotDirName, o.static)
 	}
 	return below, nil
 }
@@ -134,6 +143,9 @@ func (n *node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 		return nil, failedPrecondition("%v: the plug-in needs the kubelet's directory at the same path as on the host", err)
 	}
 	alone := r.GetVolumeCapability().GetAccessMode().GetMode() == spec.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER
+	if id, ours := n.recordedVolume(filepath.Dir(target)); ours && id == r.GetVolumeId() {
+		from.movable = from.static != ""
+	}
 	return &spec.NodePublishVolumeResponse{}, explainOnNode(n.publish(ctx, from, target, attributes, alone))
 }
 
@@ -162,6 +174,9 @@ func (n *node) publish(ctx context.Context, from origin, target string, attribut
 		return err
 	}
 	if top, ok := topMount(table, target); ok {
+		if b.succeeds(top) {
+			return b.replace(target)
+		}
 		return b.checkSame(top)
 	}
 	isTarget := func(m cli.Mount) bool { return b.shows(m) && !strings.Contains(m.Dir, "/"+subPathsDir+"/") }
@@ -229,7 +244,8 @@ func (n *node) NodeGetVolumeStats(ctx context.Context, r *spec.NodeGetVolumeStat
 	target, _ := resolve(r.GetVolumePath()) // the table has no path that cannot be resolved
 	top, _ := topMount(table, target)
 	h, dynamic := parseVolumeID(r.GetVolumeId())
-	if !top.IsCluster() || dynamic && !strings.HasSuffix(rootOf(top), "/"+dynamicOrigin(h).below) {
+	root, same := strings.CutSuffix(clusterPath(top), "/"+dataPath(h.volume))
+	if !top.IsCluster() || dynamic && (!same || h.checkRoot(root) != nil) {
 		return nil, notFound("volume %.200q is not published at %.200q", r.GetVolumeId(), r.GetVolumePath())
 	}
 	st, err := n.statfs(ctx, target)

@@ -247,7 +247,16 @@ func TestPublish(t *testing.T) {
 	alone := r.request("alone", a)
 	alone.VolumeCapability = capability(spec.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER)
 	r.refuses("a second pod for ReadWriteOncePod", alone, codes.FailedPrecondition, "stop the pod")
-	r.refuses("another cluster", r.request("p", "00000000000000aa:a"), codes.NotFound, "addresses of the masters")
+	r.refuses("another cluster", r.request("p", foreignID()), codes.NotFound, "addresses of the masters")
+	r.refuses("another directory", r.request("p", r.elsewhereID()), codes.FailedPrecondition, "another directory")
+	r.expect("the statistics in another directory", second(r.stats(r.request("writer", r.elsewhereID()))), codes.NotFound, "not published")
+	r.do(create(volumeRequest("old", "")))
+	r.must(r.admin.Rename(r.ctx, filepath.Dir(dataOf("old")), filepath.Dir(dataOf("moved"))))
+	r.refuses("another volume's directory", r.request("p", r.id("moved")), codes.FailedPrecondition, `volume "old"`)
+	r.must(second(r.admin.CreateSnapshot(r.ctx, testRoot, "top")))
+	for _, dir := range []string{"/.snapshot", "/.snapshot/top", "/./.snapshot/top/volumes"} {
+		r.refuses("the static path "+dir, r.static("p", testRoot+dir), codes.InvalidArgument, "must be")
+	}
 	r.refuses("a missing volume", r.request("p", r.id("c")), codes.NotFound, "older backup")
 	r.refuses("no id", r.request("p", ""), codes.InvalidArgument, "no volume id")
 	for _, id := range []string{r.id(".."), r.id("b/../a"), "../a"} {
@@ -257,7 +266,7 @@ func TestPublish(t *testing.T) {
 	r.refuses("a link in place of a volume", r.request("p", r.id("b")), codes.FailedPrecondition, "symbolic link")
 
 	r.must(errors.Join(r.admin.MkdirAll(r.ctx, testRoot+"/sets/one", 0o755), r.admin.Symlink(r.ctx, "../volumes/a", testRoot+"/sets/link")))
-	for _, dir := range []string{"sets/one", testRoot, "/pool", testRoot + "2/x", testRoot + "/sets/../volumes", dataOf("a"), testRoot + "/snapshots"} {
+	for _, dir := range []string{"sets/one", testRoot, "/pool", testRoot + "2/x", testRoot + "/sets/../volumes", testRoot + "/volumes/a", testRoot + "/volumes/.snapshot/data", testRoot + "/snapshots"} {
 		r.refuses("the static path "+dir, r.static("p", dir), codes.InvalidArgument, "must be")
 	}
 	r.refuses("a link in a static path", r.static("p", testRoot+"/sets/link/data"), codes.FailedPrecondition, "symbolic link")
@@ -375,6 +384,36 @@ func TestLostMount(t *testing.T) {
 		r.must(r.unpublish(q))
 		r.expectGone("unpublishing", q)
 	}
+}
+
+func TestReplacedDirectories(t *testing.T) {
+	r := newNodeRig(t)
+	r.do(create(volumeRequest("a", "")))
+	r.fill("a")
+	r.must(errors.Join(r.admin.Mkdir(r.ctx, testRoot+"/set", 0o755), r.admin.MkdirAll(r.ctx, testRoot+"/next/new", 0o755)))
+	r.must(r.admin.Mkdir(r.ctx, dataOf("a")+"/kept", 0o755))
+	r.startMount()
+	shared, static := r.static("shared", dataOf("a")), r.static("static", testRoot+"/set")
+	r.must(errors.Join(r.publish(shared), r.publish(static)))
+
+	subPaths := filepath.Join(r.n.kubeletDir, "pods/shared", subPathsDir, "pv/app")
+	for _, name := range []string{"/d", "/kept"} {
+		r.must(errors.Join(os.MkdirAll(subPaths+name, 0o755), unix.Mount(shared.GetTargetPath()+name, subPaths+name, "", unix.MS_BIND, "")))
+	}
+	r.must(errors.Join(r.admin.RemoveAll(r.ctx, dataOf("a")+"/d"), r.admin.Mkdir(r.ctx, dataOf("a")+"/d", 0o755)))
+	r.await("the subPath to be stale", func() bool { return second(os.Lstat(subPaths+"/d")) != nil })
+	if failed := r.n.rebind(r.ctx); len(failed) > 0 || r.mountsBelow(subPaths+"/d") != 0 || r.mountsBelow(subPaths+"/kept") != 1 {
+		t.Errorf("rebinding must drop only the stale subPath: %v", failed)
+	}
+
+	r.must(errors.Join(os.Rename(r.n.mountDir+"/set", r.n.mountDir+"/old"), os.Rename(r.n.mountDir+"/next", r.n.mountDir+"/set")))
+	static.Readonly = true
+	r.expect("other options", r.publish(static), codes.AlreadyExists, "delete the pod")
+	static.Readonly = false
+	r.must(twiceAtOnce(func() error { return r.publish(static) }))
+	r.must(second(os.Stat(r.onHost(static) + "/new")))
+	r.must(r.unpublish(static))
+	r.expectGone("unpublishing", static)
 }
 
 // A mount that was only detached still serves its containers.

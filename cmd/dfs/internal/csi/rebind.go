@@ -58,7 +58,9 @@ func (n *node) rebind(ctx context.Context) map[string]error {
 	}
 	failed := map[string]error{}
 	for _, m := range table {
-		if !m.IsCluster() || m.Device == mount.Device {
+		// On the live mount, only a subPath can need repair.
+		subPath := strings.HasPrefix(m.Dir, pods+"/") && strings.Contains(m.Dir, "/"+subPathsDir+"/")
+		if !m.IsCluster() || m.Device == mount.Device && (!subPath || !n.isStale(ctx, m.Dir)) {
 			continue
 		}
 		if top, _ := topMount(table, m.Dir); top != m {
@@ -96,10 +98,17 @@ func (n *node) volumeAt(pods, dir string) (id string, subPath, ours bool) {
 	default:
 		return "", false, false
 	}
+	id, ours = n.recordedVolume(volume)
+	return id, subPath, ours
+}
+
+// recordedVolume returns the id that the kubelet has stored in the directory above a target, and
+// whether that is this driver's.
+func (n *node) recordedVolume(dir string) (id string, ours bool) {
 	var record struct{ DriverName, VolumeHandle string }
-	text, err := os.ReadFile(filepath.Join(volume, "vol_data.json"))
+	text, err := os.ReadFile(filepath.Join(dir, "vol_data.json"))
 	ours = err == nil && json.Unmarshal(text, &record) == nil && record.DriverName == n.driver
-	return record.VolumeHandle, subPath, ours
+	return record.VolumeHandle, ours
 }
 
 func (n *node) rebindTarget(ctx context.Context, old cli.Mount, id string, mount cli.Mount) error {
@@ -123,8 +132,8 @@ var errNotDead = errors.New("the target has no dead mount")
 
 // replaceIfDead puts a binding in place of a dead one of the same volume.
 func (n *node) replaceIfDead(ctx context.Context, b *binding, target string) error {
-	return n.ifDead(ctx, target, func(old cli.Mount) error {
-		if !b.shows(old) {
+	return n.ifDead(ctx, target, n.isDead, func(old cli.Mount) error {
+		if !b.shows(old) && !b.succeeds(old) {
 			return b.checkSame(old)
 		}
 		err := b.replace(target)
@@ -135,19 +144,34 @@ func (n *node) replaceIfDead(ctx context.Context, b *binding, target string) err
 	})
 }
 
-// dropSubPath unmounts a dead subPath. The kubelet binds it again before it starts the container.
+// dropSubPath unmounts a dead or stale subPath. The kubelet binds it again before it starts the
+// container.
 func (n *node) dropSubPath(ctx context.Context, m cli.Mount) error {
-	return n.ifDead(ctx, m.Dir, func(cli.Mount) error { return detach(m.Dir) })
+	unusable := func(ctx context.Context, dir string) bool { return n.isDead(ctx, dir) || n.isStale(ctx, dir) }
+	return n.ifDead(ctx, m.Dir, unusable, func(cli.Mount) error { return detach(m.Dir) })
 }
 
-// ifDead runs fn under the target's lock if its mount is dead, and otherwise returns errNotDead.
-func (n *node) ifDead(ctx context.Context, target string, fn func(cli.Mount) error) error {
+func (n *node) isDead(ctx context.Context, target string) bool {
+	_, err := n.statfs(ctx, target)
+	return fusefs.IsDead(err)
+}
+
+// isStale reports whether another client has removed or replaced what a mount point shows. The
+// kubelet makes the same call before it starts a container, and gives up if that fails.
+func (n *node) isStale(ctx context.Context, target string) bool {
+	_, err := ask(ctx, n, target, func() (os.FileInfo, error) { return os.Lstat(target) }, func(os.FileInfo) {})
+	return isGone(err)
+}
+
+// ifDead runs fn under the target's lock if dead holds for its mount, and otherwise returns
+// errNotDead.
+func (n *node) ifDead(ctx context.Context, target string, dead func(context.Context, string) bool, fn func(cli.Mount) error) error {
 	table, err := cli.MountTable()
 	old, _ := topMount(table, target)
 	if err != nil || !old.IsCluster() {
 		return errors.Join(err, errNotDead)
 	}
-	if _, err := n.statfs(ctx, target); !fusefs.IsDead(err) {
+	if !dead(ctx, target) {
 		return errNotDead
 	}
 	unlock, err := lock(ctx, &n.targets, target)

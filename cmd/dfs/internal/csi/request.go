@@ -42,11 +42,14 @@ func (s sizeRange) choose(preferred int64) int64 {
 	return cmp.Or(s.least, min(preferred, cmp.Or(s.most, maxSize)))
 }
 
-// volumeRecord is what a volume was created from. It is stored as JSON.
-type volumeRecord struct {
-	UID      uint32 `json:"uid"`
-	GID      uint32 `json:"gid"`
-	Mode     uint32 `json:"mode"`               // as for chmod(2)
+// unset stands for a parameter that the StorageClass does not name. Chown ignores it.
+const unset = -1
+
+// recipe is what a volume is created from.
+type recipe struct {
+	UID      int    `json:"uid"`                // or unset
+	GID      int    `json:"gid"`                // or unset
+	Mode     int    `json:"mode"`               // as for chmod(2), or unset
 	Snapshot string `json:"snapshot,omitempty"` // the id of its source
 	Volume   string `json:"volume,omitempty"`   // likewise
 }
@@ -54,8 +57,8 @@ type volumeRecord struct {
 // kubernetesPrefix begins the parameters and attributes that Kubernetes adds by itself.
 const kubernetesPrefix = "csi.storage.k8s.io/"
 
-func parseParameters(parameters map[string]string) (volumeRecord, error) {
-	r := volumeRecord{Mode: 0o777}
+func parseParameters(parameters map[string]string) (recipe, error) {
+	r := recipe{UID: unset, GID: unset, Mode: unset}
 	for key, value := range parameters {
 		field, base, most, expected := &r.UID, 10, uint64(math.MaxUint32-1), "a numeric id"
 		switch {
@@ -73,7 +76,7 @@ func parseParameters(parameters map[string]string) (volumeRecord, error) {
 		if err != nil || n > most {
 			return r, invalid("the StorageClass has %s: %.100q, but needs %s", key, value, expected)
 		}
-		*field = uint32(n)
+		*field = int(n)
 	}
 	return r, nil
 }
@@ -132,7 +135,7 @@ func checkCapabilities(all []*spec.VolumeCapability) error {
 type order struct {
 	name   string // from fileName
 	size   sizeRange
-	record volumeRecord
+	recipe recipe
 }
 
 func parseOrder(r *spec.CreateVolumeRequest) (o order, err error) {
@@ -148,12 +151,12 @@ func parseOrder(r *spec.CreateVolumeRequest) (o order, err error) {
 	if o.size, err = parseRange(r.GetCapacityRange()); err != nil {
 		return o, err
 	}
-	if o.record, err = parseParameters(r.GetParameters()); err != nil {
+	if o.recipe, err = parseParameters(r.GetParameters()); err != nil {
 		return o, err
 	}
 	source := r.GetVolumeContentSource()
-	o.name, o.record.Snapshot, o.record.Volume = fileName(r.GetName()), source.GetSnapshot().GetSnapshotId(), source.GetVolume().GetVolumeId()
-	if source != nil && o.record.Snapshot+o.record.Volume == "" {
+	o.name, o.recipe.Snapshot, o.recipe.Volume = fileName(r.GetName()), source.GetSnapshot().GetSnapshotId(), source.GetVolume().GetVolumeId()
+	if source != nil && o.recipe.Snapshot+o.recipe.Volume == "" {
 		return o, invalid("the volume's source has no id")
 	}
 	return o, nil

@@ -10,7 +10,8 @@ import (
 )
 
 // snapshotRecord reserves a snapshot's name, which CSI makes global, while dfs has names for each
-// directory. It is stored as JSON before the snapshot is taken, and removed after the snapshot.
+// directory. It is stored before the snapshot is taken, and removed after the snapshot. It is an
+// attribute of an empty file, so that a full quota does not prevent a snapshot.
 type snapshotRecord struct {
 	Volume string `json:"volume"`
 	Size   int64  `json:"size"` // of the volume, in bytes
@@ -20,8 +21,8 @@ func (s *store) recordPath(snapshot string) string { return path.Join(s.root, sn
 
 // readRecord returns the zero value if the name is free.
 func (s *store) readRecord(ctx context.Context, snapshot string) (r snapshotRecord, _ error) {
-	text, err := s.c.ReadFile(ctx, s.recordPath(snapshot))
-	if err != nil {
+	text, err := s.c.Getxattr(ctx, s.recordPath(snapshot), recordName)
+	if err != nil && !errors.Is(err, client.ErrNoAttr) {
 		return r, ignoreMissing(err)
 	}
 	if json.Unmarshal(text, &r) != nil || r.Volume == "" {
@@ -40,7 +41,8 @@ func (s *store) writeRecord(ctx context.Context, snapshot string, r snapshotReco
 	if isNew {
 		b.If(client.Absent(s.recordPath(snapshot)))
 	}
-	b.PutFile(s.recordPath(snapshot), text, 0o600)
+	b.PutFile(s.recordPath(snapshot), nil, 0o600)
+	b.Setxattr(s.recordPath(snapshot), recordName, text)
 	if err = s.c.Commit(ctx, &b); errors.Is(err, client.ErrNotExist) {
 		if err = s.makeLayout(ctx); err == nil {
 			err = s.c.Commit(ctx, &b)
@@ -74,13 +76,17 @@ func (s *store) takeSnapshot(ctx context.Context, volume, name string) (taken cl
 	case err != nil:
 		return taken, 0, err
 	case record.Volume == volume:
+		if _, err := s.recordOf(ctx, volume); err != nil {
+			return taken, 0, err
+		}
 		if taken, err = s.findSnapshot(ctx, volume, name); !isNotFound(err) {
 			return taken, record.Size, err
 		}
 	case record.Volume != "":
 		return taken, 0, alreadyExists("the name %s belongs to a snapshot of volume %s: choose another name", name, record.Volume)
 	}
-	if size, err = s.sizeOf(ctx, volume); err == nil {
+	r, err := s.open(ctx, volume)
+	if size = r.Size; err == nil {
 		err = s.writeRecord(ctx, name, snapshotRecord{volume, size}, record.Volume == "")
 		if err != nil {
 			return taken, 0, err
@@ -99,6 +105,9 @@ func (s *store) takeSnapshot(ctx context.Context, volume, name string) (taken cl
 }
 
 func (s *store) deleteSnapshot(ctx context.Context, volume, name string) error {
+	if _, err := s.recordOf(ctx, volume); err != nil {
+		return err
+	}
 	if err := s.dropSnapshot(ctx, volume, name); err != nil {
 		return err
 	}

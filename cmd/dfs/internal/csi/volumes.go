@@ -3,9 +3,9 @@ package csi
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"path"
 	"strings"
 
@@ -21,8 +21,8 @@ type store struct {
 	root string
 }
 
-// recordName is the extended attribute of a volume's directory that has its volumeRecord.
-const recordName = "trusted.dfs.csi"
+// protection has the flags that forbid renaming or removing an inode.
+const protection = client.Immutable | client.AppendOnly
 
 // The prefixes of the temporary names beside a volume's data.
 const (
@@ -34,46 +34,62 @@ func (s *store) dir(volume string) string  { return path.Join(s.root, volumesDir
 func (s *store) data(volume string) string { return path.Join(s.dir(volume), dataDir) }
 
 func (s *store) handle(volume, snapshot string) handle {
-	return handle{s.c.ClusterID().String(), volume, snapshot}
+	return handle{s.c.ClusterID().String(), rootHash(s.root), volume, snapshot}
 }
 
 func newTokenAdvice(root string) string {
 	return fmt.Sprintf("give the driver a new token from 'dfs admin token client NAME --root --path %s --provisioner'", root)
 }
 
-// ownVolume returns the name in the id of a dynamic volume of this cluster.
+// ownVolume returns the name in the id of a dynamic volume of this cluster and directory.
 func (s *store) ownVolume(id string) (string, error) {
 	h, ok := parseVolumeID(id)
 	switch {
 	case !ok:
 		return "", notFound("the driver has not created a volume %.200q; it does not resize, snapshot or clone static volumes", id)
-	case h != s.handle(h.volume, ""):
+	case h.cluster != s.c.ClusterID().String():
 		return "", notFound("volume %s is unknown: %s", id, otherCluster(h.cluster, s.c.ClusterID()))
 	}
-	return h.volume, nil
+	return h.volume, h.checkRoot(s.root)
 }
 
-// sizeOf returns the size of a volume in bytes, or 0 if an administrator has cleared its quota.
-func (s *store) sizeOf(ctx context.Context, volume string) (int64, error) {
+// exists reports whether a volume has its data.
+func (s *store) exists(ctx context.Context, volume string) (bool, error) {
+	_, err := s.c.Lstat(ctx, s.data(volume))
+	return err == nil, ignoreMissing(err)
+}
+
+// open returns the record of a volume that exists, and sets its quota again if that is missing. The
+// size is raised to what the quota allows. It is 0 if the volume has neither record nor quota.
+func (s *store) open(ctx context.Context, volume string) (volumeRecord, error) {
 	info, err := s.c.Lstat(ctx, s.data(volume))
+	if ignoreMissing(err) != nil {
+		return volumeRecord{}, err
+	}
+	missing := err != nil
+	r, err := s.recordOf(ctx, volume) // only now, because it appears together with the data
 	switch {
-	case errors.Is(err, client.ErrNotExist):
-		return 0, missingVolume(s.data(volume))
 	case err != nil:
-		return 0, err
+		return r, err
+	case missing:
+		return r, missingVolume(s.data(volume))
 	case !info.IsDir():
-		return 0, failedPrecondition("%s is not a directory: an administrator must put the volume's directory back", s.data(volume))
+		return r, failedPrecondition("%s is not a directory: an administrator must put the volume's directory back", s.data(volume))
 	}
-	quotas, err := s.c.Admin().QuotasAbove(ctx, s.dir(volume))
-	if err != nil || len(quotas) == 0 || quotas[0].Path != s.dir(volume) {
-		return 0, err
+	switch quotas, err := s.c.Admin().QuotasAbove(ctx, s.dir(volume)); {
+	case err != nil:
+		return r, err
+	case len(quotas) > 0 && quotas[0].Path == s.dir(volume) && quotas[0].SpaceLimit > 0:
+		r.Size = max(r.Size, quotas[0].SpaceLimit/dfs.DefaultReplication)
+	case r.Size > 0:
+		return r, s.setSize(ctx, volume, r.Size)
 	}
-	return max(0, quotas[0].SpaceLimit) / dfs.DefaultReplication, nil
+	return r, nil
 }
 
 func missingVolume(dir string) error {
 	return notFound("the volume's directory %s does not exist: it was deleted, or the masters were restored from an older backup; "+
-		"restore the directory, or delete the claim and create a new one", dir)
+		"restore it with 'dfs undelete' and its quota with 'dfs quota set', or delete the claim and create a new one", dir)
 }
 
 func (s *store) setSize(ctx context.Context, volume string, size int64) error {
@@ -90,7 +106,7 @@ func (s *store) create(ctx context.Context, o order, progress func(client.Restor
 	if size, err = s.build(ctx, o, progress); err == nil || inDoubt(err) {
 		return size, err
 	}
-	if failed := errors.Join(s.dropCloneSnapshot(ctx, o), s.tidy(ctx, o.name)); failed != nil {
+	if failed := errors.Join(s.dropCloneSnapshot(ctx, o.recipe.Volume, o.name), s.tidy(ctx, o.name)); failed != nil {
 		return 0, unavailable("%v; cannot remove the unfinished volume: %v", plain(s.explain(err)), failed)
 	}
 	if size, again := s.existing(ctx, o); !isNotFound(again) { // another controller was faster
@@ -101,19 +117,26 @@ func (s *store) create(ctx context.Context, o order, progress func(client.Restor
 
 // existing returns the size of the ordered volume, if it exists and matches.
 func (s *store) existing(ctx context.Context, o order) (int64, error) {
-	size, err := s.sizeOf(ctx, o.name)
+	r, err := s.open(ctx, o.name)
 	if err != nil {
 		return 0, err
 	}
-	text, err := s.c.Getxattr(ctx, s.dir(o.name), recordName)
-	if err != nil && !errors.Is(err, client.ErrNoAttr) {
-		return 0, err
+	if r.Name == "" || r.recipe != o.recipe || !o.size.has(r.Size) {
+		return 0, alreadyExists("volume %s exists with another size, source or parameters (%d bytes, %+v): choose another name", o.name, r.Size, r.recipe)
 	}
-	var record volumeRecord
-	if json.Unmarshal(text, &record) != nil || record != o.record || size > 0 && !o.size.has(size) {
-		return 0, alreadyExists("volume %s exists with another size, source or parameters (%d bytes, %s): choose another name", o.name, size, text)
+	return r.Size, s.setFlags(ctx, r)
+}
+
+// setFlags completes the creation of a volume whose source has a protected top directory.
+func (s *store) setFlags(ctx context.Context, r volumeRecord) error {
+	if r.Flags == 0 {
+		return nil
 	}
-	return size, nil
+	if err := s.c.SetFlags(ctx, s.data(r.Name), r.Flags); err != nil {
+		return err
+	}
+	r.Flags = 0
+	return s.commitRecord(ctx, &client.Batch{}, r)
 }
 
 // build prepares a tree under a name that only this attempt uses. So if another controller has
@@ -132,30 +155,49 @@ func (s *store) build(ctx context.Context, o order, progress func(client.Restore
 		return 0, err
 	}
 	incoming := path.Join(s.dir(o.name), incomingPrefix+rand.Text())
-	var b client.Batch
+	r := volumeRecord{recipe: o.recipe, Name: o.name, Size: size}
 	if from.volume != "" {
-		err = s.copy(ctx, o, from, incoming, progress)
-	} else if err = s.c.Mkdir(ctx, incoming, 0o700); err == nil {
-		err = s.c.Chown(ctx, incoming, int(o.record.UID), int(o.record.GID))
-		b.Chmod(incoming, namespace.FileMode(namespace.TypeDir|o.record.Mode))
+		r.Flags, err = s.copy(ctx, r, from, incoming, progress)
+	} else {
+		err = s.c.Mkdir(ctx, incoming, 0o700)
 	}
 	if err != nil {
 		return 0, err
 	}
-	if err := s.setSize(ctx, o.name, size); err != nil { // only now, because the source may have exceeded its quota
-		return 0, err
-	}
-	text, err := json.Marshal(o.record)
-	if err != nil {
-		return 0, err
-	}
-	b.If(client.Absent(s.data(o.name)))
-	b.Setxattr(s.dir(o.name), recordName, text)
-	b.Rename(incoming, s.data(o.name))
-	if err = s.c.Commit(ctx, &b); errors.Is(err, client.ErrNotExist) {
+	if err = s.publish(ctx, r, incoming, from.top(o.recipe)); errors.Is(err, client.ErrNotExist) {
 		err = aborted("another controller has taken over the creation of volume %s", o.name)
 	}
 	return size, err
+}
+
+// publish gives a complete tree the owner and mode that top names, and makes it the volume's data.
+func (s *store) publish(ctx context.Context, r volumeRecord, incoming string, top recipe) error {
+	if r.Flags != 0 {
+		if err := s.c.SetFlags(ctx, incoming, 0); err != nil {
+			return err
+		}
+	}
+	if top.UID != unset || top.GID != unset {
+		if err := s.c.Chown(ctx, incoming, top.UID, top.GID); err != nil {
+			return err
+		}
+	}
+	var b client.Batch
+	if top.Mode != unset {
+		if err := s.c.SetACL(ctx, incoming, nil); err != nil { // the source's ACL would override the mode
+			return err
+		}
+		b.Chmod(incoming, namespace.FileMode(namespace.TypeDir|uint32(top.Mode)))
+	}
+	if err := s.setSize(ctx, r.Name, r.Size); err != nil { // only now, because the source may have exceeded its quota
+		return err
+	}
+	b.If(client.Absent(s.data(r.Name)))
+	b.Rename(incoming, s.data(r.Name))
+	if err := s.commitRecord(ctx, &b, r); err != nil {
+		return err
+	}
+	return s.setFlags(ctx, r)
 }
 
 // makeLayout creates the driver's own directories, which only root may enter. They can vanish again
@@ -177,9 +219,28 @@ func (s *store) makeDir(ctx context.Context, volume string) error {
 		}
 	}
 	if errors.Is(err, client.ErrExist) {
-		return s.discardAttempts(ctx, volume)
+		err = s.discardAttempts(ctx, volume)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return s.disinherit(ctx, s.dir(volume))
+}
+
+// disinherit undoes what a default ACL above has done to a volume's outer directory, so that it
+// does not reach the volume's files. It removes the default ACL last, so that it can be repeated.
+func (s *store) disinherit(ctx context.Context, dir string) error {
+	info, err := s.c.Lstat(ctx, dir)
+	if err != nil || info.Attr.DefaultACL == "" {
+		return err
+	}
+	if err := s.c.SetACL(ctx, dir, nil); err != nil {
+		return err
+	}
+	if err := s.c.Chmod(ctx, dir, 0o755); err != nil {
+		return err
+	}
+	return s.c.SetDefaultACL(ctx, dir, nil)
 }
 
 // discardAttempts removes the unfinished trees of a volume. It renames each first, because a large
@@ -190,6 +251,9 @@ func (s *store) discardAttempts(ctx context.Context, volume string) error {
 		name := path.Join(s.dir(volume), e.Name())
 		if id, ok := strings.CutPrefix(e.Name(), incomingPrefix); ok {
 			discarded := path.Join(s.dir(volume), discardedPrefix+id)
+			if err := s.unprotect(ctx, name, e); err != nil {
+				return err
+			}
 			if err := ignoreMissing(s.c.Rename(ctx, name, discarded)); err != nil {
 				return err
 			}
@@ -197,11 +261,34 @@ func (s *store) discardAttempts(ctx context.Context, volume string) error {
 		} else if !strings.HasPrefix(e.Name(), discardedPrefix) {
 			continue
 		}
-		if err := s.c.RemoveAll(ctx, name); err != nil {
+		if err := s.removeCopy(ctx, name); err != nil {
 			return err
 		}
 	}
 	return ignoreMissing(err)
+}
+
+// removeCopy removes an unfinished tree, even if it has got protected files from its source.
+func (s *store) removeCopy(ctx context.Context, tree string) error {
+	if err := s.c.RemoveAll(ctx, tree); !errors.Is(err, client.ErrPermission) {
+		return err
+	}
+	if err := s.c.Walk(ctx, tree, func(name string, e fs.DirEntry, err error) error {
+		if err != nil {
+			return ignoreMissing(err)
+		}
+		return s.unprotect(ctx, name, e.(*client.FileInfo))
+	}); err != nil {
+		return err
+	}
+	return s.c.RemoveAll(ctx, tree)
+}
+
+func (s *store) unprotect(ctx context.Context, name string, info *client.FileInfo) error {
+	if info.Attr.Flags&protection == 0 {
+		return nil
+	}
+	return ignoreMissing(s.c.SetFlags(ctx, name, 0))
 }
 
 // tidy removes what is left of a volume that does not exist.
@@ -227,8 +314,29 @@ func ignoreMissing(err error) error {
 	return err
 }
 
+// delete removes only files that the record proves to be the volume's.
 func (s *store) delete(ctx context.Context, volume string) error {
-	if err := s.c.RemoveAll(ctx, s.data(volume)); err != nil {
+	exists, err := s.exists(ctx, volume)
+	if err != nil {
+		return err
+	}
+	r, err := s.recordOf(ctx, volume)
+	switch {
+	case err != nil:
+		return err
+	case r.Name != "":
+		err = s.c.RemoveAll(ctx, s.data(volume))
+	case exists:
+		err = failedPrecondition("%s lacks the attribute %s, so it may not be the volume's directory: an administrator must remove it or move it away",
+			s.dir(volume), recordName)
+	}
+	if err != nil {
+		return err
+	}
+	if err := s.dropCloneSnapshot(ctx, r.Volume, volume); err != nil {
+		return err
+	}
+	if err := s.dropUnusedCloneSnapshots(ctx, volume); err != nil {
 		return err
 	}
 	return s.tidy(ctx, volume)
@@ -236,15 +344,18 @@ func (s *store) delete(ctx context.Context, volume string) error {
 
 // expand returns the new size. It never shrinks a volume.
 func (s *store) expand(ctx context.Context, volume string, want sizeRange) (int64, error) {
-	size, err := s.sizeOf(ctx, volume)
+	r, err := s.open(ctx, volume)
 	switch {
 	case err != nil:
 		return 0, err
-	case size > 0 && want.has(size):
-		return size, nil
-	case size > want.least:
-		return 0, outOfRange("the volume has %d bytes, and cannot shrink: copy its files into a smaller one", size)
+	case r.Size > 0 && want.has(r.Size): // an interrupted call may have set only the quota
+	case r.Size > want.least:
+		return 0, outOfRange("the volume has %d bytes, and cannot shrink: copy its files into a smaller one", r.Size)
+	default:
+		r.Size = want.choose(maxSize)
 	}
-	size = want.choose(maxSize)
-	return size, s.setSize(ctx, volume, size)
+	if err := s.setSize(ctx, volume, r.Size); err != nil || r.Name == "" {
+		return r.Size, err
+	}
+	return r.Size, s.commitRecord(ctx, &client.Batch{}, r)
 }

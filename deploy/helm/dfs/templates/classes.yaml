@@ -10,7 +10,7 @@ spec:
   volumeLifecycleModes: [Persistent]
 {{- with .Values.storageClass }}
 {{- if .create }}
-{{- if not (and (kindIs "string" .mode) (regexMatch "^[0-7]{3,4}$" (toString .mode))) }}
+{{- if not (or (kindIs "invalid" .mode) (and (kindIs "string" .mode) (regexMatch "^[0-7]{3,4}$" (toString .mode)))) }}
 {{- fail "storageClass.mode must be octal digits in quotes, as in mode: \"2770\" or --set-string storageClass.mode=2770" }}
 {{- end }}
 ---
@@ -25,11 +25,19 @@ metadata:
 provisioner: {{ $.Values.driverName }}
 allowVolumeExpansion: true
 reclaimPolicy: {{ .reclaimPolicy }}
+{{- $parameters := dict }}
+{{- range $key, $value := pick . "uid" "gid" "mode" }}
+{{- if not (kindIs "invalid" $value) }}
+{{- /* A number from a file of values is a float, which toString would print with an exponent. */}}
+{{- $_ := set $parameters $key ($value | toJson | trimAll "\"") }}
+{{- end }}
+{{- end }}
+{{- with $parameters }}
 parameters:
-  {{- /* A number from a file of values is a float, which quote would print with an exponent. */}}
-  uid: {{ .uid | toJson | trimAll "\"" | quote }}
-  gid: {{ .gid | toJson | trimAll "\"" | quote }}
-  mode: {{ .mode | quote }}
+  {{- range $key, $value := . }}
+  {{ $key }}: {{ quote $value }}
+  {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- if include "dfs.snapshots" . }}
