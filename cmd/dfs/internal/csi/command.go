@@ -146,11 +146,8 @@ The controller needs a provisioner's login, from 'dfs admin token client NAME --
 					credentials.Keep(ctx, c, log)
 				}
 			})
-			ready := func() error {
-				_, err := ctl.connected()
-				return plain(err)
-			}
-			err = o.serve(cmd.Context(), env, log, ready, endpoint{o.socket, func(s *grpc.Server) {
+			ctl.tasks.Go(ctl.watchLogin)
+			err = o.serve(cmd.Context(), env, log, ctl.ready, endpoint{o.socket, func(s *grpc.Server) {
 				spec.RegisterIdentityServer(s, identity{name: o.driver, version: env.Version})
 				spec.RegisterControllerServer(s, ctl)
 			}})
@@ -171,30 +168,32 @@ The controller needs a provisioner's login, from 'dfs admin token client NAME --
 // openStore dials a cluster, and checks that the login can manage the directory. root may be "" if
 // the login has a directory.
 func openStore(ctx context.Context, cfg client.Config, root string) (*store, error) {
+	s := &store{root: root}
+	login, findErr := join.Find(ctx, cfg.Network, cfg.LoginDir, cfg.Masters)
+	if login != nil {
+		s.root, s.member = cmp.Or(root, login.Holder.Users().Path), login.Holder.Identity().ID
+	}
 	c, err := client.Dial(ctx, cfg)
 	if errors.Is(err, client.ErrNoAccess) {
-		return nil, fmt.Errorf("the cluster refuses the controller: %s (%w)", newTokenAdvice(cmp.Or(root, "DIR")), err)
+		return nil, fmt.Errorf("the cluster refuses the controller: %s (%w)", s.newTokenAdvice(), err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w; check the addresses of the masters, and that this pod can reach them", err)
 	}
-	s := &store{c: c, root: root}
-	if err := s.setUp(ctx, cfg); err != nil {
+	if s.c, err = c, findErr; err == nil {
+		err = s.setUp(ctx, login)
+	}
+	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return s, nil
 }
 
-// setUp checks the login, fills in s.root if that is empty, and prepares that directory.
-func (s *store) setUp(ctx context.Context, cfg client.Config) error {
-	login, err := join.Find(ctx, cfg.Network, cfg.LoginDir, cfg.Masters)
-	if err != nil {
-		return err
-	}
+// setUp checks the login, which may be nil, and prepares the directory.
+func (s *store) setUp(ctx context.Context, login *join.Membership) error {
 	if login != nil {
-		s.root = cmp.Or(s.root, login.Holder.Users().Path)
 		if who := login.Holder.Identity(); !who.Provisioner && who.Role != auth.Admin {
-			return fmt.Errorf("%s %s is not a provisioner: %s", who.Role, who.ID, newTokenAdvice(cmp.Or(s.root, "DIR")))
+			return fmt.Errorf("%s %s is not a provisioner: %s", who.Role, who.ID, s.newTokenAdvice())
 		}
 	}
 	if s.root == "" {

@@ -30,6 +30,7 @@ type controller struct {
 	mu        sync.Mutex // guards the fields below, and creation.totals
 	store     *store     // nil until the controller has connected
 	dialErr   error      // why it has not
+	refusal   error      // nil unless the masters have refused its login since then
 	creations map[string]*creation
 }
 
@@ -90,6 +91,39 @@ func (c *controller) connected() (*store, error) {
 		return nil, unavailable("the controller is not connected to the cluster: %v", c.dialErr)
 	}
 	return c.store, nil
+}
+
+// loginCheckInterval is how soon an idle controller notices that it was expelled.
+const loginCheckInterval = 30 * time.Second
+
+// watchLogin calls checkLogin until the controller is closed.
+func (c *controller) watchLogin() {
+	for async.Sleep(c.life, loginCheckInterval) == nil {
+		c.checkLogin()
+	}
+}
+
+// checkLogin records whether the masters accept the login. An outage changes nothing.
+func (c *controller) checkLogin() {
+	s, err := c.connected()
+	if err != nil {
+		return
+	}
+	if _, err = s.c.Admin().QuotasAbove(c.life, s.root); err == nil || isRefusedLogin(err) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.refusal = s.explain(err)
+	}
+}
+
+// ready says why the controller cannot serve, if it cannot.
+func (c *controller) ready() error {
+	if _, err := c.connected(); err != nil {
+		return plain(err)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return plain(c.refusal)
 }
 
 // lock waits for the other calls about a volume or a snapshot.

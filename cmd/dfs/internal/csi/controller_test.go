@@ -461,9 +461,14 @@ func TestUnsuitableLogins(t *testing.T) {
 	refused("a plain client", plain, "", "--path /pool/k8s --provisioner")
 	refused("an administrator", admin, "", "with --path")
 	refused("a missing directory", r.loginDir, testRoot+"/missing", "dfs mkdir -p /pool/k8s/missing")
+	r.ctl.checkLogin()
+	r.must(r.ctl.ready())
 	r.must(r.admin.Admin().RevokeMember(r.ctx, "client", "k8s"))
-	refused("an expelled provisioner", r.loginDir, "", "--provisioner")
-	r.expect("a running one", create(volumeRequest("a", ""))(r.ctx, r.ctl), codes.Unauthenticated, "--provisioner")
+	refused("an expelled provisioner", r.loginDir, "", "client k8s --root --path /pool/k8s --provisioner")
+	r.expect("a running one", create(volumeRequest("a", ""))(r.ctx, r.ctl), codes.Unauthenticated, "client k8s --root")
+	if r.ctl.checkLogin(); r.ctl.ready() == nil {
+		t.Error("an expelled controller is ready")
+	}
 }
 
 func TestCertificateDueForRenewal(t *testing.T) {

@@ -53,6 +53,11 @@ func plain(err error) error {
 
 func isNotFound(err error) bool { return status.Code(err) == codes.NotFound }
 
+// isRefusedLogin also covers EACCES, because no file's mode keeps root out.
+func isRefusedLogin(err error) bool {
+	return errors.Is(err, client.ErrNoAccess) || errors.Is(err, unix.EACCES)
+}
+
 // inDoubt reports whether a failed call to the cluster may have taken effect, or may succeed later.
 func inDoubt(err error) bool {
 	return dfserr.ClassOf(err) == dfserr.Backoff || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoReplica) ||
@@ -71,8 +76,8 @@ func (s *store) explain(err error) error {
 			strings.Join(s.c.Masters(), ","), err)
 	case errors.Is(err, client.ErrOutside):
 		return status.Error(codes.PermissionDenied, err.Error())
-	case errors.Is(err, client.ErrNoAccess), errors.Is(err, unix.EACCES): // no file's mode keeps root out
-		return status.Errorf(codes.Unauthenticated, "the cluster refuses the controller's login: %s (%v)", newTokenAdvice(s.root), err)
+	case isRefusedLogin(err):
+		return status.Errorf(codes.Unauthenticated, "the cluster refuses the controller's login: %s (%v)", s.newTokenAdvice(), err)
 	case errors.Is(err, client.ErrPermission):
 		return failedPrecondition("%v: if the volume has immutable or append-only files, clear their flags with 'chattr -R -ia' on a mount", err)
 	case errors.Is(err, client.ErrQuota):

@@ -1,6 +1,7 @@
 package csi
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -17,8 +18,9 @@ import (
 // store keeps volumes and snapshots in one directory of a cluster. Each of its operations can be
 // repeated, also after an interruption at any step.
 type store struct {
-	c    *client.Client // acts as root
-	root string
+	c      *client.Client // acts as root
+	root   string
+	member string // the name in the login, for advice
 }
 
 // protection has the flags that forbid renaming or removing an inode.
@@ -37,8 +39,9 @@ func (s *store) handle(volume, snapshot string) handle {
 	return handle{s.c.ClusterID().String(), rootHash(s.root), volume, snapshot}
 }
 
-func newTokenAdvice(root string) string {
-	return fmt.Sprintf("give the driver a new token from 'dfs admin token client NAME --root --path %s --provisioner'", root)
+func (s *store) newTokenAdvice() string {
+	return fmt.Sprintf("give the driver a new token from 'dfs admin token client %s --root --path %s --provisioner'",
+		cmp.Or(s.member, "NAME"), cmp.Or(s.root, "DIR"))
 }
 
 // ownVolume returns the name in the id of a dynamic volume of this cluster and directory.

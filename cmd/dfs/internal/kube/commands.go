@@ -34,6 +34,7 @@ func MountCommand(env *cli.Env) *cobra.Command {
 		Long: `Log this node in with the token that the controller keeps in a Secret, unless the node already has a valid login. Then mount the directory of that login on DIR, with 'dfs mount --take-over'. The Helm chart runs this command in the mount pod of each node.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n.loginDir, n.log = env.LoginDir(), hclog.New(&hclog.LoggerOptions{Name: "login", Output: env.Err})
+			n.serving = func() string { return servedAt(filepath.Clean(args[0])) }
 			m, err := n.awaitLogin(cmd.Context())
 			if err != nil {
 				return err

@@ -155,17 +155,18 @@ func (k *Credentials) tryLogin(ctx context.Context) (*join.Membership, error) {
 			return m, err
 		}
 	}
-	return nil, fmt.Errorf("%w, and cannot log in: %w. %s", refusal, err, newTokenAdvice(stored))
+	return nil, fmt.Errorf("%w, and cannot log in: %w. %s", refusal, err, k.newTokenAdvice(stored))
 }
 
 // newTokenAdvice says how to replace a login, which may be nil.
-func newTokenAdvice(m *join.Membership) string {
+func (k *Credentials) newTokenAdvice(m *join.Membership) string {
 	name, path := "NAME", "DIR"
 	if m != nil {
 		name, path = m.Holder.Identity().ID, m.Holder.Users().Path
 	}
 	return fmt.Sprintf("Create a token with 'dfs admin token client %s --root --path %s --provisioner', "+
-		"and pass it to 'helm upgrade --reuse-values --set token=TOKEN'", name, path)
+		"and pass it to '%s --set token=TOKEN'. If the token is in a Secret of your own, replace it there instead, and restart the controller",
+		name, path, k.secrets.helmUpgrade(k.loginSecret))
 }
 
 // readToken returns the token that the administrator has passed to the chart.
@@ -252,7 +253,8 @@ func (k *Credentials) useToken(ctx context.Context, s *secret, token auth.Token,
 	case !m.Holder.Identity().Provisioner:
 		return refuse("the token was created without --provisioner")
 	case earlier != nil && m.Holder.Users().Path != earlier.Holder.Users().Path:
-		return refuse("the token is for %s, but this installation's volumes are in %s", m.Holder.Users().Path, earlier.Holder.Users().Path)
+		return refuse("the token is for %s, but this installation's volumes are in %s (to give those up, empty the Secret %s)",
+			m.Holder.Users().Path, earlier.Holder.Users().Path, k.loginSecret)
 	}
 	_, text, err = viaFile(k.cluster.loginDir, nil, func(path string) (*join.Membership, error) { return m, m.Save(path) })
 	if err == nil {

@@ -156,7 +156,7 @@ func TestWrongTokenWithTheSameName(t *testing.T) {
 	}
 	must(t, r.admin.Admin().RevokeMember(t.Context(), "client", "k8s"))
 	_, err := r.start(r.token(elsewhere))
-	wantError(t, err, "volumes are in /k8s")
+	wantError(t, err, "volumes are in /k8s", "empty the Secret login", "deploy/helm/dfs -n storage --reuse-values --set token=")
 	r.working(r.token())
 }
 
@@ -283,7 +283,13 @@ func TestNodeFollowsANewInstallation(t *testing.T) {
 	r.api.empty()
 	_, err := n.login(t.Context())
 	wantError(t, err, "has no token")
-	r.working(r.token(func(o *client.TokenOptions) { o.Name, o.Users.Path = "other", "/other" }))
+	r.working(r.token(func(o *client.TokenOptions) { o.Users.Path = "/other" }))
+	unmounted := n.serving
+	n.serving = func() string { return "/k8s" }
+	_, err = n.login(t.Context())
+	wantError(t, err, "still serves volumes from /k8s")
+	must(t, n.accepts(t.Context()))
+	n.serving = unmounted
 	m, err := n.login(t.Context())
 	if must(t, err); m.Holder.Users().Path != "/other" {
 		t.Errorf("the node is %s", m.Holder.Identity())

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
+	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/auth"
 	"dfs/internal/join"
 )
@@ -26,6 +29,8 @@ type node struct {
 	secrets secrets
 	secret  string // holds the nodes' token
 	log     hclog.Logger
+	// serving returns the directory of the cluster that a running mount of the node shows, or "".
+	serving func() string
 }
 
 // login returns the node's login. It uses the token only if the node has none for the token's
@@ -65,6 +70,11 @@ func (n *node) login(ctx context.Context) (*join.Membership, error) {
 		}
 		n.log.Warn("the masters refuse the node's login; logging in again", "error", err)
 	}
+	// A new login would displace that of the running mount, which would then refuse the takeover.
+	if root := n.serving(); root != "" && root != string(s.Data[pathKey]) {
+		return nil, fmt.Errorf("node %s still serves volumes from %s, but the driver now uses %s. Give the controller a token for %[2]s again, "+
+			"or stop the node's pods that have volumes, and then delete its old mount pod", n.name, root, s.Data[pathKey])
+	}
 	m, err := join.Join(ctx, nil, n.masters, token, auth.SuffixOf(n.name))
 	if refused(err) {
 		return nil, fmt.Errorf("node %s cannot log in with the token in the Secret %s: %w. %s", n.name, n.secret, err, controllerAdvice)
@@ -74,6 +84,21 @@ func (n *node) login(ctx context.Context) (*join.Membership, error) {
 	}
 	n.log.Info("logged in", "member", m.Holder.Identity().String())
 	return m, m.Save(join.FileIn(n.loginDir, m))
+}
+
+// servedAt returns the directory of the cluster that is mounted on dir, or "" if there is no mount
+// that works.
+func servedAt(dir string) string {
+	parent, _ := filepath.EvalSymlinks(filepath.Dir(dir)) // a missing directory has no mount
+	dir = filepath.Join(parent, filepath.Base(dir))
+	table, _ := cli.MountTable()
+	for _, m := range slices.Backward(table) {
+		if m.Dir == dir && m.IsCluster() && unix.Statfs(dir, &unix.Statfs_t{}) == nil {
+			_, root, _ := strings.Cut(m.Source, ":/")
+			return filepath.Join("/", root)
+		}
+	}
+	return ""
 }
 
 // lockDir creates a directory, and locks it until the returned file is closed.

@@ -203,7 +203,10 @@ func (r *rig) working(token string) *Credentials {
 }
 
 func (r *rig) node(name string) *node {
-	return &node{cluster: cluster{r.cluster.Masters(), r.TempDir()}, name: name, secrets: r.secrets, secret: "nodes", log: hclog.NewNullLogger()}
+	return &node{
+		cluster: cluster{r.cluster.Masters(), r.TempDir()}, name: name, secrets: r.secrets, secret: "nodes", log: hclog.NewNullLogger(),
+		serving: func() string { return servedAt(r.dir) },
+	}
 }
 
 // loggedIn starts a mount pod on a node, which must then have a valid login.

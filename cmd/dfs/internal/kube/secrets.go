@@ -57,6 +57,14 @@ type secret struct {
 	Data map[string][]byte `json:"data"`
 }
 
+// helmUpgrade returns the command that applies the chart again. The chart names its Secrets after
+// the release.
+func (s secrets) helmUpgrade(secret string) string {
+	release := strings.TrimSuffix(strings.TrimSuffix(secret, "-login"), "-node-token")
+	namespace, _ := os.ReadFile(filepath.Join(s.accountDir, "namespace")) // a request has just read it
+	return fmt.Sprintf("helm upgrade %s deploy/helm/dfs -n %s --reuse-values", release, bytes.TrimSpace(namespace))
+}
+
 // get reads a Secret.
 func (s secrets) get(ctx context.Context, name string) (*secret, error) {
 	got, err := s.call(ctx, http.MethodGet, name, nil)
@@ -122,7 +130,7 @@ func (s secrets) call(ctx context.Context, method, name string, patch []byte) (*
 	case http.StatusConflict:
 		return nil, errConflict
 	case http.StatusNotFound, http.StatusForbidden:
-		return nil, fmt.Errorf("%s. Run 'helm upgrade' to restore the chart's Secrets and roles", reason)
+		return nil, fmt.Errorf("%s. Run '%s', or apply the manifests again, to restore the driver's Secrets and roles", reason, s.helmUpgrade(name))
 	}
 	return nil, errors.New(reason)
 }
