@@ -183,10 +183,16 @@ func confined(t *testing.T) func(*Cluster, *client.Config) {
 // must not prevent every later restart.
 func TestHandoverAfterLosingAccess(t *testing.T) {
 	withLineage(t, Config{Certificates: true}, confined(t), func(l *lineage) {
-		f := l.open(1, "/d/f", os.O_RDWR, pattern(100_000, 1))
-		l.write(f, "not synced")
-		check(l.t, errors.Join(f.Close(), l.other.Chown(l.ctx, "/d/f", 0, 0), l.other.Chmod(l.ctx, "/d/f", 0o600)))
-		time.Sleep(time.Hour) // until the leader no longer remembers its access
+		lose := func(key uint64, name string) {
+			f := l.open(key, name, os.O_RDWR, pattern(100_000, 1))
+			l.write(f, "not synced")
+			check(l.t, errors.Join(f.Close(), l.other.Chown(l.ctx, name, 0, 0), l.other.Chmod(l.ctx, name, 0o600)))
+			time.Sleep(time.Minute) // until the leader no longer remembers its access
+		}
+		lose(1, "/d/f")
+		wantErr(l.t, "the first sync", l.Inodes().SyncFS(l.ctx), client.ErrPermission)
+		check(l.t, l.Inodes().SyncFS(l.ctx))
+		lose(2, "/d/g")
 		check(l.t, l.Inodes().PrepareHandover(l.ctx))
 	})
 }

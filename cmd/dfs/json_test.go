@@ -39,7 +39,11 @@ func TestOnlyOneJSONEncoder(t *testing.T) {
 	allowed := map[string]int{
 		"internal/cli/json.go":       1,
 		"internal/local/local.go":    1, // cluster.json
-		"internal/mount/mount.go":    1, // a message to the parent process
+		"internal/mount/status.go":   1, // an extended attribute
+		"internal/mount/settings.go": 1, // a message to the worker
+		"internal/csi/record.go":     1, // an extended attribute
+		"internal/csi/snapshots.go":  1, // an extended attribute
+		"internal/kube/secrets.go":   1, // a request to Kubernetes
 		"internal/local/s3.go":       1, // the stored key
 		"internal/synccmd/record.go": 1, // an extended attribute
 	}

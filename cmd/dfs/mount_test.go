@@ -35,7 +35,7 @@ func TestMountOptions(t *testing.T) {
 	}
 	for option, want := range map[string]string{
 		"alow_other": "allow_other", "read_ahead=1": "unknown option", "rro": "did you mean ro", "uid=x": "not a number", "umask=9": "not a number",
-		"remount": "unmount it", "attr_timeout=soon": "not a duration", "max_readahead=1": "4k to 1g", "subdir=": "needs a value",
+		"remount": "--take-over", "attr_timeout=soon": "not a duration", "max_readahead=1": "4k to 1g", "subdir=": "needs a value",
 	} {
 		if err := m.SetOptions(option); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), option) {
 			t.Errorf("-o %s: %v, want %q", option, err, want)
