@@ -56,7 +56,8 @@ func TestClock(t *testing.T) {
 		}
 		last = now
 	}
-	if passed, most := c.Since(at), time.Since(began); passed <= 0 || passed > most {
+	// A preemption can make the clock ask the kernel, whose answer is off by some microseconds.
+	if passed, most := c.Since(at), time.Since(began)+minSkew; passed <= 0 || passed > most {
 		t.Errorf("%v have passed, want at most %v", passed, most)
 	}
 	if c.Until(at) > 0 || !(Instant{}).Before(at) {

@@ -30,7 +30,7 @@ import (
 type Address struct {
 	Socket string `json:"socket"` // a random name
 	Key    string `json:"key"`
-	PID    int    `json:"pid"`    // in the guard's own namespace
+	PID    int    `json:"pid"` // in the guard's own namespace
 	UID    int    `json:"uid"`
 }
 

@@ -34,9 +34,9 @@ const (
 	kindFailed   kind = "failed"   // Text: why the Pause has failed, or without one why the worker is about to exit
 )
 
-// On a control socket. Both requests carry Guard. The guard answers kindRestart with kindServing or kindFailed. After
-// kindOffer, the old guard plays the part of a worker and then that of a guard: it gets kindPause,
-// answers kindStart or kindFailed, and waits for kindServing.
+// On a control socket. Both requests carry Guard. The guard answers kindRestart with kindServing or
+// kindFailed. After kindOffer, the old guard plays the part of a worker and then that of a guard:
+// it gets kindPause, answers kindStart or kindFailed, and waits for kindServing.
 const (
 	kindRestart  kind = "restart"
 	kindTakeOver kind = "take-over"

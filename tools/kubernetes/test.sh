@@ -336,7 +336,7 @@ helm status dfs -n dfs || set -- install "$@"
 for step; do
   began=$SECONDS
   "step_$step"
-  # The API server refuses what the chart's roles lack, and the sidecars log that.
-  same "$(grep -rh 'is forbidden' /var/log/pods/dfs_* || true)" ""
+  # The API server refuses what the chart's roles lack, and the sidecars log that. They outlive their roles in an uninstallation.
+  [ "$step" = uninstall ] || same "$(grep -rh 'is forbidden' /var/log/pods/dfs_* || true)" ""
   say "ok      $step ($((SECONDS - began)) s)"
 done

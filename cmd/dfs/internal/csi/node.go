@@ -43,8 +43,8 @@ type origin struct {
 	cluster string // "" if any will do
 	dynamic handle // the id of a dynamic volume
 	static  string // or else the path in the cluster
-	// movable says that the target is known to be this static volume's. If it shows another path, an
-	// administrator has renamed its directory.
+	// movable says that the target is known to be this static volume's. If it shows another path,
+	// an administrator has renamed its directory.
 	movable bool
 }
 
