@@ -69,6 +69,8 @@ func TestPageHasEveryAttribute(t *testing.T) {
 			switch {
 			case !field.IsExported(), field.Name == "TailOpen": // the master completes those itself
 				continue
+			case field.Name == "WritesWatched": // only a writer needs it, which asks for the file itself
+				continue
 			case field.Name == "SymlinkTarget":
 				size := e.GetSymlinkTargetBytes()[i]
 				if !bytes.Equal(targets[:size], a.GetSymlinkTarget()) {
