@@ -32,7 +32,7 @@ import (
 
 // These are set by the linker (make build) and read-only otherwise.
 var (
-	version = "0.4.0"
+	version = "0.5.0"
 	commit  = "unknown"
 	date    = "unknown" // of the commit
 )

@@ -143,7 +143,7 @@ spec:
       terminationGracePeriodSeconds: 60
       containers:
         - name: mount
-          image: "localhost/dfs:0.4.0"
+          image: "localhost/dfs:0.5.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           args:
@@ -211,7 +211,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: plugin
-          image: "localhost/dfs:0.4.0"
+          image: "localhost/dfs:0.5.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           args:
@@ -268,7 +268,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: controller
-          image: "localhost/dfs:0.4.0"
+          image: "localhost/dfs:0.5.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           args:

@@ -185,7 +185,7 @@ step_guide() {
 }
 
 step_upgrades() {
-  local n guard tags=(0.4.0 next)
+  local n guard tags=(0.5.0 next)
   with_volume writer "$writer"
   for ((n = 1; n <= rounds; n++)); do
     guard=$(mount_pid guard)

@@ -65,7 +65,7 @@ func build(binary, static, version, out string) error {
 func release(described string) string {
 	number, after, _ := strings.Cut(described, "-")
 	if !strings.Contains(number, ".") {
-		number, after = "0.4.0", described
+		number, after = "0.5.0", described
 	}
 	if number = strings.TrimPrefix(number, "v"); after == "" {
 		return number
