@@ -182,7 +182,7 @@ alerts: ## check the example Prometheus configuration, and test its alert rules 
 	PATH=$(CURDIR)/$(TOOLS):$$PATH; cd monitoring && promtool check config prometheus.yml && promtool test rules alerts_test.yml
 
 planted: ## whether the tests find bugs that are planted for them; ROWS=regexp picks some
-	internal/planted/try $(if $(ROWS),'$(ROWS)')
+	$(GO) run ./internal/planted $(if $(ROWS),'$(ROWS)')
 
 lint: $(TOOLS)/staticcheck ## vet and staticcheck
 	$(GO) vet ./...

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/internal/planted"
 )
 
 // A mutation reaches the secondaries in one of two ways (docs/design/write-path.md). In a
@@ -66,9 +65,6 @@ func (c *chunk) allAckedLocked() bool {
 // replicatedSeqLocked returns the last mutation that this server and all its successors have.
 func (c *chunk) replicatedSeqLocked() dfs.Seq {
 	to := c.localSeq
-	if planted.Bug("a primary acknowledges alone") {
-		return to
-	}
 	for _, l := range c.activeLinksLocked() {
 		to = min(to, l.acked)
 	}

@@ -9,7 +9,6 @@ import (
 	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -36,7 +35,7 @@ func (c *chunk) orderLocked(w *work) {
 		return
 	}
 	// A frame that is refused below must not cost the master a commit.
-	stale := dfs.Version(h.GetVersion()) < c.cfg.version && !planted.Bug("a primary takes writes of old versions")
+	stale := dfs.Version(h.GetVersion()) < c.cfg.version
 	if c.primary.gate.readOnly && !stale && !c.cfg.ownerless {
 		c.awaitWritableLocked(w)
 		return
@@ -423,9 +422,6 @@ func parseWrite(m *store.Mutation, w *work, chunkSize, end int64) error {
 		}
 		if len(m.CRCs) != dfs.BlockPieces(m.Off, m.Len) {
 			return bad("%d checksums for %d pieces", len(m.CRCs), dfs.BlockPieces(m.Off, m.Len))
-		}
-		if planted.Bug("checksums are computed by the chunkserver") {
-			m.CRCs = dfs.BlockCRCsV(m.Off, m.Data)
 		}
 		if !slices.Equal(m.CRCs, dfs.BlockCRCsV(m.Off, m.Data)) {
 			return dfserr.Errorf(dfserr.ErrCorrupt, "%d bytes at %d do not match the checksums sent with them", m.Len, m.Off)

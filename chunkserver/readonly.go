@@ -5,7 +5,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 )
 
 // A mutation that follows a snapshot needs a version above the snapshot's index, and a pin that
@@ -120,9 +119,6 @@ func (c *chunk) settle(ctx context.Context, v view) error {
 	c.unlock()
 	if err := c.awaitCommit(ctx, v, last); err != nil {
 		return err
-	}
-	if planted.Bug("a snapshot is not synced") {
-		return nil
 	}
 	return c.syncAll(ctx, v, true)
 }

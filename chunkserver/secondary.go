@@ -7,7 +7,6 @@ import (
 	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -185,8 +184,7 @@ func (c *chunk) recordCommitted(rep *store.Replica, seq dfs.Seq) {
 //     differ.
 func (c *chunk) checkLinkLocked(l *dfsv1.ForwardHeader) error {
 	switch {
-	case c.role == roleSecondary && c.ready && c.promised == dfs.Version(l.GetVersion()) && c.activation == l.GetActivation(),
-		c.role == roleSecondary && c.ready && planted.Bug("a secondary takes any version"):
+	case c.role == roleSecondary && c.ready && c.promised == dfs.Version(l.GetVersion()) && c.activation == l.GetActivation():
 		return nil
 	case c.promised > dfs.Version(l.GetVersion()):
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "forward to chunk %s version %d, which has version %d", c.id, l.GetVersion(), c.promised)

@@ -9,7 +9,6 @@ import (
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 )
 
 // writeRules says how one WRITE is carried out. The rules come from the flags that the kernel sends
@@ -36,9 +35,6 @@ func (s *Server) rulesFor(h *fileHandle, r *fuse.WriteRequest) writeRules {
 	}
 	flags := uint32(r.FileFlags)
 	w := writeRules{append: flags&syscall.O_APPEND != 0, direct: h.directIO || flags&syscall.O_DIRECT != 0}
-	if planted.Bug("O_APPEND from fcntl is ignored") {
-		w.append = w.append && h.directIO
-	}
 	synchronous := flags&syscall.O_DSYNC != 0 // O_SYNC includes this bit
 	w.sync = synchronous && w.direct
 	w.writeBack = !s.opts.sync && !synchronous && !w.append && !w.direct
@@ -130,9 +126,6 @@ func (s *Server) wrote(r *fuse.WriteRequest) {
 // another offset. The kernel has already copied them into its pages. It may keep those locked until
 // it has the reply, so they are dropped in the background, and at the latest before the next read.
 func (s *Server) discardWritten(r *fuse.WriteRequest) {
-	if planted.Bug("a refused write stays in the page cache") {
-		return
-	}
 	node, inode := r.Node, s.inodeOf(r.Node)
 	s.pages.Distrust(inode)
 	s.wg.Go(func() { s.dropPages(node, inode) })

@@ -6,7 +6,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 )
 
 // This file has what erasure coding needs of the store (docs/format/stripes.md): the state of a log
@@ -98,12 +97,6 @@ func (s *Store) DraftReplica(ctx context.Context, id dfs.ChunkID, of Image, pins
 	x.writers, x.pins = decodeWriters(&d), pinSet(nil).with(pins)
 	if err := d.finish(); err != nil {
 		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "decode chunk %v: %v", id, err)
-	}
-	if planted.Bug("a decode drops the writers' table") {
-		x.writers = new(writerTable)
-	}
-	if planted.Bug("a decoded log gets the present effective version") {
-		x.newest = of.Version
 	}
 	return s.draft(ctx, id, x, false)
 }
@@ -217,10 +210,8 @@ func (d *Draft) Seal(ctx context.Context) error {
 	if x.extents.live != x.length {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: the new log has %d of %d bytes", rc.id, x.extents.live, x.length)
 	}
-	if !rc.id.IsStripe() || !planted.Bug("a fragment is not synced") {
-		if err := rc.b.sync(); err != nil {
-			return err
-		}
+	if err := rc.b.sync(); err != nil {
+		return err
 	}
 	if err := rc.b.log.verifyAll(ctx, x.end, nil); err != nil {
 		return err

@@ -6,7 +6,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 )
 
 // A corrupt log cannot be copied. If a piece that only snapshots need is corrupt on every replica,
@@ -65,9 +64,6 @@ func (s *source) readPiece(y *layer, e extent, off, end int64) ([]byte, error) {
 	data := slices.Clone(res.Data)
 	if dfserr.Sentinel(err) == dfserr.ErrCorrupt && s.fetch != nil {
 		asOf := dfs.Index(y.last) + 1
-		if planted.Bug("a block of an old layer is mended with present bytes") {
-			asOf = dfs.Index(s.version) + 1
-		}
 		data, err = s.fetch(asOf, off, end-off)
 	}
 	if errors.Is(err, dfserr.ErrStateLost) && s.isPresent(&e, off, end) {

@@ -6,7 +6,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 )
 
 // Receiver is the receiving side of a copy. A whole copy is written under a temporary name and
@@ -172,7 +171,7 @@ func (rc *Receiver) begin() error {
 
 // record verifies one record of the stream and stores it.
 func (rc *Receiver) record(rec *record, payload []byte) error {
-	if at, ok := rec.verify(payload); !ok && !planted.Bug("a copy is not verified") {
+	if at, ok := rec.verify(payload); !ok {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: data of the block at %d fails its checksum in the copy", rc.id, at)
 	}
 	switch {

@@ -10,7 +10,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	"dfs/internal/vfs"
 )
 
@@ -466,7 +465,7 @@ func (o *openLog) writeFooterLocked() error {
 
 // syncDirLocked makes the directory entry durable if it may not be; appendMu is held.
 func (o *openLog) syncDirLocked() error {
-	if !o.dirDirty || planted.Bug("the directory of a replica is not synced") {
+	if !o.dirDirty {
 		return nil
 	}
 	if err := o.r.disk.syncChunkDir(o.r.id); err != nil {

@@ -12,7 +12,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 )
 
 // Inode and chunk numbers can be guessed, so a number alone gives a limited member
@@ -134,9 +133,6 @@ func (k ChunkKey) permit(member string, chunk dfs.ChunkID, write bool, asOf dfs.
 	kind := byte(k.Period) << 1
 	if write {
 		kind |= 1
-	}
-	if planted.Bug("a permit is for any chunk") {
-		chunk = 0
 	}
 	h.Write(binary.BigEndian.AppendUint64([]byte{kind}, uint64(chunk)))
 	h.Write([]byte(member))

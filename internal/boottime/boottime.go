@@ -14,8 +14,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"dfs/internal/planted"
 )
 
 // Instant is a reading of one Clock, and is meaningless to other clocks. The zero Instant precedes
@@ -51,9 +49,6 @@ func New(suspended func() time.Duration) *Clock {
 // Now returns the present moment.
 func (c *Clock) Now() Instant {
 	now := time.Now()
-	if planted.Bug("leases stand still with the machine") {
-		return Instant{now}
-	}
 	return Instant{now.Add(c.suspended(now))}
 }
 

@@ -30,12 +30,12 @@ func mayImport() map[string][]string {
 		"internal/suite/report": {},
 		"internal/suite":        {},
 		"internal/race":         {},
-		"internal/boottime":     {"internal/planted"},
+		"internal/boottime":     {},
 		"internal/rpc":          {"internal/async", "internal/dfs", "internal/dfserr", "internal/race"},
 		"internal/rpc/memnet":   {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/resolver":     {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/fdpass":       {"internal/vfs", "internal/dfs", "internal/dfserr"},
-		"internal/auth":         {"internal/dfs", "internal/dfserr", "internal/method", "internal/planted"},
+		"internal/auth":         {"internal/dfs", "internal/dfserr", "internal/method"},
 		"internal/event":        {"internal/dfs", "internal/namespace"},
 		"internal/method":       {"proto/…", "internal/claim", "internal/dfs", "internal/dfserr", "internal/event", "internal/namespace"},
 		"internal/claim":        {"proto/…"},
@@ -52,16 +52,16 @@ func mayImport() map[string][]string {
 		"internal/join":         {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc"},
 
 		"master/kv":                 {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
-		"master/raftlog":            {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
-		"master/chunks":             {"internal/dfs", "internal/dfserr", "internal/planted"},
+		"master/raftlog":            {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
+		"master/chunks":             {"internal/dfs", "internal/dfserr"},
 		"master/locks":              {"internal/dfs", "internal/dfserr"},
 		"master/internal/schema":    {"master/chunks", "master/locks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/listing":   {"master/internal/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/retained":  {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/snapdiff":  {"master/internal/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/invariant": {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/internal/rebuild":   {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/planted"},
-		"master/fsm":                {"master/internal/schema", "master/internal/invariant", "internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/planted", "internal/trash", "internal/wording"},
+		"master/internal/rebuild":   {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/fsm":                {"master/internal/schema", "master/internal/invariant", "internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/trash", "internal/wording"},
 		"master/cluster":            {"internal/dfs", "internal/dfserr"},
 		"master/settings":           {"proto/…", "internal/conf", "internal/dfs", "internal/dfserr"},
 		"master/lease":              {"internal/dfs", "internal/dfserr"},
@@ -126,12 +126,12 @@ func mayImport() map[string][]string {
 		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "proto/…", "master/internal/rebuild", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
-		"chunkserver/store": {"internal/lru", "internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted"},
+		"chunkserver/store": {"internal/lru", "internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter"},
 		"chunkserver/scrub": {"chunkserver/store", "internal/async", "internal/dfs", "internal/dfserr"},
 		"chunkserver":       {"chunkserver/…", "proto/…", "internal/…"},
 
 		"chunkserver/internal/fragments": {
-			"chunkserver/store", "proto/…", "internal/dfs", "internal/dfserr", "internal/erasure", "internal/lru", "internal/planted", "internal/rpc",
+			"chunkserver/store", "proto/…", "internal/dfs", "internal/dfserr", "internal/erasure", "internal/lru", "internal/rpc",
 		},
 
 		"client/chunkio":   {"proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
@@ -176,7 +176,7 @@ func mayImport() map[string][]string {
 		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr"},
 		"fusefs/internal/proc":   {"client"},
 
-		"fusefs":      {"fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/mountguard", "internal/namespace", "internal/planted", "internal/statefile", "internal/wording"},
+		"fusefs":      {"fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording"},
 		"testcluster": {"…"},
 
 		// Of the servers' subpackages, only those whose types appear in their Config.
@@ -234,7 +234,7 @@ func replicaPart(more ...string) []string {
 	return append(more,
 		"master/internal/replicaenv", "master/internal/chunkcalls", "master/internal/records", "master/internal/fleet",
 		"master/chunks", "master/cluster", "master/fsm", "proto/…",
-		"internal/async", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/planted", "internal/rpc")
+		"internal/async", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/rpc")
 }
 
 // matches reports whether a pattern of the table covers a package.

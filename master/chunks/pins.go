@@ -5,7 +5,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 )
 
 // This file has the operations on chunks that snapshots need (docs/design/snapshots.md).
@@ -45,7 +44,7 @@ func Unpin(tx Txn, env Env, id dfs.ChunkID, pin dfs.Index) error {
 		r.Pins = slices.Delete(slices.Clone(r.Pins), i, i+1)
 		r.setPinFactors(factors)
 	}
-	if r.Inode == 0 && (len(r.Pins) == 0 || planted.Bug("a chunk goes with its first snapshot")) {
+	if r.Inode == 0 && len(r.Pins) == 0 {
 		return destroy(tx, env, id, &r)
 	}
 	if r.Adoptable == pin {

@@ -5,7 +5,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 )
 
 // This file has the operations on erasure-coded chunks (docs/design/erasure-coding.md). A stripe
@@ -219,7 +218,7 @@ func FinishEncode(tx Txn, env Env, id dfs.ChunkID, expect dfs.Version, s Stripe)
 		return dfserr.Errorf(dfserr.ErrBusy, "encode chunk %s: its replicas have not been activated", id)
 	case s.Length <= 0 || s.Length > 1<<r.ChunkSizeLog2 || s.FragmentBytes*int64(s.Code.Data) < s.Length:
 		return dfserr.Errorf(dfserr.ErrInvalid, "stripe %s has %d bytes in fragments of %d", s.ID, s.Length, s.FragmentBytes)
-	case len(r.Pins) > 0 && !s.HasState(r.Pins[0]) && !planted.Bug("a chunk with two layers is coded"):
+	case len(r.Pins) > 0 && !s.HasState(r.Pins[0]):
 		return dfserr.Errorf(dfserr.ErrStateLost, "stripe %s lacks the state of chunk %s in snapshot %d", s.ID, id, r.Pins[0])
 	}
 	r.Version, r.NeedsActivation, r.Encoding = dfs.Version(env.Index), false, 0

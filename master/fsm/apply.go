@@ -10,7 +10,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -138,7 +137,7 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 			return nil, err
 		}
 		switch {
-		case seq == 0, planted.Bug("replies are not remembered"):
+		case seq == 0:
 		case before.GetSeq() > seq:
 			return t.refusal(dfserr.Errorf(dfserr.ErrDuplicate, "request %d of session %d after %d", seq, session, before.GetSeq())), nil
 		case before.GetSeq() == seq:

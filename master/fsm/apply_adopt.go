@@ -6,7 +6,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -113,6 +112,6 @@ func (t *txn) adoptable(p *past, inode dfs.InodeID, index int64) (dfs.ChunkID, b
 		_ = t.fail(err)
 	}
 	rec, ok, _ := t.Chunk(id)
-	unwritten := uint64(rec.Adoptable) == old.GetPin() || planted.Bug("a written chunk is adopted")
+	unwritten := uint64(rec.Adoptable) == old.GetPin()
 	return id, ok && rec.Inode == 0 && unwritten && !rec.Lost(p.index)
 }

@@ -7,7 +7,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -20,7 +19,7 @@ func (o op) batch(r *dfsv1.BatchRequest) (*dfsv1.Result, error) {
 	if n := max(len(r.GetChanges()), len(r.GetConditions())); n > dfs.BatchMax {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "a batch of %d changes or conditions, the limit is %d", n, dfs.BatchMax)
 	}
-	if err := o.t.check(o.env.Caller, o.env.Session, r.GetConditions(), o.t.rules.asRead); err != nil && !planted.Bug("a batch has no conditions") {
+	if err := o.t.check(o.env.Caller, o.env.Session, r.GetConditions(), o.t.rules.asRead); err != nil {
 		return nil, err
 	}
 	if o.cmd.GetExpires() != nil {

@@ -6,7 +6,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -19,7 +18,7 @@ import (
 // ErrWouldBlock while another session holds a guarded lock, and ErrNotPermitted if the file is
 // immutable.
 func (r *reader) MayWrite(session dfs.SessionID, id dfs.InodeID, n *namespace.Inode) error {
-	if n.Guarded && !planted.Bug("a guard lets others write") {
+	if n.Guarded {
 		held, _, err := r.Locks(id)
 		if err != nil {
 			return err

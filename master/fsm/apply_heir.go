@@ -6,7 +6,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -42,9 +41,6 @@ func (t *txn) heirOf(id dfs.SessionID, s *dfsv1.SessionRecord, named dfs.Session
 		return 0, dfserr.Errorf(dfserr.ErrLocksLost, "session %d, the heir of session %d, has ended", heir, id)
 	case !s.GetEnding() && s.GetLockedFiles()+h.GetLockedFiles() > locks.MaxFilesPerSession:
 		return 0, dfserr.Errorf(dfserr.ErrNoLocks, "sessions %d and %d have locks on more than %d files", id, heir, locks.MaxFilesPerSession)
-	}
-	if planted.Bug("a lock is free during a handover") {
-		_, err = locks.EndSession(t, id, 0, func() bool { return false })
 	}
 	return heir, err
 }

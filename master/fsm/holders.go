@@ -5,7 +5,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -103,7 +102,7 @@ func (r *reader) dirsWithNames(id dfs.InodeID, n *namespace.Inode, limit int) (d
 		return nil, true
 	}
 	dirs = []dfs.InodeID{n.Home}
-	if n.Nlink == 1 || planted.Bug("only the home of a file holds it") {
+	if n.Nlink == 1 {
 		return dirs, n.Home != 0
 	}
 	_ = r.scanIDs(schema.AppendID(nil, schema.KindFurther, uint64(id)), 0, func(dir uint64, _ any) bool {
@@ -168,7 +167,7 @@ func (t *txn) recordMove(id dfs.InodeID) {
 	moved := *n
 	moved.Moves = &namespace.Moves{PlacedAt: t.index}
 	for _, s := range t.holdersSince(id, 0) {
-		if s.Dir != id && !planted.Bug("a moved inode forgets its snapshots") {
+		if s.Dir != id {
 			moved.Moves.Left = append(moved.Moves.Left, s)
 		}
 	}

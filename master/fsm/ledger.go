@@ -8,7 +8,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -74,9 +73,7 @@ func (l *ledger) account() error {
 	// One command can move a directory into one that was below it. The sums form a tree at every
 	// step only if all directories are detached before any is attached.
 	for _, d := range l.removed {
-		if !planted.Bug("a directory is attached before it is detached") || !slices.ContainsFunc(l.added, func(a dirName) bool { return a.dir == d.dir }) {
-			l.detach(d.dir)
-		}
+		l.detach(d.dir)
 	}
 	for _, d := range l.added {
 		if err := l.attach(d); err != nil {
@@ -112,7 +109,7 @@ func (l *ledger) collect() {
 		id := dfs.InodeID(binary.BigEndian.Uint64(t.buf[schema.PrefixLen:]))
 		switch n, _ := c.value.(*namespace.Inode); {
 		case c.key[0] == schema.KindDentry:
-			if progress.GetComplete() || c.key <= string(progress.GetAfter()) || planted.Bug("names are counted twice") {
+			if progress.GetComplete() || c.key <= string(progress.GetAfter()) {
 				old, _ := t.stored(t.buf)
 				if old != c.value {
 					l.collectName(id, c.key[schema.PrefixLen+8:], old, -1)
@@ -158,7 +155,7 @@ func (l *ledger) accountFile(id dfs.InodeID, changes []fileChange) {
 		was = 0
 	}
 	charge := schema.ChargeOf(n)
-	if n.Nlink == 0 || planted.Bug("a change of replication is not accounted") && n.Length == old.Length && was != 0 {
+	if n.Nlink == 0 {
 		charge = schema.ChargeOf(old)
 	}
 	l.add(was, charge.Plus(schema.ChargeOf(old).Negated()), l.rules.limitsSizes)
@@ -173,7 +170,7 @@ func (l *ledger) accountFile(id dfs.InodeID, changes []fileChange) {
 			home = l.addFurtherName(c, home, changes, charge)
 		case c.names > 0 || c.names < 0 && old.Nlink > 1 && l.t.furtherNames(id, c.dir) > 0:
 			l.t.addFurtherNames(id, c.dir, c.names)
-		case c.names < 0 && !(old.Nlink > 1 && planted.Bug("a file keeps its home")):
+		case c.names < 0:
 			home = 0
 		}
 	}

@@ -9,7 +9,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -168,8 +167,7 @@ func (t *txn) noteOwnerless(id dfs.ChunkID, r *chunks.Record) {
 // backup can bring that snapshot back, and writes under the old version would then appear in it.
 func (r *reader) Held(rec *chunks.Record) (bool, error) {
 	totals := r.snapshotTotals()
-	encoding := rec.Encoding != 0 && !planted.Bug("a chunk is written while it is coded")
-	if rec.Inode == 0 || encoding || uint64(rec.Version) < totals.GetNewestDeleted() {
+	if rec.Inode == 0 || rec.Encoding != 0 || uint64(rec.Version) < totals.GetNewestDeleted() {
 		return true, r.err
 	}
 	if totals.GetSnapshots() == 0 {
@@ -188,7 +186,7 @@ func Preserve(state schema.Store, at, index dfs.Index, changed []schema.ChangedC
 	for _, c := range changed {
 		_, _, h := t.heldValue(schema.AppendFileKey(nil, c.At.Inode, c.At.Index))
 		written := slices.ContainsFunc(h, func(s namespace.SnapshotRange) bool { return s.Last < c.Written })
-		if c.Dropped || written && !planted.Bug("a restore adds no pins") {
+		if c.Dropped || written {
 			t.keepChunk(c.At.Inode, c.At.Index, c.ID)
 		}
 	}

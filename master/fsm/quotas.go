@@ -13,7 +13,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/internal/trash"
 	"dfs/internal/wording"
 	"dfs/master/internal/schema"
@@ -41,8 +40,6 @@ func (t *txn) quotaRulesOf(cmd *dfsv1.Command) quotaRules {
 	case *dfsv1.Command_WriteInline:
 		fresh := !t.awaitsWriteBack(cmd, dfs.InodeID(c.WriteInline.GetInode()))
 		return quotaRules{fresh, fresh}
-	case *dfsv1.Command_ChangeNames:
-		return quotaRules{limitsNames: planted.Bug("a quota refuses write-back changes")}
 	}
 	return quotaRules{}
 }
@@ -178,7 +175,7 @@ func (t *txn) checkNewChunk(cmd *dfsv1.Command, within string, res *dfsv1.Result
 		return nil
 	}
 	n, err := namespace.Get(t, id)
-	if err != nil || n.Nlink == 0 && planted.Bug("a file without a name is not limited") {
+	if err != nil {
 		return err
 	}
 	// The first chunk also takes what an inline file is about to grow by.

@@ -6,7 +6,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -28,7 +27,7 @@ func (t *txn) updateServerIndex(id dfs.ChunkID, replicas []dfs.ServerID) {
 		return // fail has kept the error, which stops the replica
 	}
 	for _, s := range old.Replicas {
-		if !slices.Contains(replicas, s) && !planted.Bug("the server index keeps a dropped replica") {
+		if !slices.Contains(replicas, s) {
 			t.buf = schema.AppendReplicaKey(t.buf[:0], s, id)
 			t.dirty.set(t.buf, nil)
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	"dfs/master/fsm"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -44,7 +43,7 @@ func (n *Node) ensureLevel(ctx context.Context) error {
 func commonLevel(all map[uint64]*dfsv1.MasterRecord, self uint64) uint32 {
 	highest := uint32(fsm.Level)
 	for id, r := range all {
-		if id != self && !planted.Bug("the level rises before all know it") {
+		if id != self {
 			highest = min(highest, r.GetLevel())
 		}
 	}

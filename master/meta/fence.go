@@ -8,7 +8,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -18,9 +17,6 @@ import (
 // fenceLocked fences every file on which a session holds locks. The session's writes to them have
 // no effect afterwards, unless it asks the master again.
 func (s *Service) fenceLocked(ctx context.Context, session dfs.SessionID) error {
-	if planted.Bug("a lock passes on unfenced") {
-		return nil
-	}
 	files, err := s.lockedFiles(session)
 	if err != nil {
 		return err

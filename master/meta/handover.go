@@ -10,7 +10,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	"dfs/master/fsm"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -111,7 +110,7 @@ func (s *Service) fencePredecessor(ctx context.Context, id, heir dfs.SessionID, 
 	if err == nil {
 		files, err = s.withOpenTails(append(files, written...))
 	}
-	if err != nil || planted.Bug("a predecessor's writes are not fenced") {
+	if err != nil {
 		return err
 	}
 	return eachFile(ctx, files, func(ctx context.Context, file dfs.InodeID) error {
@@ -135,7 +134,7 @@ func (s *Service) fencePredecessor(ctx context.Context, id, heir dfs.SessionID, 
 // that. If the heir wrote to such a file first, it would not be the sole writer, and so would have
 // no write-back until it closes the file. finalizeLoop retries the files that fail.
 func (s *Service) finalizeSoon(files []dfs.InodeID) {
-	if len(files) == 0 || !s.sessions.AllAnnounced() || s.replicas.Fleet.SafeMode().On || planted.Bug("a predecessor's writes are not fenced") {
+	if len(files) == 0 || !s.sessions.AllAnnounced() || s.replicas.Fleet.SafeMode().On {
 		return
 	}
 	done := make(chan struct{})

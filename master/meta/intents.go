@@ -13,7 +13,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/master/intents"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -69,7 +68,7 @@ func (s *Service) LogIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*d
 	// delegation afterwards finds them. An intent added later would be rejected at commit, while
 	// the client, which may send the changes only after that, would believe them committed.
 	check := func() error {
-		if s.MultiMaster.Load() && !planted.Bug("intents are taken beside other masters") { // the client then waits for the commit
+		if s.MultiMaster.Load() { // the client then waits for the commit
 			return dfserr.Errorf(dfserr.ErrInvalid, "intents are not supported with several masters")
 		}
 		if !s.sessions.Alive(session) {

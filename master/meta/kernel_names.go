@@ -6,7 +6,6 @@ import (
 
 	"dfs/internal/async"
 	"dfs/internal/dfs"
-	"dfs/internal/planted"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -87,9 +86,6 @@ func (s *Service) forgetNames(ctx context.Context, dirs []dfs.InodeID, but dfs.S
 	}
 	if err := s.awaitRecalls(ctx, nil, dirs); err != nil {
 		return err
-	}
-	if planted.Bug("nobody is asked for names") {
-		return nil
 	}
 	asked := time.Now()
 	for _, gone := range s.Coherence.InvalidateKernelNames(dirs, but, asked) {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 )
 
 // handshake is the first message on a connection between masters, and identifies both ends. Raft
@@ -86,7 +85,7 @@ func (ly *layer) check(c net.Conn) error {
 		return err
 	case g.cluster != ly.cfg.Cluster:
 		return dfserr.Errorf(dfserr.ErrWrongCluster, "master %s of cluster %s", g.from, g.cluster)
-	case g.to != ly.cfg.ID && !planted.Bug("an emptied master votes for the one it was"):
+	case g.to != ly.cfg.ID:
 		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s is trying to reach master %s, which previously had this address",
 			g.from, g.to)
 	}

@@ -2,8 +2,6 @@ package raftlog
 
 import (
 	"github.com/hashicorp/raft"
-
-	"dfs/internal/planted"
 )
 
 // This file filters requests from other masters on their way to Raft's main loop, which is the only
@@ -16,10 +14,7 @@ func (t *peerTransport) Consumer() <-chan raft.RPC { return t.rpcs }
 // goroutine, and a deposed leader's main loop would then store commands under its successor's term
 // (hashicorp/raft#695).
 func (t *peerTransport) SetHeartbeatHandler(handler func(raft.RPC)) {
-	if !planted.Bug("heartbeats change the term beside the main loop") {
-		handler = t.heartbeat
-	}
-	t.NetworkTransport.SetHeartbeatHandler(handler)
+	t.NetworkTransport.SetHeartbeatHandler(t.heartbeat)
 }
 
 // heartbeat answers a heartbeat of the current term at once, so that a follower with a slow disk

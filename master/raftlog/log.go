@@ -16,7 +16,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	"dfs/internal/vfs"
 )
 
@@ -345,7 +344,7 @@ func (s *segmentLog) appendLocked(logs []*raft.Log) (int, error) {
 		err = seg.file.Sync()
 	}
 	s.mu.Lock()
-	if err != nil && !planted.Bug("errors of the log's disk are ignored") {
+	if err != nil {
 		return 0, err
 	}
 	s.appended.Add(off - seg.end)

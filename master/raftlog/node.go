@@ -15,7 +15,6 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	"dfs/internal/vfs"
 )
 
@@ -140,7 +139,7 @@ func (n *Node) mayVote() error {
 	if r == nil {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s is starting", n.cfg.ID)
 	}
-	if had, last := n.layer.minIndex.Load(), r.LastIndex(); last < had && !planted.Bug("an old copy of a disk votes") {
+	if had, last := n.layer.minIndex.Load(), r.LastIndex(); last < had {
 		return dfserr.Errorf(dfserr.ErrUnavailable,
 			"master %s had entries up to %d, but restarted with only %d: "+
 				"its disk is an old copy, and it will not vote until it has caught up",

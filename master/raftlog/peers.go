@@ -13,7 +13,6 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 )
 
 // peerTransport is Raft's transport to the other masters. It tracks which followers have
@@ -167,7 +166,7 @@ func (t *peerTransport) confirm(requestSeq, term uint64, self raft.ServerID) boo
 			continue
 		}
 		voters++
-		if h := t.acks[s.ID]; s.ID == self || h.term == term && (h.message > requestSeq || planted.Bug("answers from before the question count")) {
+		if h := t.acks[s.ID]; s.ID == self || h.term == term && h.message > requestSeq {
 			yes++
 		}
 	}

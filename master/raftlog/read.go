@@ -10,7 +10,6 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 )
 
 // barrier lets concurrent ReadBarrier calls share one quorum check.
@@ -148,9 +147,6 @@ func (n *Node) verify() (dfs.Index, error) {
 		return 0, n.notLeading()
 	}
 	index := dfs.Index(n.raft.CommitIndex())
-	if planted.Bug("a leader reads without asking") {
-		return lead.covers(index), nil
-	}
 	requestSeq, self := n.trans.next(), raft.ServerID(n.cfg.ID)
 	if timeout, asked := n.trans.askNearest(lead.term); asked && n.trans.awaitConfirm(requestSeq, lead.term, self, timeout) && n.trans.leads(self, lead.term) {
 		return lead.covers(index), nil

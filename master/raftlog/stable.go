@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	"dfs/internal/vfs"
 )
 
@@ -140,7 +139,7 @@ func (s *stableStore) Set(key, value []byte) error {
 
 func (s *stableStore) setLocked(key string, value []byte) error {
 	s.values[key] = value
-	if s.latch.err() != nil || key == voteTermKey && !planted.Bug("a vote is written in two steps") {
+	if s.latch.err() != nil || key == voteTermKey {
 		return nil
 	}
 	if err := writeDurable(s.fs, s.dir, stableFile, encodeStable(s.values)); err != nil {

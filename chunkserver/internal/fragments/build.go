@@ -82,7 +82,7 @@ type sourceError struct{ error }
 func (e sourceError) Unwrap() error { return e.error }
 
 // draft stores the pieces that fill supplies, compares them with the stripe, and seals the log.
-func (b *build) draft(ctx context.Context, useReserve, compare bool, fill func(add func(Piece) error) error) (_ *store.Draft, err error) {
+func (b *build) draft(ctx context.Context, useReserve bool, fill func(add func(Piece) error) error) (_ *store.Draft, err error) {
 	header, err := b.header(b.index)
 	if err != nil {
 		return nil, err
@@ -114,7 +114,7 @@ func (b *build) draft(ctx context.Context, useReserve, compare bool, fill func(a
 		return nil, storeErr
 	case err != nil:
 		return nil, sourceError{err}
-	case compare && erasure.Sum(crcs) != b.crcs[b.index]:
+	case erasure.Sum(crcs) != b.crcs[b.index]:
 		b.s.cfg.Logger.Error("new fragment does not match its checksum and is not stored", "chunk", b.chunk, "stripe", b.id, "fragment", b.index)
 		return nil, sourceError{dfserr.Errorf(dfserr.ErrCorrupt, "fragment %d of stripe %s does not match its checksum", b.index, b.id)}
 	}
@@ -133,7 +133,7 @@ func (b *build) fromReplicas(ctx context.Context, replicas []*dfsv1.ServerAddr) 
 	var reasons []string
 	for _, a := range append(alive, slices.DeleteFunc(slices.Clone(replicas), (*dfsv1.ServerAddr).GetAlive)...) {
 		req := &dfsv1.ComputeFragmentRequest{Stripe: b.wire, Index: uint32(b.index), Version: uint64(b.version), Permit: a.GetPermit()}
-		d, err := b.draft(ctx, true, true, func(add func(Piece) error) error {
+		d, err := b.draft(ctx, true, func(add func(Piece) error) error {
 			if server := dfs.ServerID(a.GetServer()); server != b.s.cfg.Server {
 				return b.s.cfg.Peers.Compute(ctx, server, req, add)
 			}
@@ -159,7 +159,7 @@ func (b *build) fromFragments(ctx context.Context, servers []*dfsv1.ServerAddr) 
 			r.own = slices.Index(b.crcs, in.crc)
 		}
 	}
-	return b.draft(ctx, false, !r.uncheckedRebuild(), func(add func(Piece) error) error {
+	return b.draft(ctx, false, func(add func(Piece) error) error {
 		read := func(ctx context.Context, off, n int64) (Piece, error) {
 			return r.readBlocks(ctx, erasure.Span{Fragment: b.index, Off: off, Len: n})
 		}

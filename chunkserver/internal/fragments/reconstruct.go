@@ -7,13 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/erasure"
-	"dfs/internal/planted"
 )
-
-// uncheckedRebuild reports whether a planted bug applies to a Reader.
-func (r *Reader) uncheckedRebuild() bool {
-	return r.copied != nil && planted.Bug("a rebuild is not compared with the checksum")
-}
 
 // reconstruct computes whole blocks of a fragment from the others. It returns failures only if it
 // has no result.
@@ -33,7 +27,7 @@ func (r *Reader) reconstruct(ctx context.Context, sp erasure.Span) (Piece, failu
 	switch {
 	case fails != nil:
 		return Piece{}, fails
-	case stored == nil || slices.Equal(p.CRCs, stored) || r.uncheckedRebuild():
+	case stored == nil || slices.Equal(p.CRCs, stored):
 		if r.s.cfg.Counts.Reconstructed.Add(sp.Len); !r.forLog {
 			r.s.cfg.Counts.DegradedReads.Add(1)
 		}
@@ -65,9 +59,6 @@ func (r *Reader) combine(ctx context.Context, sp erasure.Span) (Piece, failures)
 	have, want := make([][]byte, len(pieces)), make([][]byte, len(pieces))
 	for _, i := range sources {
 		have[i] = pieces[i].Bytes(buffers)
-	}
-	if r.uncheckedRebuild() {
-		have[sources[0]], have[sources[1]] = have[sources[1]], have[sources[0]]
 	}
 	buf := buffers.Get(int(sp.Len))
 	want[sp.Fragment] = *buf

@@ -9,7 +9,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/fleet"
 	"dfs/master/placement"
@@ -151,10 +150,7 @@ func (c *Coder) decode(ctx context.Context, id dfs.ChunkID, r *chunks.Record, ta
 		return err
 	}
 	var stored []dfs.ServerID
-	if !planted.Bug("a decode skips its first commit") {
-		r.Version, err = c.renew(ctx, id, r.Version)
-	}
-	if err != nil {
+	if r.Version, err = c.renew(ctx, id, r.Version); err != nil {
 		release()
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/chunkcalls"
 	"dfs/master/internal/records"
@@ -69,7 +68,7 @@ func (c *Coder) checkReplicas(ctx context.Context, id dfs.ChunkID, r *chunks.Rec
 	if !c.repairs.Settled(id, r) {
 		return Unsettled
 	}
-	if len(r.Pins) == 0 || planted.Bug("a chunk with two layers is coded") {
+	if len(r.Pins) == 0 {
 		return nil
 	}
 	state, err := c.Calls.StatWithin(ctx, chunkcalls.MeasureTimeout, r.Replicas[0], id)
@@ -185,9 +184,6 @@ func (c *Coder) buildStripe(ctx context.Context, id dfs.ChunkID, r *chunks.Recor
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for i, target := range l.Servers {
-		if i == len(l.Servers)-1 && planted.Bug("an encode finishes without a fragment") {
-			break
-		}
 		g.Go(func() error {
 			return c.Calls.BuildFragment(ctx, target, &dfsv1.BuildFragmentRequest{
 				Stripe: stripe, Index: uint32(i), Version: uint64(r.Version), Replicas: c.Calls.Sources(id, target, sourcesOf(r, i, target)),

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"dfs/internal/dfs"
-	"dfs/internal/planted"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -68,7 +67,7 @@ func (c *Coder) finishRebuild(ctx context.Context, id dfs.ChunkID, former dfs.Se
 		return err
 	}
 	var leaving []dfs.ServerID
-	if former != target.Server && !planted.Bug("a server that has lost its fragment is not fenced") {
+	if former != target.Server {
 		leaving = []dfs.ServerID{former}
 	}
 	err := c.configs.Convert(id, leaving, &dfsv1.Command{Op: &dfsv1.Command_FinishRebuild{FinishRebuild: cmd}})

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/internal/fleet"
@@ -127,7 +126,7 @@ func (s *Survey) Check(r *chunks.Record, length int64) Obstacle {
 		return NoSaving
 	case r.Holes > 0:
 		return Sparse
-	case len(r.Pins) > 0 && dfs.Index(r.Counted.Version) >= r.Pins[0] && !planted.Bug("a chunk with two layers is coded"):
+	case len(r.Pins) > 0 && dfs.Index(r.Counted.Version) >= r.Pins[0]:
 		return Layered
 	case s.goal.Weakens(r):
 		return SurvivesFewer

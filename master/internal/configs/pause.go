@@ -14,7 +14,6 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/records"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -68,7 +67,7 @@ func (co *Coordinator) SyncBelow(ctx context.Context, dir dfs.InodeID) error {
 		return err
 	}
 	below, err := co.chunksBelow(dir, co.Fleet.Leases.UnsyncedChunks())
-	if err != nil || planted.Bug("a snapshot is not synced") {
+	if err != nil {
 		return err
 	}
 	return co.forEachPrimary(ctx, below, func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
@@ -226,7 +225,7 @@ func (p *Pause) Drained() (bool, error) {
 	ids := slices.Collect(maps.Keys(p.writable))
 	p.co.pauses.mu.Unlock()
 	below, err := p.co.chunksBelow(p.dir, ids)
-	return len(below) == 0 || planted.Bug("a file that is moved in is not paused"), err
+	return len(below) == 0, err
 }
 
 // pauseOf returns a pause that keeps a chunk of a file from being written. If there is none, the
@@ -234,7 +233,7 @@ func (p *Pause) Drained() (bool, error) {
 func (co *Coordinator) pauseOf(id dfs.ChunkID, inode dfs.InodeID) (*Pause, error) {
 	co.pauses.mu.Lock()
 	defer co.pauses.mu.Unlock()
-	if len(co.pauses.active) == 0 || planted.Bug("leases are granted during a pause") {
+	if len(co.pauses.active) == 0 {
 		return nil, nil
 	}
 	v, err := co.Meta.View()

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfs"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -158,7 +157,6 @@ func candidates(rec *chunks.Record, stripes []FoundStripe, present Present) (lis
 		case recorded != nil && s.ID == recorded.ID:
 			s.Stripe = recorded.Stripe
 			*recorded = s.arrange(rec.Coded.Servers, present)
-		case s.Discarded && planted.Bug("a restore ignores a discarded stripe"):
 		default:
 			list = append(list, s.arrange(nil, present))
 		}
@@ -210,7 +208,7 @@ func replicasWin(rec *chunks.Record, replicas []*dfsv1.ReplicaState, c *candidat
 		switch order := compareMutations(last, c.Last); {
 		case last.Seq == 0:
 		case order > 0:
-			return !planted.Bug("a restore prefers an older stripe")
+			return true
 		case order == 0:
 			same = append(same, s)
 		}

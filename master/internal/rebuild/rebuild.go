@@ -16,7 +16,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -430,8 +429,7 @@ func (r *restorer) pair(key, value []byte) error {
 	if key[0] == schema.KindReplica || bytes.Equal(key, schema.KeyServerIndex) {
 		return nil // the restore changes chunk records, so the leader builds the server index again
 	}
-	recount := !planted.Bug("a restore keeps the sums")
-	if recount && (key[0] == schema.KindDirName || key[0] == schema.KindFurther || bytes.Equal(key, schema.KeyCount)) {
+	if key[0] == schema.KindDirName || key[0] == schema.KindFurther || bytes.Equal(key, schema.KeyCount) {
 		return nil // it also changes lengths and names, so the leader counts them again
 	}
 	changed := r.kept[string(key)]
@@ -454,13 +452,10 @@ func (r *restorer) pair(key, value []byte) error {
 			if err != nil {
 				return err
 			}
-			if r.inode(dfs.InodeID(id), v); recount {
-				v.Home = 0
-			}
+			r.inode(dfs.InodeID(id), v)
+			v.Home = 0
 		case schema.DirSums:
-			if recount {
-				changed, keep = schema.DirSums{Limits: v.Limits, Policy: v.Policy}, v.Limits != nil || v.Policy != nil
-			}
+			changed, keep = schema.DirSums{Limits: v.Limits, Policy: v.Policy}, v.Limits != nil || v.Policy != nil
 		case *chunks.Record:
 			id, idErr := schema.IDAt(key, schema.PrefixLen)
 			if idErr != nil {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/internal/fleet"
@@ -149,9 +148,6 @@ func (ds *Defects) StateOf(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record
 
 // stateOfLocked is StateOf with Repairer.mu held.
 func (ds *Defects) stateOfLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) Defect {
-	if planted.Bug("a replica counts because it is listed") {
-		return 0
-	}
 	d := ds.ofLocked(id, server)
 	if !records.UpToDate(server, r) {
 		d |= DefectStale

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"dfs/internal/dfs"
-	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/internal/records"
 )
@@ -70,7 +69,7 @@ func (ds *Defects) Judge(from Reporter, id dfs.ChunkID, r *chunks.Record, facts 
 	onlyReplica := len(r.Replicas) == 1
 	if facts.Held {
 		var d Defect
-		if facts.ReadOnly && !planted.Bug("a condemned disk counts") {
+		if facts.ReadOnly {
 			d |= DefectReadOnly
 		}
 		if facts.Stale && !onlyReplica {

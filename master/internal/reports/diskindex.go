@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/internal/planted"
 	"dfs/master/internal/replicaenv"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -31,7 +30,7 @@ type diskIndexes struct {
 }
 
 func (d *diskIndexes) record(server dfs.ServerID, index dfs.Index) {
-	if index == 0 || planted.Bug("what disks have noted is not committed") {
+	if index == 0 {
 		return
 	}
 	d.mu.Lock()

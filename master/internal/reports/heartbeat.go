@@ -13,7 +13,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/planted"
 	"dfs/internal/rpc"
 	"dfs/master/cluster"
 	"dfs/master/internal/fleet"
@@ -68,7 +67,7 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		rc.repairs.ServerLost(hello.Server)
 		rc.Pool.Forget(hello.Addr)
 	}
-	rebooted := !first.GetSameRun() && !planted.Bug("a loss of power is taken for a restart")
+	rebooted := !first.GetSameRun()
 	if rebooted {
 		rc.defects.RecordPowerLoss(hello.Server)
 	}
@@ -326,10 +325,8 @@ func (rc *Receiver) heartbeats(
 		// Confirm the leadership first. A new leader waits for one serving lease from its start,
 		// and then lets primaries write without the replicas that it has dropped. A deposed
 		// leader that kept renewing leases would let those replicas serve old bytes.
-		if !planted.Bug("a deposed leader grants serving leases") {
-			if _, err := rc.Meta.ReadBarrier(ctx); err != nil {
-				return err
-			}
+		if _, err := rc.Meta.ReadBarrier(ctx); err != nil {
+			return err
 		}
 		if err := stream.Send(rc.heartbeatReply(id, reg, number, &sent)); err != nil {
 			return err

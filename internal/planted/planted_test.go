@@ -1,0 +1,88 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"dfs/internal/suite"
+)
+
+const root = "../.."
+
+// A change that moves a check or renames a test must update the tables too.
+func TestTablesFitTheSources(t *testing.T) {
+	bugs, err := readBugs(root, regexp.MustCompile(""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := writeOverlay(root, t.TempDir(), bugs); err != nil {
+		t.Error(err)
+	}
+	tests := map[string]string{} // the sources, by package
+	for _, b := range bugs {
+		pkg, test, _ := strings.Cut(b.Test, " ")
+		test, _, _ = strings.Cut(test, "/")
+		if tests[pkg] == "" {
+			tests[pkg] = readTests(t, pkg)
+		}
+		if !strings.Contains(tests[pkg], "\nfunc "+test+"(") {
+			t.Errorf("%s: %s has no %s", b.name, pkg, test)
+		}
+	}
+}
+
+func readTests(t *testing.T, pkg string) string {
+	names, _ := filepath.Glob(filepath.Join(root, pkg, "*_test.go"))
+	var all strings.Builder
+	for _, name := range names {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all.Write(text)
+	}
+	return all.String()
+}
+
+func TestVerdicts(t *testing.T) {
+	suite.Long(t)
+	const product = `package p
+func clamp(n int) (m int) {
+	defer limit(&m)
+	m = max(n, 0)
+	return max(m, 0)
+}
+func limit(n *int) { *n = min(*n, 9) }`
+	const tests = `package p
+import "testing"
+func TestClamp(t *testing.T) { if clamp(-1) != 0 || clamp(10) != 9 { t.Error("out of range") } }
+func TestBroken(t *testing.T) { t.Fail() }`
+	const table = `
+limit = {test = "p TestClamp", in = "p/p.go", old = "9", new = "99", says = "range"}
+hidden = {test = "p TestClamp", in = "p/p.go", old = "max(n, 0)", new = "n"}
+both = {test = "p TestClamp", in = "p/p.go", old = "max(n, 0)", new = "n", also = [{in = "p/p.go clamp", old = "max(m, 0)", new = "m"}]}
+reason = {test = "p TestClamp", in = "p/p.go", old = "9", new = "99", says = "another"}
+broken = {test = "p TestBroken", in = "p/p.go", old = "9", new = "99"}
+twice = {test = "p TestClamp", in = "p/p.go", old = "max", new = "min"}
+syntax = {test = "p TestClamp", in = "p/p.go", old = "9", new = "nine"}`
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, fstest.MapFS{
+		"go.mod": {Data: []byte("module m\ngo 1.26\n")}, "p/p.go": {Data: []byte(product)},
+		"p/p_test.go": {Data: []byte(tests)}, tableDir + "/t.toml": {Data: []byte(table)},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	for only, want := range map[string]string{
+		"limit|both": "", "limit|hidden|reason": "missed 2 of 3", "broken": "fails without a bug",
+		"twice": "stands 2 times", "syntax": "undefined: nine", "absent": "no bug",
+	} {
+		tr := trial{root: dir, out: t.Output()}
+		if err := tr.run(t.Context(), only); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", only, err, want)
+		}
+	}
+}
