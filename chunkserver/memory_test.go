@@ -47,7 +47,7 @@ func TestMemoryIsSharedFairly(t *testing.T) {
 // limits always hold, no stream waits for ever, and no memory leaks.
 func TestMemoryIsBounded(t *testing.T) {
 	suite.Long(t)
-	for seed := range uint64(20) {
+	for seed := range suite.SeedRange(t, 20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		m := newMemory(1000)
 		type stream struct {

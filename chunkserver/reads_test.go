@@ -254,7 +254,7 @@ func TestSupersededPrimaryCannotAck(t *testing.T) {
 // read, before it began.
 func TestHistoryUnderFaults(t *testing.T) {
 	suite.Long(t)
-	for seed := range uint64(2) {
+	for seed := range suite.SeedRange(t, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inBubble(t, 4, nil, func(w *world) { runHistory(w, seed) })
 		})

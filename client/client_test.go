@@ -231,7 +231,7 @@ func TestLargeFile(t *testing.T) {
 
 // TestRandomModel compares random operations on one file with a byte slice.
 func TestRandomModel(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range suite.SeedRange(t, 20) {
 		run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 			r := rand.New(rand.NewPCG(seed, 7))
 			f := must[*client.File](t)(c.OpenFile(t.Context(), "/f", os.O_RDWR|os.O_CREATE, 0o644))

@@ -23,18 +23,12 @@ const (
 func render(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	suite.Long(t)
-	helm, err := exec.LookPath("../bin/tools/helm")
-	if err != nil {
-		helm, err = exec.LookPath("helm")
-	}
-	if err != nil {
-		t.Skip("helm is not installed")
-	}
+	suite.Need(t, "helm")
 	// The go command caches a result until a file that the test itself has read changes.
 	if err := os.CopyFS(t.TempDir(), os.DirFS("helm")); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), helm, append([]string{"template", "dfs", "helm/dfs", "--namespace=dfs"}, args...)...)
+	cmd := exec.CommandContext(t.Context(), "helm", append([]string{"template", "dfs", "helm/dfs", "--namespace=dfs"}, args...)...)
 	cmd.Env = []string{"HOME=" + t.TempDir()}
 	out, err := cmd.CombinedOutput()
 	return strings.Join(strings.FieldsFunc(string(out), func(r rune) bool { return r == '\n' }), "\n") + "\n", err

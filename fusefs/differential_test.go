@@ -2,10 +2,8 @@ package fusefs_test
 
 import (
 	"cmp"
-	"flag"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/client"
-	"dfs/internal/race"
 	"dfs/internal/suite"
 )
 
@@ -25,13 +22,6 @@ import (
 // at the end of a sequence. Each sequence runs below a quota. differential_calls_test.go has the
 // calls, differential_state_test.go the state, and differential_declared_test.go the differences
 // that are tolerated.
-
-var (
-	differentialCalls = flag.Int("differential-calls", 0, "calls of TestDifferential; 0: 1,000, with the race detector 250")
-	shrinkRuns        = flag.Int("differential-shrink", 400, "how often TestDifferential replays a failing sequence, at most, to shorten it")
-	maxFailures       = flag.Int("differential-failures", 10, "failing sequences after which TestDifferential stops")
-	differentialSeed  = flag.Uint64("differential-seed", 1, "seed of the first sequence of TestDifferential; 0: draw one")
-)
 
 const (
 	sequenceCalls = 250 // a sequence begins in an empty directory, and has its own seed
@@ -63,21 +53,11 @@ type differential struct {
 func TestDifferential(t *testing.T) {
 	suite.Long(t)
 	d := newDifferential(t)
-	calls, seed := *differentialCalls, *differentialSeed
-	if calls == 0 {
-		if calls = 1000; race.Enabled {
-			calls /= 4
-		}
-	}
-	if seed == 0 {
-		seed = rand.Uint64() >> 1
-	}
-	t.Logf("-differential-seed=%d", seed)
-	for done, failures := 0, 0; done < calls && failures < *maxFailures; done, seed = done+sequenceCalls, seed+1 {
+	calls, seed := randomSteps(1000, 10_000), suite.Seed(t)
+	for done := 0; done < calls && !t.Failed(); done, seed = done+sequenceCalls, seed+1 {
 		if made, difference := d.run(newGenerator(t, seed).next, nameLimitOf(seed)); difference != "" {
-			failures++
 			made, difference = shrink(made, difference, func(calls []call) ([]call, string) { return d.run(replay(calls), nameLimitOf(seed)) })
-			t.Errorf("-differential-seed=%d differs from ext4 after these calls:\n%s%s", seed, describe(made), difference)
+			t.Errorf("seed %d differs from ext4 after these calls:\n%s%s", seed, describe(made), difference)
 		}
 	}
 	t.Logf("succeeded and refused: %v", d.made)
@@ -85,12 +65,8 @@ func TestDifferential(t *testing.T) {
 }
 
 func newDifferential(t *testing.T) *differential {
-	needFuse(t)
+	suite.Need(t, suite.FUSE, suite.Ext4)
 	d := &differential{t: t, local: t.TempDir(), made: map[string][2]int{}, tolerated: map[string]int{}}
-	var disk unix.Statfs_t
-	if must(t, unix.Statfs(d.local, &disk)); disk.Type != unix.EXT4_SUPER_MAGIC {
-		t.Skipf("%s is not on ext4: set TMPDIR", d.local)
-	}
 	must(t, os.Chmod(d.local, 0o755))
 	must(t, os.Chmod(filepath.Dir(d.local), 0o755))
 	masters, _ := ownCluster(t, "30s", nil)
@@ -215,11 +191,14 @@ func (d *differential) step(local, mounted *side, c *call) string {
 	return difference
 }
 
+// shrinkRuns is how often shrink replays a sequence, at most.
+const shrinkRuns = 400
+
 // shrink removes calls from a sequence for as long as run still finds a difference.
 func shrink(calls []call, difference string, run func([]call) ([]call, string)) ([]call, string) {
 	for size, runs := len(calls)/2, 0; size > 0; {
 		before := len(calls)
-		for end := len(calls); end > 0 && runs < *shrinkRuns; end = min(end-size, len(calls)) {
+		for end := len(calls); end > 0 && runs < shrinkRuns; end = min(end-size, len(calls)) {
 			runs++
 			if made, found := run(slices.Concat(calls[:max(0, end-size)], calls[end:])); found != "" {
 				calls, difference = made, found

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"bazil.org/fuse"
@@ -39,9 +40,11 @@ func newTestDirIn(t *testing.T, table *dirTable, names int) testDir {
 	return testDir{listBackend: b, t: t, table: table}.reopen()
 }
 
+var lastHandle atomic.Uint64
+
 // reopen returns another handle of the directory.
 func (d testDir) reopen() testDir {
-	d.id = fuse.HandleID(rand.Uint64())
+	d.id = fuse.HandleID(lastHandle.Add(1))
 	d.table.open(d.id)
 	return d
 }

@@ -103,7 +103,7 @@ func (m writeMode) write(t *testing.T, path string, flags int, data []byte) {
 // it. The sizes are those of a file that stays in its inode and of one that needs a chunk.
 func TestSynchronousWritesSurvivePowerFailure(t *testing.T) {
 	suite.Long(t)
-	needFuse(t)
+	suite.Need(t, suite.FUSE)
 	cluster, err := start(roleCluster, t.TempDir(), "30s", "crashable")
 	must(t, err)
 	t.Cleanup(cluster.kill)

@@ -4,13 +4,15 @@ import (
 	"os"
 	"testing"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
 // A monitor may run df many times on a mount that still waits for its cluster. Those requests must
 // not count as unanswered, or calls that wait for the kernel's queue to drain would never return.
 func TestRootOpenedBeforeBegin(t *testing.T) {
-	needFuse(t)
+	suite.Need(t, suite.FUSE)
 	dir, _ := mountOf(t, masters(t), "opened_early")
 	f, err := os.CreateTemp(dir, "")
 	must(t, err)

@@ -29,7 +29,7 @@ func cachedInodes(t *testing.T, mount string) (n int) {
 // memory.
 func TestInodesAreBounded(t *testing.T) {
 	suite.Long(t)
-	needFuse(t)
+	suite.Need(t, suite.FUSE)
 	for _, kernel := range []string{"this_kernel", "old_kernel"} {
 		t.Run(kernel, func(t *testing.T) {
 			dir := mountPoint(t)

@@ -3,8 +3,8 @@ package fusefs_test
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -15,13 +15,6 @@ import (
 	"dfs/internal/suite"
 
 	"golang.org/x/sys/unix"
-)
-
-var (
-	exerciseOps  = flag.Int("exercise-ops", 0, "operations of the random exercises, together; 0: 10,000, with the race detector 2,500")
-	exerciseSeed = flag.Uint64("exercise-seed", 0, "seed of the random exercises; 0: draw one")
-	exerciseDir  = flag.String("exercise-dir", "", "with -exercise-dir2: exercise these mounts instead of the test's own")
-	exerciseDir2 = flag.String("exercise-dir2", "", "see -exercise-dir")
 )
 
 // exerciser does random things to one file, through one or two mounts, and compares what it reads
@@ -43,12 +36,9 @@ type exerciser struct {
 }
 
 func newExerciser(t *testing.T, max int, paths ...string) *exerciser {
-	seed := *exerciseSeed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
-	t.Logf("-exercise-seed=%d", seed)
-	e := &exerciser{t: t, rng: rand.New(rand.NewPCG(seed, 1)), paths: paths, max: max, fds: make([]int, len(paths)), dirs: make([]int, len(paths))}
+	file := crc32.ChecksumIEEE([]byte(filepath.Base(paths[0]))) // each file gets its own operations
+	rng := rand.New(rand.NewPCG(suite.Seed(t), uint64(file)))
+	e := &exerciser{t: t, rng: rng, paths: paths, max: max, fds: make([]int, len(paths)), dirs: make([]int, len(paths))}
 	if err := os.WriteFile(paths[0], nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -358,39 +348,36 @@ func (e *exerciser) finish() {
 	}
 }
 
+// randomSteps returns the length of a random test. The race detector makes each step slow.
+func randomSteps(usual, soak int) int {
+	if race.Enabled {
+		return usual / 4
+	}
+	return suite.Effort(usual, soak)
+}
+
 func TestExercise(t *testing.T) {
 	suite.Long(t)
-	needFuse(t)
-	if *exerciseOps == 0 {
-		*exerciseOps = 10_000
-		if race.Enabled {
-			*exerciseOps = 2_500
-		}
-	}
+	suite.Need(t, suite.FUSE)
+	ops := randomSteps(10_000, 100_000)
 	t.Run("local", func(t *testing.T) {
-		newExerciser(t, 300_000, filepath.Join(t.TempDir(), "f")).run(*exerciseOps / 10)
+		newExerciser(t, 300_000, filepath.Join(t.TempDir(), "f")).run(ops / 10)
 	})
-	if *exerciseDir != "" {
-		t.Run("given", func(t *testing.T) {
-			newExerciser(t, 300_000, filepath.Join(*exerciseDir, "f"), filepath.Join(*exerciseDir2, "f")).run(*exerciseOps)
-		})
-		return
-	}
 	one, _ := mountCluster(t)
 	two, _ := mountCluster(t)
 	t.Run("mount", func(t *testing.T) {
-		newExerciser(t, 300_000, filepath.Join(one, "exercise1")).run(*exerciseOps * 6 / 10)
+		newExerciser(t, 300_000, filepath.Join(one, "exercise1")).run(ops * 6 / 10)
 	})
 	t.Run("mostly read", func(t *testing.T) { // uses read plans, which are cached while nothing changes
 		e := newExerciser(t, 300_000, filepath.Join(one, "exercise4"))
 		e.cold = 90
-		e.run(*exerciseOps)
+		e.run(ops)
 	})
 	t.Run("small", func(t *testing.T) {
-		newExerciser(t, 10_000, filepath.Join(one, "exercise2")).run(*exerciseOps * 2 / 10)
+		newExerciser(t, 10_000, filepath.Join(one, "exercise2")).run(ops * 2 / 10)
 	})
 	t.Run("two mounts", func(t *testing.T) {
-		newExerciser(t, 200_000, filepath.Join(one, "exercise3"), filepath.Join(two, "exercise3")).run(*exerciseOps * 2 / 10)
+		newExerciser(t, 200_000, filepath.Join(one, "exercise3"), filepath.Join(two, "exercise3")).run(ops * 2 / 10)
 	})
 	t.Run("chunkservers die", func(t *testing.T) {
 		m, cluster := ownCluster(t, "30s", nil)
@@ -410,7 +397,7 @@ func TestExercise(t *testing.T) {
 				e.check(cluster.command("start", (killed-1)%servers))
 			}
 		}
-		e.run(*exerciseOps / 10)
+		e.run(ops / 10)
 		if killed == 0 {
 			t.Fatal("no chunkserver was killed")
 		}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -24,8 +23,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 )
-
-var kills = flag.Int("kills", 2, "how many mounts TestKilledWhileItNotifies kills in each way")
 
 // stuck is a file system with the directories /p and /p/sub, in which mkdir never returns. An
 // attempt to create /notifyN invalidates the name /p/sub. statfs counts the calls of mkdir that
@@ -129,10 +126,10 @@ func waitsForLock(pid int) error {
 // them.
 func TestKilledWhileItNotifies(t *testing.T) {
 	suite.Long(t)
-	needFuse(t)
+	suite.Need(t, suite.FUSE)
 	for _, guardFirst := range []bool{false, true} {
 		t.Run(fmt.Sprint("its first guard was killed=", guardFirst), func(t *testing.T) {
-			for range *kills {
+			for range suite.Effort(2, 20) {
 				killWhileItNotifies(t, guardFirst)
 			}
 		})

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -26,8 +25,14 @@ import (
 
 // This file runs a test's mount as `dfs mount` does: the test binary is the guard and its workers.
 
-var restartEvery = flag.Duration("restart-every", 0,
-	"run mounts under a guard, and restart their workers at this interval; for TestPosix, TestExercise and TestDifferential")
+// restartEvery, unless it is 0, makes new mounts run under a guard that restarts their workers.
+var restartEvery time.Duration
+
+// restartMounts sets restartEvery for one test.
+func restartMounts(t *testing.T, every time.Duration) {
+	restartEvery = every
+	t.Cleanup(func() { restartEvery = 0 })
+}
 
 // argument returns the value of an argument of the form name=value, or "".
 func argument(args []string, name string) string {
@@ -166,10 +171,10 @@ func trappedPause(m *fusefs.Mount, w *mountguard.Worker, traps *fusefs.Traps, di
 	}
 }
 
-// mountRestarting is mountAs for -restart-every.
+// mountRestarting is mountAs for restartEvery.
 func mountRestarting(t testing.TB, attr *syscall.SysProcAttr, m string, options ...string) (string, *part) {
 	t.Helper()
-	dir, mounted, every := mountPoint(t), time.Now(), *restartEvery
+	dir, mounted, every := mountPoint(t), time.Now(), restartEvery
 	p, err := startAs(attr, roleGuarded, append([]string{dir, m, "restart_every=" + every.String()}, options...)...)
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // searchIn searches a list of extents, and counts how often.
@@ -25,7 +26,7 @@ func searchIn(data []extent, searches *int) eachData {
 }
 
 func TestSeekAgainstAModel(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range suite.SeedRange(t, 300) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		scale := []int64{3000, 20_000, searchBytes / 2}[seed%3]
 		var data, rounded []extent

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -51,22 +53,10 @@ func mountWithOwners(t *testing.T, dir string) string {
 	return to
 }
 
-func needIDMap(t *testing.T) {
-	t.Helper()
-	var kernel unix.Utsname
-	var major, minor int
-	if err := unix.Uname(&kernel); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := fmt.Sscanf(unix.ByteSliceToString(kernel.Release[:]), "%d.%d", &major, &minor); err != nil || major < 6 || major == 6 && minor < 12 {
-		t.Skipf("Linux %d.%d cannot map the owners of a FUSE mount (%v)", major, minor, err)
-	}
-}
-
 // The mount sets a new file's owner in a second step, which must not cost it setuid and setgid. A
 // truncation drops them as on any mount.
 func TestMappedKeepsTheMode(t *testing.T) {
-	needIDMap(t)
+	suite.Need(t, "Linux 6.12")
 	mount, _ := mountOf(t, masters(t), "idmap")
 	p := &posix{TB: t, dir: freshDir(t, mount), mount: true}
 	for uid, truncated := range map[int]uint32{0: 0o6755, 1000: 0o755} {
@@ -84,7 +74,7 @@ func TestMappedKeepsTheMode(t *testing.T) {
 
 // TestMapped mounts a directory for a container, whose users can access only their own files.
 func TestMapped(t *testing.T) {
-	needIDMap(t)
+	suite.Need(t, "Linux 6.12")
 	mount, _ := mountOf(t, masters(t), "idmap")
 	dir := freshDir(t, mount)
 	if err := os.Chown(dir, 1000, 1000); err != nil {

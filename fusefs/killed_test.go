@@ -59,7 +59,7 @@ func (hungFile) Close(context.Context) error                                 { r
 // of its own unanswered READs had locked. Killed then, it never ended, and nor did its programs.
 func TestKilledWhileItDropsPages(t *testing.T) {
 	suite.Long(t)
-	needFuse(t)
+	suite.Need(t, suite.FUSE)
 	dir := mountPoint(t)
 	mount, err := start(roleHung, dir)
 	must(t, err)

@@ -6,24 +6,19 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // TestLargeRequests checks that a write of the documented size reaches the mount as one request,
 // which is what keeps an append in one piece, and that a direct read does too.
 func TestLargeRequests(t *testing.T) {
 	page := os.Getpagesize()
-	if text, err := os.ReadFile("/proc/sys/fs/fuse/max_pages_limit"); err == nil {
-		if limit, _ := strconv.Atoi(strings.TrimSpace(string(text))); limit*page < dfs.MiB {
-			t.Skipf("fs.fuse.max_pages_limit is %d", limit)
-		}
-	}
+	suite.Need(t, suite.LargeFUSE)
 	mount, _ := mountCluster(t)
 	dir := freshDir(t, mount)
 	aligned, err := unix.Mmap(-1, 0, dfs.MiB, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)

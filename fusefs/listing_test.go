@@ -14,7 +14,7 @@ import (
 // the kernel passes on only a part of each reply.
 func TestListingWhileRemoving(t *testing.T) {
 	suite.Long(t)
-	needFuse(t)
+	suite.Need(t, suite.FUSE)
 	dir := mountPoint(t)
 	p, err := start(roleFake, dir, "5000")
 	must(t, err)
@@ -44,7 +44,7 @@ func TestListingWhileRemoving(t *testing.T) {
 // that removed the names of each reply missed half of them, because the cookie became a position.
 func TestExportedListingWhileRemoving(t *testing.T) {
 	suite.Long(t)
-	needFuse(t)
+	suite.Need(t, suite.FUSE)
 	dir := mountPoint(t)
 	p, err := start(roleFake, dir, "10000", "export")
 	must(t, err)

@@ -791,7 +791,7 @@ const ttl = 3 * time.Second
 // Its locks are then free, and their former holders get errors.
 func TestLocksOfAMountThatIsGone(t *testing.T) {
 	suite.Long(t)
-	needFuse(t)
+	suite.Need(t, suite.FUSE)
 	cluster, err := start(roleCluster, t.TempDir(), ttl.String())
 	if err != nil {
 		t.Fatal(err)

@@ -329,7 +329,7 @@ func TestAccessTimes(t *testing.T) {
 
 // TestHugeDirectory lists 300,000 entries, in bounded memory, while others come and go.
 func TestHugeDirectory(t *testing.T) {
-	needFuse(t)
+	suite.Need(t, suite.FUSE)
 	const entries = 300_000
 	dir := mountPoint(t)
 	p, err := start(roleFake, dir, fmt.Sprint(entries))

@@ -2,9 +2,7 @@ package fusefs_test
 
 import (
 	"errors"
-	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -19,11 +17,6 @@ import (
 )
 
 // These tests cover the kernel's caching of directory names.
-
-var (
-	nameChanges = flag.Int("name-changes", 80, "changes of TestNoOldName, and calls per thread of TestNamesInOneDirectory")
-	slowestCall = flag.Duration("slowest-call", 0, "what TestNamesInOneDirectory allows a call; 0: any time")
-)
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -71,9 +64,7 @@ func oldNames(t *testing.T, changes int, options ...string) (old int, parts [2]*
 	for i := range mounts {
 		mounts[i], parts[i] = mountOf(t, masters(t), options...)
 	}
-	base, seed := filepath.Base(freshDir(t, mounts[0])), rand.Uint64()
-	t.Logf("seed %d", seed)
-	rng := rand.New(rand.NewPCG(seed, 0))
+	base, rng := filepath.Base(freshDir(t, mounts[0])), suite.Rand(t)
 	paths := []string{"a", "b", "c", "a/a", "a/b", "b/a", "b/b", "a/a/a"}
 	for done, round := 0, 0; done < changes; round++ {
 		in := func(mount int, path string) string {
@@ -118,7 +109,7 @@ func oldNames(t *testing.T, changes int, options ...string) (old int, parts [2]*
 
 func TestNoOldName(t *testing.T) {
 	suite.Long(t)
-	old, mounts := oldNames(t, *nameChanges)
+	old, mounts := oldNames(t, suite.Effort(80, 2000))
 	if old > 0 {
 		t.Errorf("%d old names were seen", old)
 	}
@@ -139,10 +130,11 @@ func TestNamesInOneDirectory(t *testing.T) {
 	b, _ := mountCluster(t)
 	base := filepath.Base(freshDir(t, a))
 	var slowest [6]time.Duration
+	rng := suite.Rand(t)
 	var wg sync.WaitGroup
 	for i := range slowest {
 		wg.Go(func() {
-			name := func() string { return filepath.Join([]string{a, b}[i%2], base, fmt.Sprint(rand.IntN(8))) }
+			name := func() string { return filepath.Join([]string{a, b}[i%2], base, fmt.Sprint(rng.IntN(8))) }
 			calls := []func() error{
 				func() error { return unix.Mkdir(name(), 0o755) },
 				func() error { return unix.Rmdir(name()) },
@@ -151,9 +143,9 @@ func TestNamesInOneDirectory(t *testing.T) {
 				func() error { return unix.Rename(name(), name()) },
 				func() error { return unix.Access(name(), unix.F_OK) },
 			}
-			for range *nameChanges {
+			for range suite.Effort(80, 2000) {
 				began := time.Now()
-				switch err := calls[rand.IntN(len(calls))](); err {
+				switch err := calls[rng.IntN(len(calls))](); err {
 				case nil, unix.ENOENT, unix.EEXIST, unix.ENOTDIR, unix.EISDIR:
 				case unix.ESTALE: // the kernel restarts a call only once if its file has gone
 				default:
@@ -165,11 +157,6 @@ func TestNamesInOneDirectory(t *testing.T) {
 	}
 	wg.Wait()
 	t.Logf("slowest calls: %v", slowest)
-	for _, took := range slowest {
-		if *slowestCall > 0 && took > *slowestCall {
-			t.Errorf("a call took %v", took)
-		}
-	}
 	for i := range 8 {
 		name := filepath.Join(base, fmt.Sprint(i))
 		if x, y := identity(t, filepath.Join(a, name)), identity(t, filepath.Join(b, name)); x != y {

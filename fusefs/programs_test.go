@@ -3,21 +3,13 @@ package fusefs_test
 import (
 	"bytes"
 	"context"
-	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
-	"dfs/internal/race"
 	"dfs/internal/suite"
-)
-
-var (
-	programsAll  = flag.Bool("programs-all", false, "also run PostgreSQL and qemu-img")
-	programsLong = flag.Bool("programs-long", false, "run the databases and builds at full length")
 )
 
 // postgres is where Debian has PostgreSQL's programs, of whatever version.
@@ -135,27 +127,18 @@ diff -r $SOURCE/internal internal && diff -r $SOURCE/internal $OTHER/src/interna
 
 func TestPrograms(t *testing.T) {
 	suite.Long(t)
-	if race.Enabled {
-		t.Skip("make programs runs them, without the race detector")
-	}
+	suite.NoRace(t)
 	source := projectSource(t)
 	a, _ := mountOf(t, masters(t))
 	b, _ := mountOf(t, masters(t))
 	for _, p := range programs {
 		t.Run(p.name, func(t *testing.T) {
-			if p.slow && !*programsAll {
-				t.Skip("make programs runs it")
+			if p.slow {
+				suite.Soak(t)
 			}
-			for _, need := range p.needs {
-				if found, _ := filepath.Glob(need); len(found) > 0 && strings.HasPrefix(need, "/") {
-					continue
-				}
-				if _, err := exec.LookPath(need); err != nil {
-					t.Skipf("%s is not installed", need)
-				}
-			}
+			suite.Need(t, p.needs...)
 			long, patience := "", 5*time.Minute
-			if *programsLong {
+			if suite.Soaking() {
 				long, patience = "1", 30*time.Minute
 			}
 			dir := freshDir(t, a)

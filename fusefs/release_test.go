@@ -127,13 +127,10 @@ func TestLockAfterTheLastClose(t *testing.T) {
 		}
 	})
 	t.Run("flock(1)", func(t *testing.T) {
-		program, err := exec.LookPath("flock")
-		if err != nil {
-			t.Skip(err)
-		}
+		suite.Need(t, "flock")
 		for i := range times / 10 {
 			path := filepath.Join([]string{dir, other}[i%2], "program")
-			if out, err := exec.Command(program, "-n", path, "true").CombinedOutput(); err != nil {
+			if out, err := exec.Command("flock", "-n", path, "true").CombinedOutput(); err != nil {
 				t.Fatal(fmt.Errorf("time %d: %w: %s", i, err, out))
 			}
 		}

@@ -42,22 +42,13 @@ func newScene(t *testing.T, other string, options ...string) *scene {
 // cached names to expire.
 func runScenes(t *testing.T, cases map[string]func(*scene), options ...string) {
 	suite.Long(t)
-	needResend(t)
+	suite.Need(t, "Linux 6.9")
 	other, _ := mountCluster(t)
 	var all sync.WaitGroup
 	for name, run := range cases {
 		all.Go(func() { t.Run(name, func(t *testing.T) { run(newScene(t, other, options...)) }) })
 	}
 	all.Wait()
-}
-
-func needResend(t *testing.T) {
-	var name unix.Utsname
-	var major, minor int
-	must(t, unix.Uname(&name))
-	if fmt.Sscanf(unix.ByteSliceToString(name.Release[:]), "%d.%d", &major, &minor); major < 6 || major == 6 && minor < 9 {
-		t.Skip("these tests need Linux 6.9")
-	}
 }
 
 func (s *scene) must(err error) {
@@ -412,12 +403,22 @@ func TestKernelThatCannotResend(t *testing.T) {
 	}, "no_resend")
 }
 
-// TestRestartsUnderLoad is a short form of what `make posix` runs with -restart-every.
+func TestPosixUnderRestarts(t *testing.T)        { underRestarts(t, TestPosix) }
+func TestExerciseUnderRestarts(t *testing.T)     { underRestarts(t, TestExercise) }
+func TestDifferentialUnderRestarts(t *testing.T) { underRestarts(t, TestDifferential) }
+
+func underRestarts(t *testing.T, test func(*testing.T)) {
+	suite.Soak(t)
+	suite.Need(t, "Linux 6.9")
+	restartMounts(t, 2*time.Second)
+	test(t)
+}
+
+// TestRestartsUnderLoad is a short form of the tests above.
 func TestRestartsUnderLoad(t *testing.T) {
 	suite.Long(t)
-	needResend(t)
-	defer func(was time.Duration) { *restartEvery = was }(*restartEvery)
-	*restartEvery = 500 * time.Millisecond
+	suite.Need(t, "Linux 6.9")
+	restartMounts(t, 500*time.Millisecond)
 	d := newDifferential(t)
 	must(t, os.Mkdir(d.mounts[0]+"/exercise", 0o755))
 	e := newExerciser(t, 200_000, d.mounts[0]+"/exercise/f", d.mounts[1]+"/exercise/f")

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -26,8 +25,6 @@ import (
 	"dfs/testcluster"
 )
 
-var codedSoakFor = flag.Duration("coded-soak", 0, "how long TestCodedSoak runs; it needs -soak-dfs")
-
 const (
 	soakServers = 7
 	// decodeEvery is the longest time per decode, on average, with which a run proves enough.
@@ -38,6 +35,8 @@ const (
 
 // codedSoak is a cluster of real processes whose files are coded as soon as they are closed.
 type codedSoak struct {
+	program string
+	rng     *rand.Rand
 	t       *testing.T
 	p       *testcluster.Processes
 	c       *client.Client
@@ -51,13 +50,11 @@ type codedSoak struct {
 // until those are coded, and open them again. Meanwhile snapshots come and go, and chunkservers are
 // killed. No call may fail, and no byte may differ.
 func TestCodedSoak(t *testing.T) {
-	suite.Long(t)
-	if *codedSoakFor == 0 {
-		t.Skip("make soak-coded runs it")
-	}
+	suite.Soak(t)
+	const length = 10 * time.Minute
 	s := startCodedSoak(t)
 	var stop context.CancelFunc
-	s.running, stop = context.WithTimeout(t.Context(), *codedSoakFor)
+	s.running, stop = context.WithTimeout(t.Context(), length)
 	defer stop()
 	var wg sync.WaitGroup
 	run := func(name string, part func(t *testing.T, name string)) {
@@ -78,7 +75,7 @@ func TestCodedSoak(t *testing.T) {
 	}
 	wg.Wait()
 	t.Log(s)
-	if want := int64(*codedSoakFor / decodeEvery); s.decodes.Load() < want && !t.Failed() {
+	if want := int64(length / decodeEvery); s.decodes.Load() < want && !t.Failed() {
 		t.Errorf("%d chunks were decoded, want at least %d", s.decodes.Load(), want)
 	}
 	s.dfs("admin", "fsck", "/")
@@ -90,14 +87,14 @@ func (s *codedSoak) String() string {
 }
 
 func startCodedSoak(t *testing.T) *codedSoak {
-	needFuse(t)
-	dir := t.TempDir()
+	suite.Need(t, suite.FUSE, "sqlite3")
+	dir, program := t.TempDir(), suite.Program(t)
 	t.Setenv("XDG_CONFIG_HOME", filepath.Join(dir, "config")) // has the cluster's login
-	p, err := testcluster.StartProcesses(t.Context(), *soakDFS, dir, soakServers, "--masters", "3", "--encrypted", "--no-gateway")
+	p, err := testcluster.StartProcesses(t.Context(), program, dir, soakServers, "--masters", "3", "--encrypted", "--no-gateway")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &codedSoak{t: t, p: p}
+	s := &codedSoak{t: t, p: p, program: program, rng: suite.Rand(t)}
 	t.Cleanup(func() {
 		if err := p.Close(); err != nil {
 			t.Error(err)
@@ -123,7 +120,7 @@ func startCodedSoak(t *testing.T) *codedSoak {
 
 func (s *codedSoak) dfs(args ...string) {
 	s.t.Helper()
-	if out, err := exec.Command(*soakDFS, args...).CombinedOutput(); err != nil {
+	if out, err := exec.Command(s.program, args...).CombinedOutput(); err != nil {
 		s.t.Fatalf("dfs %s: %v: %s", strings.Join(args, " "), err, out)
 	}
 }
@@ -140,12 +137,12 @@ func (s *codedSoak) pause(d time.Duration) bool {
 // killServers kills one chunkserver for a few seconds, and every third time two.
 func (s *codedSoak) killServers(t *testing.T, _ string) {
 	for turn := 1; s.pause(8 * time.Second); turn++ {
-		victims := rand.Perm(soakServers)[:1+min(1, turn%3/2)]
+		victims := s.rng.Perm(soakServers)[:1+min(1, turn%3/2)]
 		for _, i := range victims {
 			mustSucceed(t, s.p.KillChunkserver(t.Context(), i))
 			s.kills.Add(1)
 		}
-		s.pause(time.Second + rand.N(5*time.Second))
+		s.pause(time.Second + time.Duration(s.rng.Int64N(int64(5*time.Second))))
 		for _, i := range victims {
 			mustSucceed(t, s.p.StartChunkserver(t.Context(), i))
 		}
@@ -190,7 +187,7 @@ func (f *soakedFile) cycle(change func() []byte) {
 	}
 	for want := change(); f.running.Err() == nil; f.rounds.Add(1) {
 		const beforeCoding, afterCoding = 0, 1
-		when := rand.IntN(6)
+		when := f.rng.IntN(6)
 		takeAt := func(moment int) {
 			if when == moment {
 				_, err := f.c.CreateSnapshot(f.t.Context(), dir, snapshot)
@@ -255,7 +252,7 @@ func (f *soakedFile) awaitCoding() {
 	}
 	for began := time.Now(); !coded && f.pause(250*time.Millisecond); id, coded = f.chunk() {
 		if time.Since(began) > codingWait {
-			status, _ := exec.Command(*soakDFS, "policy", "status", f.name).CombinedOutput() // it is only logged
+			status, _ := exec.Command(f.program, "policy", "status", f.name).CombinedOutput() // it is only logged
 			f.t.Logf("%s is not coded after %v:\n%s", f.name, codingWait, status)
 			f.uncoded.Add(1)
 			break
@@ -330,17 +327,17 @@ func (s *codedSoak) useSQLite(t *testing.T, dir string) {
 	}
 	const rows = 1500
 	text := func() string { // about 1 KiB, and different for each row
-		return fmt.Sprintf("replace(hex(zeroblob(%d)), '00', hex(sha3(id || '-%d')))", 12+rand.IntN(8), rand.Uint32())
+		return fmt.Sprintf("replace(hex(zeroblob(%d)), '00', hex(sha3(id || '-%d')))", 12+f.rng.IntN(8), f.rng.Uint32())
 	}
 	f.cycle(func() []byte {
 		statements := fmt.Sprintf(`BEGIN; CREATE TABLE IF NOT EXISTS t(id INTEGER PRIMARY KEY, s);
 			DELETE FROM t WHERE id %% 50 = %d; UPDATE t SET s = %s WHERE id %% 40 = %d;
 			INSERT OR IGNORE INTO t SELECT id, %s FROM (SELECT value AS id FROM generate_series(1, %d)); COMMIT;`,
-			rand.IntN(50), text(), rand.IntN(40), text(), rows)
-		if rand.IntN(5) == 0 {
+			f.rng.IntN(50), text(), f.rng.IntN(40), text(), rows)
+		if f.rng.IntN(5) == 0 {
 			statements += "VACUUM;"
 		}
-		writer := rand.IntN(len(f.paths))
+		writer := f.rng.IntN(len(f.paths))
 		sqlite(local, statements)
 		sqlite(f.paths[writer], statements)
 		if got := sqlite(f.paths[1-writer], "PRAGMA integrity_check; SELECT count(*) FROM t"); got != fmt.Sprintf("ok\n%d\n", rows) {

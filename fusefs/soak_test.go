@@ -2,7 +2,6 @@ package fusefs_test
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -17,11 +16,6 @@ import (
 	"dfs/testcluster"
 )
 
-var (
-	soakFor = flag.Duration("soak", 0, "how long to soak; 0: a few kills, to see that it works")
-	soakDFS = flag.String("soak-dfs", "", "the dfs binary whose processes are soaked; empty: the parts that this test plays")
-)
-
 // soaked is a cluster whose chunkservers can be killed, with two mounts.
 type soaked struct {
 	mounts []string
@@ -29,18 +23,18 @@ type soaked struct {
 	start  func(i int) error
 }
 
-// soakTarget starts real processes of the binary given, or else the parts of the other tests.
+// soakTarget starts real processes in the soak tier, and otherwise the parts of the other tests.
 func soakTarget(t *testing.T) *soaked {
-	if *soakDFS == "" {
+	if !suite.Soaking() {
 		m, cluster := ownCluster(t, "30s", nil)
 		one, _ := mountOf(t, m)
 		two, _ := mountOf(t, m)
 		command := func(what string) func(int) error { return func(i int) error { return cluster.command(what, i) } }
 		return &soaked{[]string{one, two}, command("kill"), command("start")}
 	}
-	needFuse(t)
-	ctx := context.Background()
-	p, err := testcluster.StartProcesses(ctx, *soakDFS, t.TempDir(), 4)
+	suite.Need(t, suite.FUSE)
+	ctx, program := context.Background(), suite.Program(t)
+	p, err := testcluster.StartProcesses(ctx, program, t.TempDir(), 4)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,11 +49,11 @@ func soakTarget(t *testing.T) *soaked {
 	}
 	for range 2 {
 		dir := mountPoint(t)
-		if out, err := exec.Command(*soakDFS, "mount", "-d", p.Masters()[0], dir).CombinedOutput(); err != nil {
+		if out, err := exec.Command(program, "mount", "-d", p.Masters()[0], dir).CombinedOutput(); err != nil {
 			t.Fatalf("mount: %v %s", err, out)
 		}
 		t.Cleanup(func() {
-			if out, err := exec.Command(*soakDFS, "umount", dir).CombinedOutput(); err != nil {
+			if out, err := exec.Command(program, "umount", dir).CombinedOutput(); err != nil {
 				t.Errorf("umount: %v %s", err, out)
 			}
 		})
@@ -100,7 +94,7 @@ func TestSoak(t *testing.T) {
 	const files = 4
 	s := soakTarget(t)
 	begin := time.Now()
-	least, duration := 2, *soakFor // kills
+	least, duration := 2, suite.Effort(0, 10*time.Minute) // kills
 	var kills atomic.Int32
 	var broken atomic.Bool // chunkservers cannot be killed or started any more: there is nothing to soak
 	over := func() bool { return broken.Load() || int(kills.Load()) >= least && time.Since(begin) >= duration }
@@ -135,7 +129,7 @@ func TestSoak(t *testing.T) {
 				e.step(e.rng.IntN(2))
 				took := time.Since(at)
 				ops.Add(1)
-				if took > hang && *soakFor > 0 {
+				if took > hang && suite.Soaking() {
 					e.fail("an operation took %v", took)
 				}
 				for old := longest.Load(); int64(took) > old && !longest.CompareAndSwap(old, int64(took)); old = longest.Load() {
@@ -161,7 +155,7 @@ func TestSoak(t *testing.T) {
 	if err := <-killer; err != nil {
 		t.Error(err)
 	}
-	if *soakFor > 0 { // a short run does not warm the caches
+	if suite.Soaking() { // a short run does not warm the caches
 		checkGrowth(t, s.mounts, warm)
 	}
 	t.Logf("%d operations and %d kills in %v; the longest operation took %v", ops.Load(), kills.Load(),

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"maps"
@@ -16,13 +15,10 @@ import (
 	"strings"
 	"testing"
 
-	"dfs/internal/race"
 	"dfs/internal/suite"
 
 	"golang.org/x/sys/unix"
 )
-
-var stressOps = flag.Int("stress-ops", 0, "operations per worker of the directory stress; 0: 100, with the race detector 30")
 
 // In the directory stress test, processes create, rename, link and unlink in shared directories
 // through two mounts. Each worker touches only what it has created, so its model predicts the
@@ -232,12 +228,7 @@ func (w *stressWorker) release() error {
 
 func TestDirectoryStress(t *testing.T) {
 	suite.Long(t)
-	if *stressOps == 0 {
-		*stressOps = 100
-		if race.Enabled {
-			*stressOps = 30
-		}
-	}
+	ops, seed := randomSteps(100, 1000), suite.Seed(t)
 	one, _ := mountCluster(t)
 	two, _ := mountCluster(t)
 	dir := freshDir(t, one)
@@ -252,11 +243,9 @@ func TestDirectoryStress(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
 	workers := make([]*part, stressWorkers)
 	for i := range workers {
-		w, err := start(roleStress, dirs[i%2], fmt.Sprint(i), fmt.Sprint(*stressOps), fmt.Sprint(seed))
+		w, err := start(roleStress, dirs[i%2], fmt.Sprint(i), fmt.Sprint(ops), fmt.Sprint(seed))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -42,7 +42,7 @@ func TestEachData(t *testing.T) {
 	l := startLocal(t, 1, nil)
 	ctx := l.ctx
 	const blocks = 5 * dfs.MinChunkSize / dfs.BlockSize
-	for seed := range uint64(12) {
+	for seed := range suite.SeedRange(t, 12) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		content, written := make([]byte, blocks*dfs.BlockSize), make([]bool, blocks)
 		check(t, l.c.RemoveAll(ctx, "/f"))

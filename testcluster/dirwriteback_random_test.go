@@ -28,7 +28,7 @@ type modelNode struct {
 // result must match the model of all completed operations.
 func TestNamesAgainstAModel(t *testing.T) {
 	suite.Long(t)
-	for seed := range uint64(2) {
+	for seed := range suite.SeedRange(t, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withHome(t, 10*time.Second, func(w *homeCluster) { runModel(w, rand.New(rand.NewPCG(seed, 5))) })
 		})

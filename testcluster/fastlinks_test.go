@@ -13,7 +13,6 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
-	"dfs/internal/race"
 	"dfs/internal/suite"
 )
 
@@ -118,9 +117,7 @@ var errEnough = errors.New("the test has read enough")
 // TestFastLink: in its steady state, one reader fills a link of 10 Gb/s with round trips of 20 ms.
 func TestFastLink(t *testing.T) {
 	suite.Long(t)
-	if race.Enabled {
-		t.Skip("it moves too much data for the race detector")
-	}
+	suite.NoRace(t) // it moves too much data
 	const warm, size = 128 * dfs.MiB, 384 * dfs.MiB
 	for _, reader := range []struct {
 		name   string
@@ -233,9 +230,7 @@ func TestSeekingReader(t *testing.T) {
 // killed or frozen while it owes a part of a wide window.
 func TestChunkserverFailsUnderWideWindow(t *testing.T) {
 	suite.Long(t)
-	if race.Enabled {
-		t.Skip("it moves too much data for the race detector")
-	}
+	suite.NoRace(t) // it moves too much data
 	for name, fail := range map[string]func(*Cluster, context.Context, int) error{
 		"killed": (*Cluster).KillChunkserver, "frozen": (*Cluster).PauseChunkserver,
 	} {

@@ -12,7 +12,6 @@ import (
 	"dfs/client"
 	"dfs/client/chunkio"
 	"dfs/internal/dfs"
-	"dfs/internal/race"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/internal/vfs/vfstest"
@@ -62,9 +61,7 @@ func createLarge(ctx context.Context, t *testing.T, c *client.Client, path strin
 func skipLargeWrites(t *testing.T) {
 	t.Helper()
 	suite.Long(t)
-	if race.Enabled {
-		t.Skip("it moves too much data for the race detector")
-	}
+	suite.NoRace(t) // it moves too much data
 }
 
 // TestFastLinkWrite: in its steady state, which includes new chunks, one writer fills a link of 10

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"sync"
 	"testing"
@@ -49,6 +48,7 @@ func (h *held) check(t *testing.T) {
 // stallScenario injects a fault into each replica's chunkserver in turn, while programs write the
 // file, read their own writes, and read older data.
 func stallScenario(ctx context.Context, t *testing.T, cl *Cluster, size int, writer, reader time.Duration, strike, undo func(i int)) {
+	rng := suite.Rand(t)
 	c := cl.dial(ctx, t)
 	for victim := range positions() {
 		time.Sleep(5 * time.Second) // all servers are back
@@ -71,7 +71,7 @@ func stallScenario(ctx context.Context, t *testing.T, cl *Cluster, size int, wri
 			}
 			check(t, c.Remove(ctx, old))
 		}
-		time.Sleep(2*time.Second + rand.N(500*time.Millisecond)) // all replicas know what is committed
+		time.Sleep(2*time.Second + time.Duration(rng.IntN(500))*time.Millisecond) // all replicas know what is committed
 
 		where := fmt.Sprintf("%s, %s", positions()[victim], formatSize(size))
 		writing := held{what: "a writer, " + where, limit: writer}

@@ -2,7 +2,6 @@ package testcluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -24,11 +23,9 @@ import (
 // can be stopped. It does not start on a completely full disk.
 func TestMasterOnAFullDisk(t *testing.T) {
 	suite.Long(t)
+	suite.Need(t, suite.Namespaces)
 	disk := t.TempDir()
 	err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size=1200m")
-	if errors.Is(err, unix.EPERM) {
-		t.Skip("a small disk is mounted, which needs root")
-	}
 	check(t, err)
 	defer func() { check(t, unix.Unmount(disk, unix.MNT_DETACH)) }()
 	other := filepath.Join(disk, "other")

@@ -31,6 +31,7 @@ type local struct {
 	cl   *Cluster
 	c    *client.Client
 	data []byte
+	rng  *rand.Rand
 }
 
 const localPath = "/file"
@@ -58,7 +59,7 @@ func startLocal(t *testing.T, size int, change func(*Config)) *local {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { cl.Close() })
-	l := &local{t: t, ctx: ctx, cl: cl, data: make([]byte, size)}
+	l := &local{t: t, rng: rand.New(rand.NewPCG(1, 0)), ctx: ctx, cl: cl, data: make([]byte, size)}
 	l.dial()
 	r := rand.NewChaCha8([32]byte{1})
 	r.Read(l.data)
@@ -107,8 +108,8 @@ func (l *local) mustRead() {
 		l.t.Fatalf("the stream gives %d bytes, %v, and not what was written", out.Len(), err)
 	}
 	for range 20 {
-		off := rand.IntN(len(l.data))
-		part := got[:1+rand.IntN(len(l.data)-off)]
+		off := l.rng.IntN(len(l.data))
+		part := got[:1+l.rng.IntN(len(l.data)-off)]
 		if n, err := f.ReadAt(part, int64(off)); err != nil || !bytes.Equal(part[:n], l.data[off:off+n]) {
 			l.t.Fatalf("ReadAt of %d at %d gives %d bytes, %v, and not what was written", len(part), off, n, err)
 		}
@@ -123,7 +124,7 @@ func (l *local) write(off, n int) {
 		l.t.Fatal(err)
 	}
 	for i := range n {
-		l.data[off+i] = byte(rand.Uint32())
+		l.data[off+i] = byte(l.rng.Uint32())
 	}
 	if _, err := f.WriteAt(l.data[off:off+n], int64(off)); err != nil {
 		l.t.Fatal(err)
@@ -189,8 +190,8 @@ func TestLocalReads(t *testing.T) {
 	}
 	// Overwrites that cut pieces, holes, and what is in no log.
 	for range 30 {
-		off := rand.IntN(len(l.data) - 70_000)
-		l.write(off, 1+rand.IntN(70_000))
+		off := l.rng.IntN(len(l.data) - 70_000)
+		l.write(off, 1+l.rng.IntN(70_000))
 	}
 	if err := l.c.Truncate(l.ctx, localPath, 5*dfs.MiB+1); err != nil {
 		t.Fatal(err)

@@ -12,7 +12,6 @@ import (
 	"os"
 	"runtime"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -501,18 +500,7 @@ type section struct {
 // in that order, each at most once.
 func TestLockSimulation(t *testing.T) {
 	suite.Long(t)
-	first, n := uint64(1), 2
-	if s := os.Getenv("DFS_SIM_SEEDS"); s != "" {
-		v, err := strconv.Atoi(s)
-		check(t, err)
-		n = v
-	}
-	if s := os.Getenv("DFS_SIM_SEED"); s != "" {
-		v, err := strconv.ParseUint(s, 10, 64)
-		check(t, err)
-		first, n = v, 1
-	}
-	for seed := first; seed < first+uint64(n); seed++ {
+	for _, seed := range suite.Seeds(t, 1, 2) {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			cfg := Config{Chunkservers: 4, MasterCount: 1 + 2*int(seed%2), Client: func(c *client.Config) {
 				c.OpTimeout, c.CacheNames = 10*time.Minute, c.Name == "client-0" || c.Name == "client-1" // two are like mounts

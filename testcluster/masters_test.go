@@ -139,7 +139,7 @@ func TestClusterGrows(t *testing.T) {
 		}
 		return pattern(int(1+i*777%9000), uint64(i))
 	}
-	for seed := range uint64(2) {
+	for seed := range suite.SeedRange(t, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			cfg := Config{Chunkservers: 3, MasterCount: 3, firstMasterOnly: true, Client: func(c *client.Config) { c.CacheNames = true }}
 			cfg.Faults = func(_ context.Context, _, method string) rpc.Fault {

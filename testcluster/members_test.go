@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
@@ -163,10 +162,7 @@ func TestMountActsForUsers(t *testing.T) {
 func TestNumbersOpenNothing(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.Mkdir(t.Context(), "/closed", 0o700))
-	big := make([]byte, 100_000)
-	for i := range big {
-		big[i] = byte(rand.Uint32())
-	}
+	big := pattern(100_000, 1)
 	g.must(g.root.WriteFile(t.Context(), "/closed/small", []byte("everybody could read it"), 0o666))
 	g.must(g.root.WriteFile(t.Context(), "/closed/big", big, 0o666))
 	inode := func(path string) uint64 {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -17,11 +16,6 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
-)
-
-var (
-	oldBytesOps  = flag.Int64("old-bytes-ops", 0, "operations of TestNoOldBytes; 0: 10,000")
-	oldBytesSeed = flag.Uint64("old-bytes-seed", 0, "its seed; 0: draw one")
 )
 
 const (
@@ -269,14 +263,7 @@ func (w *changing) advance() {
 // before the read.
 func TestNoOldBytes(t *testing.T) {
 	suite.Long(t)
-	seed, ops := *oldBytesSeed, *oldBytesOps
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
-	if ops == 0 {
-		ops = 10_000
-	}
-	t.Logf("-old-bytes-seed=%d", seed)
+	seed, ops := suite.Seed(t), suite.Effort[int64](10_000, 100_000)
 	l := startLocal(t, 1, func(c *Config) {
 		c.Client = func(c *client.Config) { c.CacheNames = true }
 	})

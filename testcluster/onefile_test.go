@@ -10,6 +10,7 @@ import (
 	"dfs/client"
 	"dfs/fusefs"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // oneFile applies random sequential operations to one file, through changing descriptors on two
@@ -183,10 +184,9 @@ func (o *oneFile) trouble() {
 }
 
 // A file's length and bytes are always right, whatever is done through however many descriptors.
-// -count tries more seeds, as make sim does.
 func TestHandlesOfOneFile(t *testing.T) {
-	for _, troubled := range []bool{false, true} {
-		seed := rand.Uint64()
+	for seed := range suite.SeedRange(t, suite.Effort(2, 100)) {
+		troubled := seed%2 == 1
 		t.Run(fmt.Sprintf("seed %d, servers die %v", seed, troubled), func(t *testing.T) {
 			withCaches(t, func(w *cached) {
 				o := &oneFile{cached: w, rng: rand.New(rand.NewPCG(seed, 0)), troubled: troubled, down: -1}

@@ -52,7 +52,7 @@ func snapshotOfD(ctx context.Context, t *testing.T, admin *client.Client, name s
 
 func TestSnapshotsEqualTheModel(t *testing.T) {
 	suite.Long(t)
-	for seed := range uint64(2) {
+	for seed := range suite.SeedRange(t, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			withSnapshots(t, Config{Certificates: seed == 1}, func(ctx context.Context, t *testing.T, cl *Cluster, c, admin *client.Client) {
 				m := snapshotModel{c: c, admin: admin, rng: rand.New(rand.NewPCG(seed, 43)), note: t.Logf}

@@ -243,7 +243,7 @@ func TestUpdateIsSerializable(t *testing.T) {
 		root := cl.dial(ctx, t)
 		user := cl.dial(ctx, t).As(client.Caller{UID: 7, GID: 7})
 		check(t, errors.Join(root.Mkdir(ctx, "/t", 0o755), root.WriteFile(ctx, "/out", nil, 0o666), root.Chmod(ctx, "/out", 0o666)))
-		for seed := range uint64(suite.Scale(t, 50, 400)) {
+		for seed := range suite.SeedRange(t, suite.Scale(t, 50, 400)) {
 			rng := rand.New(rand.NewPCG(seed, 0))
 			reads := make([]txRead, 1+rng.IntN(3))
 			for i := range reads {

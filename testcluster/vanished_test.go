@@ -19,7 +19,7 @@ import (
 // earlier than the last close. That state persists even if the client returns.
 func TestVanishedAtAnyMoment(t *testing.T) {
 	suite.Long(t)
-	for seed := range uint64(30) {
+	for seed := range suite.SeedRange(t, 30) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withHome(t, time.Minute, func(w *homeCluster) {
 				h := &history{homeCluster: w, rng: rand.New(rand.NewPCG(seed, 1))}

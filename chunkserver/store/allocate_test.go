@@ -2,12 +2,11 @@ package store
 
 import (
 	"bytes"
-	"errors"
-	"os"
 	"sync/atomic"
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -33,21 +32,9 @@ func (d *sizedDisk) ahead(t *testing.T) int64 {
 	return (vfs.Allocated(info) - info.Size() + dfs.MiB/2) / dfs.MiB
 }
 
-// skipWithoutAllocate skips a test unless the temporary directory shows exactly what is allocated.
-func skipWithoutAllocate(t *testing.T) {
-	t.Helper()
-	d := osDisk(t)
-	f, err := d.OpenFile("probe", os.O_RDWR|os.O_CREATE, 0o600)
-	must(t, err)
-	err = errors.Join(vfs.Allocate(f, 0, dfs.MiB), f.Close())
-	if info, statErr := d.Stat("probe"); err != nil || statErr != nil || vfs.Allocated(info) != dfs.MiB {
-		t.Skip("the file system does not allocate ahead")
-	}
-}
-
 // TestAllocateAhead: a streamed log gets blocks ahead of its end, and gives back the unused ones.
 func TestAllocateAhead(t *testing.T) {
-	skipWithoutAllocate(t)
+	suite.Need(t, suite.Ext4) // it shows exactly what is allocated
 	data := fill(1, dfs.MiB)
 	for name, end := range map[string]func(*testing.T, *sizedDisk, *Store) *Store{
 		"idle": func(_ *testing.T, _ *sizedDisk, s *Store) *Store {

@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
 )
@@ -277,7 +278,7 @@ func TestNewerFormatIsRefused(t *testing.T) {
 // continue.
 func TestRepair(t *testing.T) {
 	asked := 0
-	for seed := range uint64(50) {
+	for seed := range suite.SeedRange(t, 50) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		fsys := formatted(t, vfstest.NewMem())
 		s := openStore(t, fsys, testOptions())

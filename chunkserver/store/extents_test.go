@@ -6,13 +6,14 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // TestExtentMap compares the map with an array that has, for each unit of the chunk, which
 // insertion covers it.
 func TestExtentMap(t *testing.T) {
 	const unit, units = 1000, 3500 // three and a half spans
-	for seed := range uint64(20) {
+	for seed := range suite.SeedRange(t, 20) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		var m extentMap
 		model := make([]int64, units) // pos of the extent, 0: none

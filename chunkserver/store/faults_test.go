@@ -542,7 +542,7 @@ func failOne(t *testing.T, i int, name string, fault vfstest.Fault) {
 	s := reopen(killed, label)
 	w.checkKilled(s, label+", killed")
 	s.Kill()
-	for seed := range uint64(2) {
+	for seed := range suite.SeedRange(t, 2) {
 		label := fmt.Sprintf("%s, power loss %d", label, seed)
 		after := killed.Crash(rand.New(rand.NewPCG(seed, uint64(i))))
 		s := reopen(after, label)
@@ -693,7 +693,7 @@ func TestFailedDiskStaysFailed(t *testing.T) {
 // and never passed off as a torn tail, as soon as anything written later survived.
 func TestLyingSync(t *testing.T) {
 	noticed := 0
-	for seed := range uint64(60) {
+	for seed := range suite.SeedRange(t, 60) {
 		fsys := formattedDisk(t)
 		in := vfstest.NewInject(fsys)
 		s := openStore(t, in, testOptions())

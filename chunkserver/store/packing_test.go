@@ -143,7 +143,7 @@ func TestPackIdle(t *testing.T) {
 // process is killed, and the power fails.
 func TestPackedAtRandom(t *testing.T) {
 	suite.Long(t)
-	for seed := range uint64(300) {
+	for seed := range suite.SeedRange(t, 300) {
 		fsys := formattedDisk(t)
 		w, _ := newWorkload(t, fsys)
 		rng := rand.New(rand.NewPCG(seed, 3))

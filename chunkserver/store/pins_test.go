@@ -175,7 +175,7 @@ func (h *history) check(asOf dfs.Index) {
 // restarts and power failures.
 func TestSnapshotsNeverChange(t *testing.T) {
 	lost := 0
-	for seed := range uint64(suite.Scale(t, 4, 16)) {
+	for seed := range suite.SeedRange(t, suite.Scale(t, 4, 16)) {
 		h := newHistory(t, seed)
 		for range 100 {
 			h.step()

@@ -143,7 +143,7 @@ func TestNoSpaceForPrealloc(t *testing.T) {
 func TestCrashInPrealloc(t *testing.T) {
 	suite.Long(t)
 	blank, torn := 0, 0
-	for seed := range uint64(200) {
+	for seed := range suite.SeedRange(t, 200) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		fsys := formattedDisk(t)
 		m, synced := newModel(), dfs.Seq(0)

@@ -20,7 +20,7 @@ import (
 // fails, it is killed, or the power fails. Some find the disk full for a moment.
 func TestRestarts(t *testing.T) {
 	suite.Long(t)
-	for seed := range uint64(100) {
+	for seed := range suite.SeedRange(t, 100) {
 		fsys := formattedDisk(t)
 		w, _ := newWorkload(t, fsys)
 		l := &restarts{workload: w, rng: rand.New(rand.NewPCG(seed, 77)), collected: map[dfs.ChunkID]bool{}}

@@ -24,7 +24,7 @@ func storedWith(t *testing.T, r *Replica, pins []dfs.Index) int64 {
 // TestRetainedIsWhatAReleaseFrees compares Retained with real compactions of random histories.
 func TestRetainedIsWhatAReleaseFrees(t *testing.T) {
 	var alone, total int64
-	for seed := range uint64(suite.Scale(t, 3, 10)) {
+	for seed := range suite.SeedRange(t, suite.Scale(t, 3, 10)) {
 		h := newHistory(t, seed)
 		for range 80 {
 			h.step()

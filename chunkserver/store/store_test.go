@@ -15,6 +15,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
 )
@@ -521,7 +522,7 @@ func TestConcurrentReplicas(t *testing.T) {
 
 // TestModel drives one replica with random operations and compares it with a plain array.
 func TestModel(t *testing.T) {
-	for seed := range uint64(12) {
+	for seed := range suite.SeedRange(t, 12) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		fsys := formatted(t, vfstest.NewMem())
 		opts := testOptions()

@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // Whatever the host's clock shows and however slow replies are, the clock is as accurate as the
 // fastest reply allows, and never goes back.
 func TestClock(t *testing.T) {
 	const slowest = 200 * time.Millisecond
-	for seed := range uint64(200) {
+	for seed := range suite.SeedRange(t, 200) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		upTo := func(d time.Duration) time.Duration { return time.Duration(rnd.Int64N(int64(d))) }
 		truth, ahead := time.Unix(1e9, 0), upTo(10*time.Hour)-5*time.Hour

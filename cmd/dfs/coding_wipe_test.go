@@ -3,7 +3,6 @@ package main
 import (
 	"crypto/sha256"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -15,9 +14,8 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
-
-var wipeMiB = flag.Int64("wipe-mib", 12, "how many MiB TestCodedDataSurvivesWipes stores")
 
 // wipeCluster is three masters and seven chunkservers with TLS, and the files in /coded.
 type wipeCluster struct {
@@ -38,7 +36,7 @@ func TestCodedDataSurvivesWipes(t *testing.T) {
 	logStep := func(step string) { t.Logf("%4.0f s: %s", time.Since(began).Seconds(), step) }
 
 	w.ok("mkdir", "/coded")
-	total := *wipeMiB * dfs.MiB
+	total := wipeMiB() * dfs.MiB
 	// The odd lengths leave a last chunk that ends within a block, and is long enough to be coded.
 	for i, n := range []int64{total/2 + dfs.MiB + 1, total/4 + dfs.MiB + 4095, total / 4} {
 		c.put(fmt.Sprint("/coded/", i), n)
@@ -95,7 +93,7 @@ func (c *wipeCluster) compare() {
 func (c *wipeCluster) awaitWholeStripes() {
 	c.t.Helper()
 	const fragments = 6
-	for best, progressAt := -1, time.Now(); ; holdFault(250*time.Millisecond + time.Duration(*wipeMiB)*time.Millisecond) {
+	for best, progressAt := -1, time.Now(); ; holdFault(250*time.Millisecond + time.Duration(wipeMiB())*time.Millisecond) {
 		var chunks, whole, logs int
 		for line := range strings.Lines(c.ok("fileinfo", "--json", "/coded/*")) {
 			var file struct {
@@ -134,3 +132,6 @@ func (c *wipeCluster) decode(text string, into any) {
 		c.t.Fatalf("%v: %s", err, text)
 	}
 }
+
+// wipeMiB is how much the test stores.
+func wipeMiB() int64 { return suite.Effort[int64](12, 2048) }

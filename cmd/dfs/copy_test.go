@@ -336,9 +336,7 @@ func TestClusterFails(t *testing.T) {
 }
 
 func TestGetIntoFullDisk(t *testing.T) {
-	if _, err := os.Stat("/dev/full"); err != nil {
-		t.Skip("no /dev/full")
-	}
+	suite.Need(t, "/dev/full")
 	r := newRig(t)
 	r.place("/big", bytesOf(2*transfer.BufferSize), recordedAt)
 	code, _, errOut := r.run("get", "/big", "/dev/full")
@@ -356,7 +354,7 @@ func TestGetMeetsFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: transfer.BufferSize + 1, Max: was.Max}); err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	path := filepath.Join(r.dir, "big")
 	code, _, errOut := r.run("get", "/big", path)

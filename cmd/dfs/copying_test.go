@@ -124,7 +124,7 @@ func TestPutOfBusyLog(t *testing.T) {
 func TestPutOfFileWithoutLength(t *testing.T) {
 	want, err := os.ReadFile("/proc/version")
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	r := newRig(t)
 	r.ok("put", "/proc/version", "/version")
@@ -270,7 +270,7 @@ func TestHolesThereAndBack(t *testing.T) {
 		err = f.Truncate(length)
 	}
 	if err != nil {
-		t.Skipf("the file system has no such files: %v", err)
+		t.Fatal(err)
 	}
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
@@ -328,9 +328,7 @@ func (r *rig) masters() []string {
 
 // TestLinksKeepAttributes stores links as links and fetches them, with owner and times.
 func TestLinksKeepAttributes(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root gives files away")
-	}
+	suite.Need(t, suite.Root)
 	r, _ := newClusterRig(t)
 	r.local("tree/f", "f")
 	link := filepath.Join(r.dir, "tree/link")
@@ -468,9 +466,10 @@ type terminal struct {
 
 func newTerminal(t *testing.T) *terminal {
 	t.Helper()
+	suite.Need(t, "/dev/ptmx")
 	ours, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	if err := unix.IoctlSetPointerInt(int(ours.Fd()), unix.TIOCSPTLCK, 0); err != nil {
 		t.Fatal(err)
@@ -481,7 +480,7 @@ func newTerminal(t *testing.T) *terminal {
 	}
 	theirs, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|syscall.O_NOCTTY, 0)
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	if err := unix.IoctlSetWinsize(int(theirs.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: 120}); err != nil {
 		t.Fatal(err)

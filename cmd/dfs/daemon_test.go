@@ -18,6 +18,7 @@ import (
 	"dfs/cmd/dfs/internal/daemon"
 	"dfs/cmd/dfs/internal/setup"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // unclosableServer is a server whose Close fails, and which may also fail while it runs.
@@ -100,9 +101,7 @@ func TestMasterRefusesEmptyDataDir(t *testing.T) {
 // TestMountPointOfRoot: a daemon's own user cannot read a mount point that root created with umask
 // 077. The daemon must report that the disk is not mounted.
 func TestMountPointOfRoot(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("it takes root to be somebody else")
-	}
+	suite.Need(t, suite.Root)
 	dir := filepath.Join(openDir(t), "disk")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)

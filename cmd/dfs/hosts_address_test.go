@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"dfs/internal/suite"
 )
 
 // replicasOf returns the chunkservers, by id, that have good replicas of all chunks of a file, as
@@ -102,7 +104,7 @@ func TestNewAddresses(t *testing.T) {
 // TestNames uses host names that resolve to one address for servers and to another for clients.
 // When the machines change addresses, no process needs a restart.
 func TestNames(t *testing.T) {
-	takesMinutes(t)
+	suite.Soak(t)
 	hosts := newHosts(t, 4, ipv4)
 	servers, user := hosts[:3], hosts[3]
 	names := func() {

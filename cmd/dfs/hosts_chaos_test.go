@@ -1,12 +1,9 @@
 package main
 
 import (
-	"cmp"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,12 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
-)
 
-var (
-	chaosFor  = flag.Duration("chaos", 0, "how long TestChaos injects faults")
-	chaosSeed = flag.Uint64("chaos-seed", 0, "picks the faults of TestChaos; 0: at random")
-	freezes   = flag.Int("freezes", 0, "how often TestLeaderFrozen freezes the leader")
+	"dfs/internal/suite"
 )
 
 // holdFault keeps a fault in place. It waits for no event: the duration is part of the fault.
@@ -31,15 +24,10 @@ func holdFault(d time.Duration) { <-time.After(d) }
 // which an administrator takes snapshots. No call may fail, no write may be lost or duplicated, and
 // each snapshot must be consistent and stay as it is.
 func TestChaos(t *testing.T) {
-	if *chaosFor == 0 {
-		t.Skip("make hosts runs it")
-	}
-	if _, err := exec.LookPath("sqlite3"); err != nil {
-		t.Fatal("the test needs sqlite3")
-	}
+	suite.Long(t)
+	suite.Need(t, "sqlite3")
 	t.Parallel()
-	seed := cmp.Or(*chaosSeed, rand.Uint64())
-	t.Logf("-chaos-seed %d", seed)
+	seed, length := suite.Seed(t), suite.Effort(45*time.Second, 5*time.Minute)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	c := newTrio(t, 2)
 	disk := c.newSmallDisk(c.h3)
@@ -62,13 +50,13 @@ func TestChaos(t *testing.T) {
 	defer stopSnapshots()
 
 	faults := 0
-	for began := time.Now(); time.Since(began) < *chaosFor; faults++ {
+	for began := time.Now(); time.Since(began) < length; faults++ {
 		victim := c.machines()[rng.IntN(3)]
 		if rng.IntN(2) == 0 {
 			victim = c.h2.leaderAmong(c.machines()...)
 		}
 		if faults%8 == 1 { // early, so that a short run has one too
-			t.Logf("%s: %s", c.h3.addr, disk.runOutOfInodes(rng, *chaosFor/4))
+			t.Logf("%s: %s", c.h3.addr, disk.runOutOfInodes(rng, length/4))
 		} else {
 			t.Logf("%s: %s", victim.addr, c.inject(victim, rng))
 		}
@@ -152,9 +140,7 @@ func (c *trio) inject(h *host, rng *rand.Rand) string {
 // TestLeaderFrozen freezes the leader for longer than an election takes, while it has commands
 // queued. A resumed leader used to store them under its successor's term.
 func TestLeaderFrozen(t *testing.T) {
-	if *freezes == 0 {
-		t.Skip("make hosts runs it")
-	}
+	suite.Long(t)
 	t.Parallel()
 	c := newTrio(t, 0)
 	var stop atomic.Bool
@@ -177,7 +163,8 @@ func TestLeaderFrozen(t *testing.T) {
 	}
 	end := sync.OnceFunc(func() { stop.Store(true); wg.Wait() })
 	defer end()
-	for range *freezes {
+	freezes := suite.Effort(10, 100)
+	for range freezes {
 		c.h2.awaitMasters(c.machines()...)
 		leader := c.h2.leaderAmong(c.machines()...).server("master").cmd.Process
 		if err := leader.Signal(syscall.SIGSTOP); err != nil {
@@ -189,6 +176,6 @@ func TestLeaderFrozen(t *testing.T) {
 		}
 	}
 	end()
-	t.Logf("%d freezes under %d changes", *freezes, changes.Load())
+	t.Logf("%d freezes under %d changes", freezes, changes.Load())
 	c.sameState()
 }

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"dfs/internal/suite"
 )
 
 // archives creates a directory with four tar archives. They hold n small files in total, some too
@@ -48,7 +50,7 @@ func archives(t *testing.T, n int) string {
 // TestCablePulled: with one machine unplugged, all stored data stays readable, and the cluster
 // repairs itself when the machine returns.
 func TestCablePulled(t *testing.T) {
-	takesMinutes(t)
+	suite.Soak(t)
 	hosts := newHosts(t, 5, ipv4)
 	first, user := hosts[0], hosts[4]
 	newCluster(t, hosts[:4])
@@ -82,20 +84,18 @@ func TestCablePulled(t *testing.T) {
 // TestHalfSwitchedOff: half of the machines, including the master's, lose power at once, and later
 // the other half. Programs wait, and no acknowledged write is lost.
 func TestHalfSwitchedOff(t *testing.T) {
-	takesMinutes(t)
+	suite.Soak(t)
 	hosts := newHosts(t, 5, ipv4)
 	first, user := hosts[0], hosts[4]
 	newCluster(t, hosts[:4])
 	user.login(first)
 	l := beginWorkload(user.mount())
 	l.awaitProgress()
-	for range *hostsRounds {
-		for _, half := range [][]*host{hosts[:2], hosts[2:4]} {
-			powerOff(half...)
-			time.Sleep(3 * time.Second) // long enough for the others to declare them failed
-			powerOn(half...)
-			l.awaitProgress()
-		}
+	for _, half := range [][]*host{hosts[:2], hosts[2:4]} {
+		powerOff(half...)
+		time.Sleep(3 * time.Second) // long enough for the others to declare them failed
+		powerOn(half...)
+		l.awaitProgress()
 	}
 	l.end()
 	first.healthy()

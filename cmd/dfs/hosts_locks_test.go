@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"dfs/internal/suite"
 )
 
 // actAsLockHolder is the variable that makes the test binary one of lockHolders, by its name.
@@ -117,7 +119,7 @@ func (p lockHolder) start(l *workload) (input io.Closer) {
 // while six programs on two mounts write to files that they have locked. No call may fail, the
 // locks stay, and each record is in its file once.
 func TestLocksInAnOutage(t *testing.T) {
-	takesMinutes(t)
+	suite.Soak(t)
 	t.Parallel()
 	c := newTrio(t, 1)
 	c.spares[0].login(c.h2)

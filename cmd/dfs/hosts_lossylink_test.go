@@ -13,10 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/suite"
 )
 
 // lossyLink replaces a host's cable with a link that delays frames and drops some.
 type lossyLink struct {
+	rng   *rand.Rand
 	delay time.Duration // in each direction
 	loss  float64       // the fraction of frames dropped, in each direction
 	lost  atomic.Int64  // the number of dropped frames
@@ -85,7 +87,7 @@ func (l *lossyLink) carry(from, to *os.File) {
 			if err != nil {
 				return
 			}
-			if rand.Float64() < l.loss {
+			if l.rng.Float64() < l.loss {
 				l.lost.Add(1)
 				continue
 			}
@@ -105,13 +107,11 @@ func (l *lossyLink) carry(from, to *os.File) {
 // TestBadLine: with 20 ms of latency between machines and 1% packet loss, reads and writes work, no
 // server is declared dead, and no replica is dropped.
 func TestBadLine(t *testing.T) {
-	takesMinutes(t)
-	if _, err := os.Stat("/dev/net/tun"); err != nil {
-		t.Skip(err)
-	}
+	suite.Soak(t)
+	suite.Need(t, "/dev/net/tun")
 	hosts := newHosts(t, 5, ipv4)
 	first, user := hosts[0], hosts[4]
-	l := &lossyLink{delay: 10 * time.Millisecond, loss: 0.005}
+	l := &lossyLink{delay: 10 * time.Millisecond, loss: 0.005, rng: suite.Rand(t)}
 	for _, h := range hosts {
 		h.replaceCable(l)
 	}
@@ -129,7 +129,7 @@ func TestBadLine(t *testing.T) {
 		return conn.Close()
 	})
 	work := beginWorkload(user.mount())
-	first.staysHealthy(func() bool { return len(work.all["blocks"].done()) >= 2**hostsRounds })
+	first.staysHealthy(func() bool { return len(work.all["blocks"].done()) >= 2 })
 	work.end()
 	if l.lost.Load() == 0 {
 		t.Error("no packet was lost")

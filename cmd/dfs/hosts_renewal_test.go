@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"dfs/cmd/dfs/internal/setup"
+	"dfs/internal/suite"
 )
 
 // shortCertLife is the certificate lifetime in the binary from buildWithShortCerts.
@@ -22,9 +23,6 @@ const shortCertLife = 24 * time.Second
 // setting, so a build overlay replaces the constants.
 func buildWithShortCerts(t *testing.T) string {
 	t.Helper()
-	if _, err := exec.LookPath("go"); err != nil {
-		t.Skip(err)
-	}
 	dir := t.TempDir()
 	root, err := filepath.Abs("../..")
 	if err != nil {
@@ -69,7 +67,7 @@ func buildWithShortCerts(t *testing.T) string {
 // TestRenewal: every certificate is renewed and its predecessor expires while programs write and
 // read files. The programs see no error.
 func TestRenewal(t *testing.T) {
-	takesMinutes(t)
+	suite.Soak(t)
 	program := buildWithShortCerts(t)
 	hosts := newHosts(t, 4, ipv4)
 	for _, h := range hosts {

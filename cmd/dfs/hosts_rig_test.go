@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"net/netip"
 	"os"
@@ -24,16 +23,6 @@ import (
 
 // This file provides simulated hosts for network tests, and builds clusters on them with the
 // commands that an operator types.
-
-var hostsRounds = flag.Int("hosts-rounds", 0, "run also the tests with several machines that take minutes; more than 1: repeat in them what may fail seldom")
-
-// takesMinutes skips a test unless it is asked for.
-func takesMinutes(t *testing.T) {
-	t.Helper()
-	if *hostsRounds == 0 {
-		t.Skip("make hosts runs it")
-	}
-}
 
 // host is a network namespace with its own address, and a directory that stands for its disk. All
 // hosts are on one bridge.
@@ -66,22 +55,12 @@ var networks atomic.Int32
 // newHosts creates n hosts on an isolated bridge, with the first addresses of a network.
 func newHosts(t *testing.T, n int, network string) []*host {
 	suite.Long(t)
-	if os.Geteuid() != 0 {
-		t.Skip("network namespaces take root")
-	}
+	suite.Need(t, suite.FUSE, "ip")
 	name := fmt.Sprintf("dfs-%d-%d-", os.Getpid(), networks.Add(1))
 	add := func(ns string) string {
 		ip(t, "netns", "add", ns)
 		t.Cleanup(func() { ip(t, "netns", "del", ns) })
 		return ns
-	}
-	if out, err := exec.Command("ip", "netns", "add", name+"try").CombinedOutput(); err != nil {
-		t.Skipf("there are no network namespaces here: %v %s", err, out)
-	}
-	out, err := exec.Command("ip", "-n", name+"try", "link", "add", "br0", "type", "bridge").CombinedOutput()
-	ip(t, "netns", "del", name+"try")
-	if err != nil {
-		t.Skipf("there are no bridges here: %v %s", err, out)
 	}
 	bridge := add(name + "bridge")
 	ip(t, "-n", bridge, "link", "add", "br0", "type", "bridge")
@@ -360,7 +339,6 @@ func (h *host) staysHealthy(over func() bool) {
 // mount mounts the cluster on a directory that all users of the machine reach.
 func (h *host) mount(options ...string) *hostMount {
 	h.t.Helper()
-	needMount(h.t)
 	m := &hostMount{dir: filepath.Join(openDir(h.t), "mnt")}
 	if err := os.Mkdir(m.dir, 0o755); err != nil {
 		h.t.Fatal(err)

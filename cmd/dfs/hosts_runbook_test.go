@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -13,9 +12,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-)
 
-var runbookFlag = flag.String("runbook", "", "all: type each procedure of the manual in each position of the first master; share: in one position each")
+	"dfs/internal/suite"
+)
 
 // firstMaster is the state of the first master when a procedure begins.
 type firstMaster string
@@ -35,13 +34,11 @@ type runbook struct {
 
 // TestRunbook types the procedures of docs/admin.
 func TestRunbook(t *testing.T) {
-	if *runbookFlag == "" {
-		t.Skip("make hosts runs it")
-	}
+	suite.Long(t)
 	for _, p := range []struct {
 		name   string
 		spares int
-		share  firstMaster // for -runbook=share
+		usual  firstMaster // the soak tier tries the others too
 		run    func(*runbook)
 	}{
 		{"clone the cluster", 3, following, (*runbook).clone},
@@ -61,10 +58,7 @@ func TestRunbook(t *testing.T) {
 		{"move all masters", 0, following, (*runbook).moveAll},
 		{"restart one by one", 0, leading, (*runbook).rollingRestart},
 	} {
-		for _, first := range []firstMaster{leading, following, off} {
-			if *runbookFlag != "all" && first != p.share {
-				continue
-			}
+		for _, first := range suite.Effort([]firstMaster{p.usual}, []firstMaster{leading, following, off}) {
 			t.Run(fmt.Sprintf("%s/first master %s", p.name, first), func(t *testing.T) {
 				t.Parallel()
 				r := &runbook{newTrio(t, p.spares), first}

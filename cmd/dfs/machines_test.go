@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -29,10 +28,7 @@ func firstDay(t *testing.T, hosts []*host) {
 	}
 	user.must(first.must("dfs admin token client ws1"))
 
-	content := make([]byte, 3<<20)
-	for i := range content {
-		content[i] = byte(rand.Uint32())
-	}
+	content := []byte(bytesOf(3 << 20))
 	file := user.file("content", string(content))
 	eventually(t, func() error {
 		_, err := user.typed("dfs put -f " + file + " /f")

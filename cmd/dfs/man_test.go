@@ -14,6 +14,7 @@ import (
 	"dfs/cmd/dfs/internal/manual"
 	"dfs/cmd/dfs/internal/mount"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/suite"
 )
 
 // readRoff returns the words of a page as man(1) shows them. It accepts only the markup that our
@@ -48,13 +49,14 @@ func TestManual(t *testing.T) {
 		name := page.Name
 		source := r.ok("man", name)
 		pages[name] = readRoff(t, source)
-		if groff, err := exec.LookPath("groff"); err == nil {
-			cmd := exec.Command(groff, "-man", "-ww", "-z", "-Tascii") // as without a locale
+		t.Run("groff reads "+name, func(t *testing.T) {
+			suite.Need(t, "groff")
+			cmd := exec.Command("groff", "-man", "-ww", "-z", "-Tascii") // as without a locale
 			cmd.Stdin = strings.NewReader(source)
 			if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
 				t.Errorf("%s: groff says: %v\n%s", name, err, out)
 			}
-		}
+		})
 	}
 	has := func(page, text string) {
 		t.Helper()
@@ -121,11 +123,8 @@ func TestRoff(t *testing.T) {
 	if got := readRoff(t, source); !strings.Contains(got, reads+" word .B word") || !strings.HasSuffix(got, "word .B .so x .so y .so z") {
 		t.Errorf("read back as %s", got)
 	}
-	groff, err := exec.LookPath("groff")
-	if err != nil {
-		t.Skip("what groff makes of it is not known without groff")
-	}
-	cmd := exec.Command(groff, "-man", "-ww", "-Tutf8", "-P-cbou")
+	suite.Need(t, "groff")
+	cmd := exec.Command("groff", "-man", "-ww", "-Tutf8", "-P-cbou")
 	cmd.Stdin = strings.NewReader(source)
 	out, err := cmd.CombinedOutput()
 	if shown := strings.Join(strings.Fields(string(out)), " "); err != nil || !strings.Contains(shown, reads) ||

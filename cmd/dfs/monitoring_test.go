@@ -14,12 +14,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"dfs/internal/suite"
 )
 
 // TestMonitoringExamples scrapes every kind of process of a real cluster. The alert rules, the
 // dashboard and the reference may name only metrics that exist, and the reference must name all.
 func TestMonitoringExamples(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	w := newWorld(t)
 	w.env = append(w.env, "DFS_MASTER_HTTP_LISTEN=127.0.0.1:0", "DFS_CHUNKSERVER_HTTP_LISTEN=127.0.0.1:0",
 		"DFS_GATEWAY_HTTP_LISTEN=127.0.0.1:0", "DFS_GATEWAY_USER_METRICS=on")

@@ -18,6 +18,7 @@ import (
 	"dfs/fusefs"
 	"dfs/internal/auth"
 	"dfs/internal/join"
+	"dfs/internal/suite"
 )
 
 func TestMountOptions(t *testing.T) {
@@ -85,16 +86,6 @@ func TestMountHelperArguments(t *testing.T) {
 	}
 }
 
-// needMount skips where nothing can be mounted.
-func needMount(t *testing.T) {
-	t.Helper()
-	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil || os.Geteuid() != 0 {
-		t.Skipf("needs root and /dev/fuse (%v)", err)
-	} else {
-		f.Close() // opened only as a probe
-	}
-}
-
 // mounted reports whether something is mounted on dir.
 func mounted(dir string) bool {
 	_, _, ok := fusefs.MountedOn(dir)
@@ -125,7 +116,7 @@ func (w *world) mountPoint() string {
 
 // TestMiniMount starts a cluster and mounts it with one command.
 func TestMiniMount(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	w := newWorld(t)
 	dir := filepath.Join(w.dir, "new", "mnt")
 	unmountAfter(t, dir)
@@ -161,7 +152,7 @@ func TestMiniMount(t *testing.T) {
 // TestLocalMount has a mount among the processes of a local cluster: killed, started again,
 // unmounted by down.
 func TestLocalMount(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	w := newWorld(t)
 	dir, mnt := filepath.Join(w.dir, "cluster"), filepath.Join(w.dir, "mnt")
 	t.Cleanup(func() { w.dfs("local", "down", "--dir", dir) })
@@ -205,7 +196,7 @@ func TestLocalMount(t *testing.T) {
 
 // TestMountCommand mounts from the command line and as fstab does, and tries invalid mounts.
 func TestMountCommand(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	w := newWorld(t)
 	w.startMini()
 	masters := strings.TrimSpace(string(must(os.ReadFile(filepath.Join(w.dir, "config", "dfs", "current")))))
@@ -282,7 +273,7 @@ const _ = uint(5*time.Second - mount.MountDialTimeout - time.Second/2)
 // TestMountWithoutMaster checks that mounting fails within five seconds, both when connections are
 // refused and when the peer accepts them and stays silent.
 func TestMountWithoutMaster(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	w := newWorld(t)
 	mnt := w.mountPoint()
 	silent := must((&net.ListenConfig{}).Listen(context.Background(), "tcp", "127.0.0.1:0"))
@@ -304,7 +295,7 @@ func TestMountWithoutMaster(t *testing.T) {
 // after a power cut. A program that uses the mount waits for the cluster, and writes nothing below
 // the mount.
 func TestMountBeforeCluster(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	w := newWorld(t)
 	mnt := w.mountPoint()
 	free := must((&net.ListenConfig{}).Listen(context.Background(), "tcp", "127.0.0.1:0"))
@@ -345,7 +336,7 @@ func TestMountBeforeCluster(t *testing.T) {
 // that of the login appears, and programs that use the mount get an error until there is a login
 // for it.
 func TestMountBeforeAnotherCluster(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	w := newWorld(t)
 	mnt, dir := w.mountPoint(), filepath.Join(w.dir, "cluster")
 	t.Cleanup(func() { w.dfs("local", "down", "--dir", dir) })
@@ -401,10 +392,8 @@ func must[T any](v T, err error) T {
 // /dev/fuse. The test provides one in a private mount namespace, and also tries a namespace without
 // /dev/fuse.
 func TestMountAsUser(t *testing.T) {
-	needMount(t)
-	if _, err := exec.LookPath(fusefs.HelperName); err != nil {
-		t.Fatalf("%v: install Debian's package fuse3", err)
-	}
+	suite.Need(t, suite.FUSE)
+	suite.Need(t, fusefs.HelperName)
 	w := newWorld(t)
 	w.startMini()
 	masters := strings.TrimSpace(string(must(os.ReadFile(filepath.Join(w.dir, "config", "dfs", "current")))))

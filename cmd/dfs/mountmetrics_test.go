@@ -17,6 +17,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/mount"
 	tree "dfs/internal/namespace"
+	"dfs/internal/suite"
 )
 
 func TestMountLimitOptions(t *testing.T) {
@@ -62,7 +63,7 @@ func TestMountExportRefusals(t *testing.T) {
 
 // TestMountMetricsAndFirstACL mounts with bg before the master starts.
 func TestMountMetricsAndFirstACL(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	w := newWorld(t)
 	mnt := w.mountPoint()
 	listen := func() net.Listener {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/internal/suite"
 )
 
 const (
@@ -25,7 +27,7 @@ func TestRestartWithoutChunkservers(t *testing.T) {
 		p.ok("open f", "write f a", "sync f")
 		thaw := c.freeze(t, "chunkserver")
 		p.ok("write f b")
-		if *restartRounds > 0 {
+		if suite.Soaking() {
 			m.refuses(m.restartCommand(), "chunkservers", "try again", restartRefused)
 		}
 		old := m.worker()
@@ -186,7 +188,7 @@ func TestRestartWithoutMasters(t *testing.T) {
 		p.want("ENOTCONN", "mkdir third")
 	})
 
-	if *restartRounds == 0 {
+	if !suite.Soaking() {
 		return
 	}
 	t.Run("the session expires", func(t *testing.T) {

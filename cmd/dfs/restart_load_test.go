@@ -1,13 +1,10 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"os"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strconv"
@@ -17,16 +14,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"dfs/internal/suite"
 )
 
-// TestRestartsUnderLoad replaces workers under real programs. `make restarts` prints its numbers.
+// TestRestartsUnderLoad replaces workers under real programs.
 func TestRestartsUnderLoad(t *testing.T) {
-	for _, name := range []string{"sqlite3", "git", "flock"} {
-		if _, err := exec.LookPath(name); err != nil {
-			t.Skip(err)
-		}
-	}
-	c, rounds := newRestartCluster(t), cmp.Or(*restartRounds, 2)
+	suite.Long(t)
+	suite.Need(t, "sqlite3", "git", "flock")
+	c, rounds := newRestartCluster(t), suite.Effort(2, 100)
 	concurrently(t, map[string]func(*testing.T){
 		"restarts": func(t *testing.T) {
 			m := c.mount(t, "")
@@ -50,13 +46,18 @@ func TestRestartsUnderLoad(t *testing.T) {
 	})
 }
 
+// upTo returns a random duration below a limit.
+func (m *guardedMount) upTo(limit time.Duration) time.Duration {
+	return time.Duration(m.rng.Int64N(int64(limit)))
+}
+
 // killAtRandomSteps kills a worker during a restart, and then one that may be recovering.
 func (m *guardedMount) killAtRandomSteps() {
 	result := m.begin(m.restartCommand())
 	for range 2 {
-		holdFault(rand.N(gapLength))
+		holdFault(m.upTo(gapLength))
 		if all := m.workers(); len(all) > 0 {
-			_ = syscall.Kill(all[rand.N(len(all))], syscall.SIGKILL) // The guard may have been faster.
+			_ = syscall.Kill(all[m.rng.IntN(len(all))], syscall.SIGKILL) // The guard may have been faster.
 		}
 	}
 	_, _ = result() // It fails if a kill has hit it.
@@ -74,7 +75,7 @@ type loadStep struct {
 // loadPause keeps a load from taking all of the processor.
 const loadPause = 400 * time.Millisecond
 
-func (s *loadStep) repeat(stop <-chan struct{}) {
+func (s *loadStep) repeat(m *guardedMount, stop <-chan struct{}) {
 	for n := 1; ; n++ {
 		if out, err := program(s.dir, fmt.Sprintf("n=%d; %s", n, s.script)).CombinedOutput(); err != nil {
 			s.failures = append(s.failures, fmt.Sprintf("%s %d: %v: %s", s.name, n, err, out))
@@ -85,7 +86,7 @@ func (s *loadStep) repeat(stop <-chan struct{}) {
 		select {
 		case <-stop:
 			return
-		case <-time.After(rand.N(2 * loadPause)):
+		case <-time.After(m.upTo(2 * loadPause)):
 		}
 	}
 }
@@ -112,12 +113,12 @@ func underLoad(m *guardedMount, rounds int, fault func()) (failures []string) {
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	for _, s := range steps {
-		wg.Go(func() { s.repeat(stop) })
+		wg.Go(func() { s.repeat(m, stop) })
 	}
 	stopLoad := sync.OnceFunc(func() { close(stop) })
 	defer stopLoad()
 	for range rounds {
-		holdFault(rand.N(loadPause))
+		holdFault(m.upTo(loadPause))
 		if fault(); !m.serves() {
 			t.Fatalf("the mount has ended: %v", m.guard.err)
 		}
@@ -192,7 +193,7 @@ func killUnderScript(m *guardedMount, options string, rounds int) {
 			_, err := os.Stat(signals + name + ".begun")
 			return err
 		})
-		holdFault(rand.N(loadPause))
+		holdFault(m.upTo(loadPause))
 		m.kill()
 		if err := os.WriteFile(signals+name+".killed", nil, 0o644); err != nil {
 			t.Fatal(err)
@@ -226,7 +227,7 @@ func killUnderScript(m *guardedMount, options string, rounds int) {
 // follows a stat of each file, so that the kernel still has valid attributes.
 func TestRestartCost(t *testing.T) {
 	c, inodes, files := newRestartCluster(t), 1000, 100
-	if *restartRounds > 0 {
+	if suite.Soaking() {
 		inodes, files = 100_000, 1000
 	}
 	m := c.mount(t, "close=async") // so that filling it takes no commit for each file
@@ -245,7 +246,7 @@ func TestRestartCost(t *testing.T) {
 	inEachDirectory("stat %d 1000")
 	cached, size := m.metric("inodes"), m.metric("state_file_bytes")
 	t.Logf("the state file has %d bytes for %d inodes and %d open files: %.1f for each inode; an empty one has %d", size, cached, files, float64(size)/float64(cached), empty)
-	if *restartRounds > 0 && size > 64*cached {
+	if suite.Soaking() && size > 64*cached {
 		t.Error("the state file has more than 64 bytes for each inode")
 	}
 	leader := c.leader(t)
@@ -264,7 +265,7 @@ func TestRestartCost(t *testing.T) {
 			}
 		}
 		t.Logf("the %s restart has taken %v, %v of CPU time, and %d calls: %v", which, took.Round(time.Millisecond), cpu, total, each)
-		if total > 20 && *restartRounds > 0 || total >= files {
+		if total > 20 && suite.Soaking() || total >= files {
 			t.Errorf("the %s restart has made too many calls", which)
 		}
 	}

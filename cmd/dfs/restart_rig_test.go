@@ -4,8 +4,8 @@ import (
 	"bufio"
 	"cmp"
 	"encoding/json"
-	"flag"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,11 +19,7 @@ import (
 
 	"dfs/cmd/dfs/internal/local"
 	"dfs/internal/mountguard"
-)
-
-var (
-	restartRounds = flag.Int("restarts", 0, "how often TestRestartsUnderLoad replaces a mount's worker; above 0, the tests of restarts also wait for real timeouts")
-	restartBinary = flag.String("restarts-dfs", "", "the dfs binary whose mounts the tests of restarts use; empty: the test binary")
+	"dfs/internal/suite"
 )
 
 // restartCluster is the cluster of a test of restarts.
@@ -46,15 +42,15 @@ func withBinaries(w *world) *restartCluster {
 		return to
 	}
 	c := &restartCluster{env: w.env, self: publish(must(os.Executable()), "test")}
-	if c.dfs = c.self; *restartBinary != "" {
-		c.dfs = publish(*restartBinary, "dfs")
+	if c.dfs = c.self; suite.Soaking() {
+		c.dfs = publish(suite.Program(w.t), "dfs")
 	}
 	return c
 }
 
 // newRestartCluster starts three masters and three chunkservers with TLS.
 func newRestartCluster(t *testing.T) *restartCluster {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	w := newWorld(t)
 	t.Parallel()
 	w.env = append(w.env, "DFS_MASTER_HTTP_LISTEN=127.0.0.1:0")
@@ -196,6 +192,7 @@ func keepNamespace(t *testing.T, keep, script string) (enter []string) {
 // guardedMount is a mount whose guard runs in the foreground.
 type guardedMount struct {
 	t         *testing.T
+	rng       *rand.Rand
 	cluster   *restartCluster
 	env       []string
 	enter     []string // a command that runs its arguments as the mount's user
@@ -254,7 +251,7 @@ func (r *runningCommand) wait(t *testing.T) error {
 // unmounted returns a guardedMount that the caller may change before it calls start.
 func (c *restartCluster) unmounted(t *testing.T) *guardedMount {
 	home := openDir(t)
-	m := &guardedMount{t: t, cluster: c, env: c.env, dir: home + "/mnt", log: home + "/log", installed: home + "/dfs", name: "/" + filepath.Base(home)}
+	m := &guardedMount{t: t, rng: suite.Rand(t), cluster: c, env: c.env, dir: home + "/mnt", log: home + "/log", installed: home + "/dfs", name: "/" + filepath.Base(home)}
 	if err := os.Mkdir(m.dir, 0o755); err != nil {
 		t.Fatal(err)
 	}

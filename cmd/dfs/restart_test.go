@@ -20,6 +20,7 @@ import (
 
 	"dfs/fusefs"
 	"dfs/internal/statefile"
+	"dfs/internal/suite"
 )
 
 // TestRestart has the cases that leave the cluster's servers alone.
@@ -443,7 +444,7 @@ func (c *restartCluster) kernelCannotResend(t *testing.T) {
 	p.ok("open f", "flock f", "write f a")
 	m.restart()
 	p.want("a", "read f")
-	if *restartRounds > 0 {
+	if suite.Soaking() {
 		waiter := m.program()
 		waiter.ok("open f")
 		waiter.begin("flock f")
@@ -461,7 +462,7 @@ func (c *restartCluster) kernelCannotResend(t *testing.T) {
 // TestRestartInContainers has a program in a container, which reaches the mount through a bind
 // mount. The guard that takes over has its own namespaces for mounts, processes and the network.
 func TestRestartInContainers(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	hosts := newHosts(t, 4, ipv4)
 	t.Parallel()
 	newCluster(t, hosts[:3])

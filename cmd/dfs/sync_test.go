@@ -22,6 +22,7 @@ import (
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // newSyncRig returns a rig that works in its local directory.
@@ -355,9 +356,7 @@ func TestSyncPreserves(t *testing.T) {
 	r.succeed(c.Removexattr(ctx, "/a/f", "user.k"))
 	same("updated 1,", "/b")
 
-	if err := unix.Setxattr(r.local("probe", ""), "user.k", []byte("v"), 0); err != nil {
-		t.Skipf("the local file system has no extended attributes: %v", err)
-	}
+	suite.Need(t, suite.Xattrs)
 	r.succeed(c.Chown(ctx, "/a", os.Getuid(), os.Getgid()), c.Chown(ctx, "/a/f", os.Getuid(), os.Getgid()),
 		c.Setxattr(ctx, "/a/f", "user.k", []byte("w"), client.XattrSet))
 	r.syncs("Copied 1 file ", "-p", "/a", "file://c")

@@ -15,6 +15,7 @@ import (
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/fusefs"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // sealed returns a page that ends with its own CRC32C. All such pages have the same CRC32C.
@@ -178,7 +179,7 @@ func TestCopiesContinueAfterRefusedEntry(t *testing.T) {
 
 // An excluded entry that could not be examined failed every run.
 func TestSyncDoesNotExamineExcluded(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	r := newSyncRig(t)
 	for _, side := range []string{"src", "dst"} {
 		r.local(side+"/"+side+".txt", side)
@@ -205,7 +206,7 @@ func (b *flushCounter) Flush(ctx context.Context) error {
 
 // syncfs(2) does not reach a mount, so a copy could be lost after its command had succeeded.
 func TestCopiesFlushMount(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	w := newWorld(t)
 	r := newRig(t)
 	w.startMini()

@@ -140,8 +140,9 @@ func TestSyncToTrash(t *testing.T) {
 // bindMount shows one directory in the place of another until the test ends.
 func bindMount(t *testing.T, dir, on string) {
 	t.Helper()
+	suite.Need(t, suite.Namespaces)
 	if err := unix.Mount(dir, on, "", unix.MS_BIND, ""); err != nil {
-		t.Skipf("cannot mount: %v", err)
+		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if err := unix.Unmount(on, unix.MNT_DETACH); err != nil {
@@ -167,7 +168,7 @@ func TestSyncDeletesNothingBelowBindMount(t *testing.T) {
 
 // A mount was recognized by the spelling of its master's address, and was not flushed.
 func TestSyncThroughMounts(t *testing.T) {
-	needMount(t)
+	suite.Need(t, suite.FUSE)
 	w := newWorld(t)
 	w.startMini()
 	masters := strings.TrimSpace(string(must(os.ReadFile(filepath.Join(w.dir, "config", "dfs", "current")))))
@@ -240,10 +241,11 @@ func (r *rig) backUp(file string) {
 // deadMount mounts a file system without a server, so that no call can examine dir.
 func deadMount(t *testing.T, dir string) {
 	t.Helper()
+	suite.Need(t, suite.FUSE)
 	device := must(os.OpenFile("/dev/fuse", os.O_RDWR, 0))
 	defer device.Close()
 	if err := unix.Mount("dead", dir, "fuse", 0, fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,group_id=0", device.Fd())); err != nil {
-		t.Skipf("cannot mount: %v", err)
+		t.Fatal(err)
 	}
 	unmountAfter(t, dir)
 }

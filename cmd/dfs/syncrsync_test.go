@@ -1,7 +1,6 @@
 package main
 
 import (
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -18,21 +17,14 @@ import (
 	"dfs/internal/suite"
 )
 
-var (
-	rsyncCases = flag.Int("rsync-cases", 12, "number of random cases that TestSyncLikeRsync runs")
-	rsyncSeed  = flag.Uint64("rsync-seed", 1, "seed of the first of them")
-)
-
 // TestSyncLikeRsync gives rsync and dfs sync the same random trees, patterns and options, and
 // compares the results. The cases avoid the differences that docs/guide/sync.md lists.
 func TestSyncLikeRsync(t *testing.T) {
 	suite.Long(t)
-	if _, err := exec.LookPath("rsync"); err != nil {
-		t.Skip("needs rsync")
-	}
+	suite.Need(t, "rsync")
 	r := newSyncRig(t)
-	for i := range uint64(*rsyncCases) {
-		r.compareWithRsync(*rsyncSeed + i)
+	for i := range suite.Effort[uint64](12, 1000) {
+		r.compareWithRsync(suite.Seed(t) + i)
 	}
 }
 

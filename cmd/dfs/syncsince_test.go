@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"golang.org/x/sys/unix"
 
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
@@ -21,9 +20,7 @@ import (
 // newMirrorRig returns a rig whose local directory can hold the record of a sync.
 func newMirrorRig(t *testing.T) *rig {
 	r := newSyncRig(t)
-	if err := unix.Setxattr(r.dir, "user.probe", nil, 0); err != nil {
-		t.Skipf("the temporary directory has no extended attributes: %v", err)
-	}
+	suite.Need(t, suite.Xattrs)
 	r.place("/s/", "", recordedAt)
 	return r
 }

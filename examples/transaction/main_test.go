@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -31,12 +30,13 @@ func TestMoneyIsKept(t *testing.T) {
 		}
 		return all, err
 	}
+	rng := suite.Rand(t)
 	faulttest.Run(t, func(ctx context.Context, w *faulttest.Writer) error {
 		if err := w.MkdirAll(ctx, "/bank", 0o777); err != nil {
 			return err
 		}
 		for range 3 {
-			from, to, amount := rand.IntN(accounts), rand.IntN(accounts), rand.Int64N(50)
+			from, to, amount := rng.IntN(accounts), rng.IntN(accounts), rng.Int64N(50)
 			err := transfer(ctx, w.Client, "/bank", fmt.Sprint(from), fmt.Sprint(to), int(amount))
 			if errors.Is(err, errTooPoor) {
 				continue
@@ -49,7 +49,7 @@ func TestMoneyIsKept(t *testing.T) {
 			most[from].Add(-amount)
 			least[to].Add(amount)
 			w.InjectFault()
-			time.Sleep(rand.N(300 * time.Millisecond))
+			time.Sleep(time.Duration(rng.IntN(300)) * time.Millisecond)
 		}
 		_, err := audit(ctx, w.Client)
 		return err

@@ -510,8 +510,8 @@ func (w *interrupted) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
-// TestDownloadWhileTheFileChanges changes a file after the first piece of a download. With the
-// environment variable OVERWRITES, it repeats the cases until it has overwritten that many files.
+// TestDownloadWhileTheFileChanges changes a file after the first piece of a download. The soak
+// tier repeats the cases.
 func TestDownloadWhileTheFileChanges(t *testing.T) {
 	suite.Long(t)
 	g, changes := newRig(t), make(chan func(), 1)
@@ -532,8 +532,7 @@ func TestDownloadWhileTheFileChanges(t *testing.T) {
 		}
 		return err
 	}
-	overwrites := 0
-	_, _ = fmt.Sscan(os.Getenv("OVERWRITES"), &overwrites)
+	overwrites := suite.Effort(0, 300)
 	for round := 0; round == 0 || overwrites > 0; round++ {
 		for name, c := range map[string]struct {
 			flag            int

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"dfs/internal/suite"
 )
 
 // program runs the dfs command as a script would, with its own directory and environment.
@@ -43,10 +45,7 @@ func newProgram(t *testing.T) *program {
 				mustRead(t, file)
 			}
 		}
-		p.bin = filepath.Join(p.dir, "dfs")
-		if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", p.bin, "dfs/cmd/dfs").CombinedOutput(); err != nil {
-			t.Fatalf("go build: %v: %s", err, out)
-		}
+		p.bin = suite.Program(t)
 	} else if p.bin, err = filepath.Abs(*dfsProgram); err != nil {
 		t.Fatal(err)
 	}
@@ -101,13 +100,11 @@ func (p *program) up(archive string) {
 // TestCommands compares command lines, options, exit statuses, JSON fields and configuration keys
 // with those of earlier releases.
 func TestCommands(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("the kept answers are those that root gets")
-	}
+	suite.Long(t)
+	suite.Need(t, suite.Root) // the kept answers are those that root gets
 	t.Parallel()
 	for name, was := range kept(t, ".commands") {
 		t.Run(name, func(t *testing.T) {
-			longUnlessNewest(t, name)
 			onlyCopy(t, name)
 			p := newProgram(t)
 			p.up("testdata/" + name + ".tar.gz")

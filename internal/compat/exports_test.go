@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"os"
 	"testing"
 )
 
@@ -11,16 +10,6 @@ func TestExports(t *testing.T) {
 	now := exports(t)
 	for name, was := range kept(t, ".exports") {
 		mustKeep(t, name, was, now)
-	}
-}
-
-// TestKeepExports records what a release exports. It runs in the sources of the release.
-func TestKeepExports(t *testing.T) {
-	if *keepAs == "" {
-		t.Skip("makes a file for the releases to come")
-	}
-	if err := os.WriteFile(*keepAs+".exports", []byte(exports(t).String()), 0o644); err != nil {
-		t.Fatal(err)
 	}
 }
 

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -22,6 +23,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/testcluster"
 )
 
@@ -79,19 +81,16 @@ func (k *keeper) must(err error) {
 	}
 }
 
-// TestKeep creates the data with which later releases are tested. It runs in the sources of the
-// release.
+// TestKeep creates the data with which later releases are tested. The script keep runs it in
+// the sources of the release. The soak tier checks that this tree could be kept.
 func TestKeep(t *testing.T) {
-	if *keepAs == "" {
-		t.Skip("makes files for the releases to come")
-	}
+	suite.Soak(t)
+	suite.Need(t, suite.FUSE)
+	base := cmp.Or(*keepAs, filepath.Join(t.TempDir(), "kept"))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	dir := tempDir(t)
-	bin, err := filepath.Abs(*dfsProgram)
-	if err != nil {
-		t.Fatal(err)
-	}
+	bin := newProgram(t).bin
 	cluster := filepath.Join(dir, "cluster")
 	p, err := testcluster.StartProcesses(ctx, bin, cluster, 3)
 	if err != nil {
@@ -129,11 +128,12 @@ func TestKeep(t *testing.T) {
 	k.must(os.RemoveAll(filepath.Join(cluster, "logs")))
 	k.must(os.Mkdir(filepath.Join(cluster, "logs"), 0o755))
 	k.must(replaceIn(filepath.Join(cluster, clusterJSON), cluster, keptDir))
-	k.must(pack(cluster, *keepAs+".tar.gz"))
-	k.must(os.WriteFile(*keepAs+".txt", []byte(kept.String()), 0o644))
-	k.must(os.WriteFile(*keepAs+".api", []byte(apiOf(load(t, sdk)).String()), 0o644))
-	k.must(os.WriteFile(*keepAs+".protocol", []byte(protocol().String()), 0o644))
-	k.must(os.WriteFile(*keepAs+".commands", []byte(newProgram(t).offered(*keepAs+".tar.gz").String()), 0o644))
+	k.must(pack(cluster, base+".tar.gz"))
+	k.must(os.WriteFile(base+".txt", []byte(kept.String()), 0o644))
+	k.must(os.WriteFile(base+".api", []byte(apiOf(load(t, sdk)).String()), 0o644))
+	k.must(os.WriteFile(base+".exports", []byte(exports(t).String()), 0o644))
+	k.must(os.WriteFile(base+".protocol", []byte(protocol().String()), 0o644))
+	k.must(os.WriteFile(base+".commands", []byte(newProgram(t).offered(base+".tar.gz").String()), 0o644))
 	t.Logf("kept %d names, %d records, %d names of which the last moment knew", len(kept), records, names)
 }
 

@@ -34,14 +34,6 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// longUnlessNewest leaves the older releases to the long tier.
-func longUnlessNewest(t *testing.T, release string) {
-	t.Helper()
-	if release == "f26a609" || release == "55c22de" || release == "c21b9e9" {
-		suite.Long(t)
-	}
-}
-
 // running has a mutex for each release.
 var running sync.Map
 

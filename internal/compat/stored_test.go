@@ -21,6 +21,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/master"
 	"dfs/master/kv"
 	"dfs/testcluster"
@@ -143,10 +144,10 @@ func undated(tree facts) facts {
 // TestStored opens the clusters of earlier releases, which were killed under load. All data must be
 // intact and writable, and must persist, also after two more masters join.
 func TestStored(t *testing.T) {
+	suite.Long(t)
 	t.Parallel() // they wait for disks most of the time
 	for _, r := range releases(t) {
 		t.Run(r.name, func(t *testing.T) {
-			longUnlessNewest(t, r.name)
 			onlyCopy(t, r.name)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()

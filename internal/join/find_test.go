@@ -16,6 +16,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/join"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 )
 
 // keep saves a membership with the given age in hours.
@@ -134,9 +135,7 @@ func TestNoHome(t *testing.T) {
 		t.Logf("dir=%s", join.ConfigDir())
 		return
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("only root can be another user")
-	}
+	suite.Need(t, suite.Root)
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run", "^TestNoHome$", "-test.v")
 	cmd.Dir, cmd.Env = "/", []string{"DFS_TEST_NO_HOME=1"}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 64321, Gid: 64321}}

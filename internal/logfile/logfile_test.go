@@ -12,6 +12,8 @@ import (
 	"testing/iotest"
 	"time"
 
+	"dfs/internal/suite"
+
 	"github.com/hashicorp/go-hclog"
 )
 
@@ -96,9 +98,7 @@ func TestRotation(t *testing.T) {
 // TestFullDisk: a full disk is logged once, and the file reports the missing lines once there is
 // space again.
 func TestFullDisk(t *testing.T) {
-	if _, err := os.Stat("/dev/full"); err != nil {
-		t.Skip("this system has no /dev/full")
-	}
+	suite.Need(t, "/dev/full")
 	var said bytes.Buffer
 	dir := t.TempDir()
 	name, real := filepath.Join(dir, "audit.log"), filepath.Join(dir, "real")

@@ -21,6 +21,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // The kernel test runs random operations by several users on this package's tree and on a real
@@ -344,10 +345,8 @@ func deviceInSticky(w *world, s step) bool {
 
 // TestKernel compares with the kernel's file system.
 func TestKernel(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("needs root, for chroot and file-system uids")
-	}
-	for _, seed := range []uint64{1, 2} {
+	suite.Need(t, suite.Root) // for chroot and file-system uids
+	for _, seed := range suite.Seeds(t, 1, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { testKernel(t, seed, 4_000) })
 	}
 }

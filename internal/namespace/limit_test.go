@@ -13,6 +13,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // act runs a command such as "mv /a/b 7:c". A path starts at the root, or at the inode before its
@@ -250,7 +251,7 @@ func randomWords(r *rand.Rand, m *memTxn) string {
 // operations must have the same effect as without a limit.
 func TestWithinAtRandom(t *testing.T) {
 	done, refused := 0, 0
-	for seed := range uint64(20) {
+	for seed := range suite.SeedRange(t, 20) {
 		r, w := rand.New(rand.NewPCG(seed, 0)), newWorld(t)
 		for step := range 150 {
 			if step%30 == 0 {

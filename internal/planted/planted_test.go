@@ -86,3 +86,14 @@ syntax = {test = "p TestClamp", in = "p/p.go", old = "9", new = "nine"}`
 		}
 	}
 }
+
+func TestPlantedBugsAreFound(t *testing.T) {
+	suite.Soak(t)
+	suite.Need(t, suite.FUSE, suite.Ext4)
+	t.Setenv(suite.SoakVariable, "") // the tests must find them as CI runs them
+	t.Setenv(suite.SeedVariable, "")
+	tr := trial{root: root, out: t.Output()}
+	if err := tr.run(t.Context(), ""); err != nil {
+		t.Error(err)
+	}
+}

@@ -53,7 +53,7 @@ func parse(name string, text []byte) (*source, error) {
 	s.generated = ast.IsGenerated(s.file)
 	for _, imp := range s.file.Imports {
 		p := strings.Trim(imp.Path.Value, `"`)
-		local := path.Base(p)
+		local := path.Base(strings.TrimSuffix(p, "/v2"))
 		if imp.Name != nil {
 			local = imp.Name.Name
 		}

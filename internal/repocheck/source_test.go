@@ -42,6 +42,11 @@ func rules() []rule {
 				return notTest(s) && (s.dir == "chunkserver/store" || s.dir == "chunkserver/scrub" || s.dir == "master/raftlog")
 			}),
 		},
+		{
+			"FixedSeeds", "a test must do the same in each run of CI; use suite.Rand or suite.Seed:",
+			banned("math/rand/v2", strings.Fields("N Int IntN Int32 Int32N Int64 Int64N Uint UintN Uint32 Uint32N Uint64 Uint64N Float32 Float64 Perm Shuffle"),
+				func(s *source) bool { return s.test }),
+		},
 		{"NoMessagesInLogs", "messages may hold bytes of users' files, which are not to get into logs; log the fields that matter:", checkLogs},
 		{"NoLeftovers", "the tree holds finished work; what is missing is described in docs or not at all:", checkLeftovers},
 	}
@@ -404,6 +409,8 @@ func TestRulesFire(t *testing.T) {
 		{"DiskSeam", "chunkserver/store/a.go", `package store; import "os"; func f() { os.Open(""); g(os.O_RDWR, os.Rename) }`, 2},
 		{"NoMessagesInLogs", "a/a.go", `package a; import v1 "dfs/proto/dfs/v1"; func f(r *v1.R, id ID) { log.Info("x", "id", id.String(), "n", r.GetN()) }`, 0},
 		{"NoMessagesInLogs", "a/a.go", `package a; import ("fmt"; v1 "dfs/proto/dfs/v1"); func f(r *v1.R) { log.Info("x", "r", r); log.Warn("x", "r", fmt.Sprint(r.String())); log.Error("x", "c", r.GetC()[0].String()) }`, 3},
+		{"FixedSeeds", "a/a_test.go", `package a; import "math/rand/v2"; var x = rand.New(rand.NewPCG(1, 2)).IntN(3)`, 0},
+		{"FixedSeeds", "a/a_test.go", `package a; import "math/rand/v2"; var x = rand.IntN(3)`, 1},
 		{"NoLeftovers", "a/a.go", "package a // the to-do list, fixed", 0},
 		{"NoLeftovers", "a/a.go", "package a // TO" + "DO: more", 1},
 	} {

@@ -14,6 +14,7 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -214,7 +215,7 @@ func TestDivide(t *testing.T) {
 		{"abc", []int64{-1, 4}, nil},
 		{"abc", []int64{math.MaxInt64, math.MaxInt64, 5}, nil},
 	} {
-		for seed := range uint64(5) {
+		for seed := range suite.SeedRange(t, 5) {
 			f := rpc.Frame{Data: shred([]byte(tc.data), seed)}
 			pieces, err := f.Divide(tc.lengths)
 			if tc.want == nil {

@@ -5,9 +5,15 @@
 package suite
 
 import (
+	"hash/crc32"
+	"iter"
+	"math/rand/v2"
 	"os"
 	"strconv"
+	"sync"
 	"testing"
+
+	"dfs/internal/race"
 )
 
 // The command run passes its settings to the tests in these environment variables.
@@ -16,8 +22,12 @@ const (
 	SeedVariable = "DFS_TEST_SEED" // replaces the fixed seed
 )
 
-// SkipPrefix precedes the reason in the output of a skipped test.
-const SkipPrefix = "skipped, because it "
+// A skipped test prints SkipPrefix and its reason.
+const (
+	SkipPrefix = "skipped, because it "
+	SoakReason = "belongs to 'make soak'"
+	NeedReason = "needs " // the need follows
+)
 
 func skip(t testing.TB, reason string) {
 	t.Helper()
@@ -34,6 +44,15 @@ func Long(t testing.TB) {
 	}
 }
 
+// NoRace marks a test that does not run with the race detector, because it is very slow there and
+// has no concurrency that other tests lack.
+func NoRace(t testing.TB) {
+	t.Helper()
+	if race.Enabled {
+		skip(t, "runs only without the race detector")
+	}
+}
+
 // Scale returns how many cases an exhaustive or randomized test runs in the current tier.
 func Scale(t testing.TB, short, full int) int {
 	if testing.Short() {
@@ -43,19 +62,22 @@ func Scale(t testing.TB, short, full int) int {
 	return full
 }
 
-// Soak marks a test that only the soak tier runs. That tier finds its tests by their calls of Soak,
-// Effort and Seed, also in the helper functions of their package.
+// Soak marks a test that only the soak tier runs. That tier finds its tests by their calls of this
+// function and the following ones, also in the helper functions of their package.
 func Soak(t testing.TB) {
 	t.Helper()
-	if !Effort(false, true) {
-		skip(t, "belongs to 'make soak'")
+	if !Soaking() {
+		skip(t, SoakReason)
 	}
 }
+
+// Soaking reports whether this is the soak tier.
+func Soaking() bool { return os.Getenv(SoakVariable) != "" }
 
 // Effort returns the size or the length of a test, which is greater in the soak tier. A test should
 // end within about ten minutes there, because the tier repeats it with other seeds.
 func Effort[T any](usual, soak T) T {
-	if os.Getenv(SoakVariable) != "" {
+	if Soaking() {
 		return soak
 	}
 	return usual
@@ -81,4 +103,32 @@ func Seeds(t testing.TB, fixed ...uint64) []uint64 {
 		t.Fatalf("%s must be a whole number: %v", SeedVariable, err)
 	}
 	return []uint64{seed}
+}
+
+// SeedRange yields n consecutive seeds. They begin with 0, or with the chosen seed.
+func SeedRange(t testing.TB, n int) iter.Seq[uint64] {
+	t.Helper()
+	first := Seeds(t, 0)[0]
+	return func(yield func(uint64) bool) {
+		for i := 0; i < n && yield(first+uint64(i)); i++ {
+		}
+	}
+}
+
+// Rand returns random numbers that depend on Seed and on the test's name. It is safe for concurrent
+// use.
+func Rand(t testing.TB) *rand.Rand {
+	t.Helper()
+	return rand.New(&lockedSource{source: rand.NewPCG(Seed(t), uint64(crc32.ChecksumIEEE([]byte(t.Name()))))})
+}
+
+type lockedSource struct {
+	mu     sync.Mutex
+	source rand.Source // guarded by mu
+}
+
+func (s *lockedSource) Uint64() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.source.Uint64()
 }

@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/event"
+	"dfs/internal/suite"
 )
 
 // fakeTree is a tree as the master has it now.
@@ -229,7 +230,7 @@ func TestKeepsWhatIsUsed(t *testing.T) {
 // TestModel makes random changes in a tree, reported by inode and by path, and compares the paths
 // of all inodes.
 func TestModel(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range suite.SeedRange(t, 20) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		tree := newTree()
 		r := newResolver(tree)

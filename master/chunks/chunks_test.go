@@ -533,7 +533,7 @@ func TestGrow(t *testing.T) {
 func TestHoles(t *testing.T) {
 	const block = 64 << 10
 	const perChunk = chunkSize / block
-	for seed := range uint64(200) {
+	for seed := range suite.SeedRange(t, 200) {
 		rng := rand.New(rand.NewPCG(seed, 4))
 		m, f := newMem(), File{Inode: 7, ChunkSizeLog2: 20, Replication: 3}
 		written, length := map[int64]bool{}, int64(0) // the written blocks, and the length that the primaries and the master know together

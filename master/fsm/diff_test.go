@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"runtime"
@@ -15,8 +14,6 @@ import (
 	"dfs/master/internal/snapdiff"
 	dfsv1 "dfs/proto/dfs/v1"
 )
-
-var diffChanges = flag.Int("diff-changes", 20_000, "the size of the diffs in TestDiffMemory")
 
 // heapProbe is a context that measures the live heap at every so many calls of Err.
 type heapProbe struct {
@@ -58,7 +55,7 @@ func TestDiffMemory(t *testing.T) {
 		parent     = "a-directory-with-a-name-as-long-as-a-typical-path"
 		fixedBytes = 4 << 20 // the decompressors, the cached places and the store's table indexes
 	)
-	n, m := *diffChanges, newMachine(t)
+	n, m := suite.Effort(20_000, 200_000), newMachine(t)
 	top := m.mkdir("/", "d")
 	dir := &dfsv1.Ref{Inode: m.mkdir("/d", parent)}
 	name := func(i int, round uint64) []byte {

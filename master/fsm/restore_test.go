@@ -67,7 +67,7 @@ func restorationOf(t *testing.T, m *machine) *rebuild.Restoration {
 // must hold, and commands must work.
 func TestRestoredState(t *testing.T) {
 	suite.Long(t)
-	for seed := range uint64(6) {
+	for seed := range suite.SeedRange(t, 6) {
 		m := newMachine(t)
 		for _, l := range randomLog(m, seed, 1500) {
 			m.fsm.Apply(l)

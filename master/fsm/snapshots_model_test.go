@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"cmp"
-	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -20,8 +18,6 @@ import (
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
-
-var modelSeeds = flag.Int("snapshot-seeds", 0, "how many seeds TestSnapshotsEqualTheirCopies tries")
 
 // copied is what a copy of a tree has under one path.
 type copied struct {
@@ -423,7 +419,7 @@ func (m *machine) records() map[dfs.ChunkID]*chunks.Record {
 // deletes those in any order, and restores the master on the way.
 func TestSnapshotsEqualTheirCopies(t *testing.T) {
 	outcomes := map[string]int{}
-	for seed := range uint64(cmp.Or(*modelSeeds, suite.Scale(t, 1, 4))) {
+	for seed := range suite.SeedRange(t, suite.Scale(t, 1, 4)) {
 		m := &snapshotModel{newMachine(t), rand.New(rand.NewPCG(seed, 14)), map[dfs.Index]treeCopy{}, map[dfs.ChunkID][]dfs.Version{}, outcomes}
 		for i := range 1200 {
 			switch i {

@@ -175,7 +175,7 @@ func treeCommand(r *rand.Rand, inodes uint64) *dfsv1.Command {
 // compares all sums with a recount after each command.
 func TestSumsEqualARecount(t *testing.T) {
 	outcomes := map[string]int{}
-	for seed := range uint64(suite.Scale(t, 3, 12)) {
+	for seed := range suite.SeedRange(t, suite.Scale(t, 3, 12)) {
 		m, r := newOldMachine(t), rand.New(rand.NewPCG(seed, 13))
 		m.must(levelCmd(LevelQuotas - 1))
 		for i := range 3000 {

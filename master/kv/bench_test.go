@@ -158,18 +158,16 @@ func load(b testing.TB, db *DB, keys uint64) {
 	must(b, db.Flush())
 }
 
-// TestMemory makes a state like that of a million files and reports what the process holds. It runs
-// on request: go test -run TestMemory -memory.
-func TestMemory(t *testing.T) {
-	if !*memoryTest {
-		t.Skip("needs -memory")
-	}
-	db := mustOpen(t, t.TempDir(), Options{})
+// BenchmarkMemory reports what the process holds with a state like that of a million files.
+func BenchmarkMemory(b *testing.B) {
+	db := mustOpen(b, b.TempDir(), Options{})
 	defer db.Close()
-	load(t, db, 3_000_000)
+	load(b, db, 3_000_000)
 	var m runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	t.Logf("3,000,000 keys: heap %d MiB, from the system %d MiB", m.HeapAlloc>>20, m.Sys>>20)
-	t.Log(fmt.Sprint(rss(t)))
+	for b.Loop() {
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+	}
+	b.ReportMetric(float64(m.HeapAlloc>>20), "heap-MiB")
+	b.ReportMetric(float64(m.Sys>>20), "system-MiB")
 }

@@ -104,9 +104,7 @@ func shutDown(disk string) error {
 // ext4 mounts a new file system, and returns its directory and a function that mounts it again.
 func ext4(t *testing.T, mib int) (disk string, remount func()) {
 	t.Helper()
-	if _, err := exec.LookPath("mkfs.ext4"); err != nil || os.Geteuid() != 0 || !exists("/dev/loop-control") {
-		t.Skip("needs root, mkfs.ext4 and loop devices")
-	}
+	suite.Need(t, suite.Namespaces, "mkfs.ext4", "/dev/loop-control")
 	run := func(args ...string) {
 		t.Helper()
 		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {

@@ -178,7 +178,7 @@ func TestResetForgetsChangesButCommitsTheIndex(t *testing.T) {
 // TestModel applies random batches to the DB and to a plain map, and compares reads, iteration,
 // history, the hash and the state after a restart.
 func TestModel(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range suite.SeedRange(t, 4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { testModel(t, seed) })
 	}
 }

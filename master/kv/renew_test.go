@@ -117,7 +117,7 @@ func TestRenewalLeavesNothingButTheState(t *testing.T) {
 // TestRenewalDuringWritesAndReads renews repeatedly, concurrently with a writer, readers, syncs and
 // pins, and compares everything with a model.
 func TestRenewalDuringWritesAndReads(t *testing.T) {
-	for seed := range uint64(2) {
+	for seed := range suite.SeedRange(t, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { testBeside(t, seed) })
 	}
 }
@@ -306,12 +306,9 @@ func TestKilledWhileRenewing(t *testing.T) {
 		return
 	}
 	dir := t.TempDir()
-	rounds := 12
-	if s := os.Getenv("DFS_KV_KILLS"); s != "" {
-		rounds, _ = strconv.Atoi(s)
-	}
+	rounds := suite.Effort(12, 200)
 	longest := 200 * time.Millisecond
-	rng := rand.New(rand.NewPCG(7, uint64(time.Now().UnixNano())))
+	rng := suite.Rand(t)
 	switched := make(map[string]bool)
 	for round := 0; round < rounds || len(switched) < 2 && longest < time.Minute; round++ {
 		if round%4 == 3 && len(switched) < 2 { // on a busy machine even a small state is slow to renew

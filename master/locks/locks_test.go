@@ -9,6 +9,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // mem is a Txn in memory.
@@ -112,7 +113,7 @@ func (b bytesModel) clear(o Owner, first, last int) {
 // TestAgainstBytes runs random operations on a few bytes of a few files, and compares the locks
 // with a per-byte model.
 func TestAgainstBytes(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range suite.SeedRange(t, 20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		m := newMem(1, 2, 3)
 		model := map[dfs.InodeID]bytesModel{}

@@ -7,12 +7,13 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // Whether many nodes are acceptable or few, the chooser must find the one that a plain walk along
 // the ring finds, and the index must list exactly the nodes that a loop finds.
 func TestSearchEqualsWalk(t *testing.T) {
-	for seed := range uint64(12) {
+	for seed := range suite.SeedRange(t, 12) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		nodes := cluster(1+rnd.IntN(150), 1+rnd.IntN(6), func(i int) int64 { return int64(1+i%3) << 40 })
 		p := NewPlacer(nodes, Options{})

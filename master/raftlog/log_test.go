@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
 )
@@ -37,7 +38,7 @@ func entry(index uint64, size int) *raft.Log {
 // TestLogModel runs random appends, truncations at both ends and reopenings, and compares the log
 // with a slice.
 func TestLogModel(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range suite.SeedRange(t, 20) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		fsys := vfstest.NewMem()
 		l := mustLog(t, fsys, 500)

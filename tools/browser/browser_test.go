@@ -1,4 +1,4 @@
-// Package browser tests the web page with Chromium, against real processes: `make browser`.
+// Package browser tests the web page with Chromium, against real processes: `make check ONLY=TestBrowser`.
 package browser
 
 import (
@@ -32,7 +32,7 @@ var oddNames = map[string]string{
 // TestVisit runs all steps in one session, because a cluster and a browser are slow to start.
 func TestVisit(t *testing.T) {
 	if *dfsPath == "" {
-		t.Skip("make browser runs this")
+		t.Fatal("-dfs is missing: 'make check ONLY=TestBrowser' passes the flags")
 	}
 	must(t, os.MkdirAll(*outDir, 0o755))
 	c, w := startCluster(t), startBrowser(t)

@@ -198,7 +198,7 @@ func testImage(t *testing.T, program string) {
 		t.Errorf("labels: %v", l)
 	}
 	if os.Geteuid() != 0 {
-		t.Skip("the image is not run: that needs root, for chroot")
+		t.Fatal("the image is not run: that needs root, for chroot")
 	}
 	root := t.TempDir()
 	u.apply(t, root)
@@ -261,7 +261,7 @@ func TestImageNeedsStatic(t *testing.T) {
 func testDeb(t *testing.T, program string) {
 	dpkg, err := exec.LookPath("dpkg-deb")
 	if err != nil {
-		t.Skip("dpkg-deb is missing")
+		t.Fatal("dpkg-deb is missing")
 	}
 	out, root := t.TempDir(), t.TempDir()
 	small := filepath.Join(t.TempDir(), "dfs") // packing dfs itself takes half a minute
@@ -301,7 +301,7 @@ func testDeb(t *testing.T, program string) {
 	}
 	systemd, err := exec.LookPath("systemd-analyze")
 	if err != nil {
-		t.Skip("systemd-analyze is missing")
+		t.Fatal("systemd-analyze is missing")
 	}
 	units, err := filepath.Glob(filepath.Join(root, "usr/lib/systemd/system/*.service"))
 	if err != nil || len(units) != 3 {

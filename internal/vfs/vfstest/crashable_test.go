@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -15,7 +16,7 @@ import (
 func outcomes(t *testing.T, build func(fsys *Crashable), read func(fsys *Crashable) string) map[string]int {
 	t.Helper()
 	got := map[string]int{}
-	for seed := range uint64(300) {
+	for seed := range suite.SeedRange(t, 300) {
 		fsys := NewCrashable()
 		build(fsys)
 		got[read(fsys.Crash(rand.New(rand.NewPCG(seed, 1))))]++
@@ -168,7 +169,7 @@ func TestWriteFileIsAtomic(t *testing.T) {
 		in := NewInject(fsys)
 		in.FailNth(i, Fault{Dead: true})
 		err := vfs.WriteFile(in, "a", []byte("new"), 0o644)
-		for seed := range uint64(20) {
+		for seed := range suite.SeedRange(t, 20) {
 			again := fsys.Kill()
 			fsys = again
 			after := cloneCrash(again, seed)
@@ -264,7 +265,7 @@ func TestCapacity(t *testing.T) {
 // TestCrashModel checks Crash against the rule that every sector holds one of the values it had
 // since the last sync, on random operations.
 func TestCrashModel(t *testing.T) {
-	for seed := range uint64(60) {
+	for seed := range suite.SeedRange(t, 60) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		fsys := NewCrashable()
 		f := create(t, fsys, "a")

@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/master/cluster"
 	"dfs/master/placement"
 	"dfs/master/settings"
@@ -41,7 +42,7 @@ func (v *memberView) receive(f *Fleet) int {
 
 // Everything that the fleet maintains incrementally must equal what a loop over all servers gives.
 func TestCensusEqualsRecount(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range suite.SeedRange(t, 10) {
 		bubble.Test(t, func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 1))
 			f := New(Config{Settings: settings.Default()}, time.Now())

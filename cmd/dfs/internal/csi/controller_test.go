@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"math"
@@ -29,8 +28,6 @@ import (
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 )
-
-var manyFiles = flag.Int("volume-files", 2000, "number of files in the large volume of TestCosts")
 
 func inMemory(t *testing.T, test func(r *rig)) {
 	bubble.Test(t, func(t *testing.T) { test(newRig(t, false)) })
@@ -510,7 +507,7 @@ func TestCosts(t *testing.T) {
 			return h.calls.Load()
 		}
 		var deletions []int64
-		for _, files := range []int{10, *manyFiles} {
+		for _, files := range []int{10, suite.Effort(2000, 100_000)} {
 			measure("creating a volume", create(volumeRequest("a", "")))
 			for first := 0; first < files; first += client.MaxBatch {
 				var b client.Batch

@@ -39,14 +39,14 @@ func TestMain(m *testing.M) {
 		os.Exit(runCommand())
 	}
 	suite.Isolate()
-	if os.Geteuid() == 0 && os.Getenv(inNamespace) == "" {
+	if suite.CanUnshare() && os.Getenv(inNamespace) == "" {
 		cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), inNamespace+"=1"), os.Stdout, os.Stderr
 		cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
-		if cmd.Start() == nil { // otherwise the tests of the plug-in are skipped
-			_ = cmd.Wait()
-			os.Exit(cmd.ProcessState.ExitCode())
+		if err := cmd.Run(); cmd.ProcessState == nil {
+			panic(err)
 		}
+		os.Exit(cmd.ProcessState.ExitCode())
 	}
 	m.Run()
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"net"
@@ -33,8 +32,6 @@ import (
 	"dfs/internal/suite"
 )
 
-var sanity = flag.String("sanity", "", "path of csi-sanity; without it, TestSanity is skipped")
-
 // nodeRig adds a node's login, its mount in another process, and a plug-in.
 type nodeRig struct {
 	*rig
@@ -46,9 +43,7 @@ type nodeRig struct {
 
 func newNodeRig(t *testing.T) *nodeRig {
 	suite.Long(t)
-	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getenv(inNamespace) == "" {
-		t.Skip("needs root, /dev/fuse and mount namespaces")
-	}
+	suite.Need(t, suite.FUSE)
 	r := &nodeRig{rig: newRig(t, true)}
 	var err error
 	r.dir, err = os.MkdirTemp("", "csi") // the path of a socket must be short
@@ -526,17 +521,17 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// TestSanity runs the CSI project's conformance tests ('make csi-sanity').
+// TestSanity runs the CSI project's conformance tests.
 func TestSanity(t *testing.T) {
-	if *sanity == "" {
-		t.Skip("'make csi-sanity' runs it")
-	}
+	suite.Soak(t)
+	suite.Need(t, suite.FUSE, suite.Downloads)
+	sanity := suite.Make(t, "bin/tools/csi-sanity")
 	r := newNodeRig(t)
 	r.startMount()
 	controller, plugin, _ := r.startDriver()
 	ctx, cancel := context.WithTimeout(r.ctx, 10*time.Minute)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, *sanity, "-csi.endpoint", plugin, "-csi.controllerendpoint", controller,
+	out, err := exec.CommandContext(ctx, sanity, "-csi.endpoint", plugin, "-csi.controllerendpoint", controller,
 		"-csi.mountdir", r.dir+"/target", "-csi.stagingdir", r.dir+"/staging", "-ginkgo.no-color", "-ginkgo.v").CombinedOutput()
 	if t.Logf("%s", out); err != nil {
 		t.Fatal(err)

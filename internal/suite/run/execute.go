@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// An executor builds test binaries, and runs jobs with them.
+type executor struct {
+	dir       string                // keeps the binaries between runs, and the logs of the last one
+	test2json string                // the path of that Go tool
+	builds    map[bool]func() error // by mode.race; each builds its binaries at its first call
+}
+
+func newExecutor(ctx context.Context, dir string, jobs []job) (*executor, error) {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return nil, err
+	}
+	tool, err := exec.CommandContext(ctx, "go", "tool", "-n", "test2json").Output()
+	if err != nil {
+		return nil, fmt.Errorf("go tool test2json: %w", err)
+	}
+	e := &executor{dir, strings.TrimSpace(string(tool)), map[bool]func() error{}}
+	for _, race := range []bool{false, true} {
+		own := slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return j.race != race })
+		e.builds[race] = sync.OnceValue(func() error { return e.build(ctx, own) })
+	}
+	return e, os.MkdirAll(filepath.Join(dir, "logs"), 0o755)
+}
+
+func (e *executor) binary(j job) string {
+	return filepath.Join(e.dir, "bin"+strings.Join(j.buildFlags(), ""), j.pkg.binary)
+}
+
+// build builds the binaries of jobs that have the same build flags. The go command does not link a
+// binary again that is up to date.
+func (e *executor) build(ctx context.Context, jobs []job) error {
+	byDir := map[string][]string{}
+	for _, j := range jobs {
+		dir := filepath.Dir(e.binary(j)) + "/"
+		byDir[dir] = append(byDir[dir], "./"+j.pkg.dir)
+	}
+	for _, dir := range slices.Sorted(maps.Keys(byDir)) {
+		args := slices.Concat([]string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", dir}, jobs[0].buildFlags(), byDir[dir])
+		if out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
+			return fmt.Errorf("the tests do not build: %w\n%s", err, out)
+		}
+	}
+	return nil
+}
+
+// run runs a job. An error means that the run cannot go on; the result has the failures of tests.
+func (e *executor) run(ctx context.Context, j job) (*result, error) {
+	if err := e.builds[j.race](); err != nil {
+		return nil, err
+	}
+	// The output goes to a file, because a daemon that a test leaves would keep a pipe open.
+	name := strings.NewReplacer(" ", "-", "/", "-").Replace(j.label(j.tests[0].name))
+	log, err := os.Create(filepath.Join(e.dir, "logs", fmt.Sprintf("%s-%d.log", name, j.seed)))
+	if err != nil {
+		return nil, err
+	}
+	defer log.Close()
+	args := []string{e.binary(j), "-test.v=test2json", "-test.paniconexit0", "-test.parallel=3"}
+	if j.selector == "fuzz" { // only the go command builds for fuzzing
+		args = []string{"go", "test", "-vet=off", "-v", "-parallel=1", "-fuzzminimizetime=100x"}
+	}
+	cmd := confined(ctx, j.alone && j.tests[0].downloads, append(args, j.testFlags("-test.")...))
+	cmd.Dir, cmd.Stdout, cmd.Stderr = j.pkg.dir, log, log
+	// Without GORACE, each process that a test starts would sleep for a second at its end.
+	cmd.Env = slices.Concat(cmd.Environ(), []string{"GORACE=atexit_sleep_ms=0"}, j.environment())
+	began := time.Now()
+	exit := cmd.Run()
+	if ctx.Err() != nil || cmd.ProcessState == nil {
+		return nil, errors.Join(context.Cause(ctx), exit)
+	}
+	r := &result{job: j, log: log.Name(), elapsed: time.Since(began), cpu: cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}
+	if _, err := log.Seek(0, 0); err != nil {
+		return nil, err
+	}
+	convert := exec.CommandContext(ctx, e.test2json, "-t")
+	convert.Stdin = log
+	events, err := convert.Output()
+	if err != nil {
+		return nil, fmt.Errorf("test2json: %w", err)
+	}
+	return r, r.read(events, exit)
+}
