@@ -68,6 +68,26 @@ func TestFormerReplicaRescuesStripe(t *testing.T) {
 	})
 }
 
+// A former replica that has missed an overwrite has the length of the stripe, but other bytes.
+func TestStaleReplicaRescuesNothing(t *testing.T) {
+	withCodedCluster(t, Config{}, func(w *codedCluster) {
+		f := w.create(codedLength)
+		stale := w.layout(f).servers[2]
+		w.cl.kills(w.ctx, w.t, stale)
+		w.awaitGone(f, stale)
+		w.must(w.overwrite(f, 100))
+		w.code(f)
+		lost := w.layout(f).pick(0, 1, 2)
+		w.cl.kills(w.ctx, w.t, lost...)
+		time.Sleep(2 * codedDeadAfter)
+		w.cl.starts(w.ctx, w.t, stale)
+		time.Sleep(time.Minute) // the leader examines the replica
+		w.cl.starts(w.ctx, w.t, lost...)
+		time.Sleep(codedDeadAfter)
+		w.verify(f.path, f.want)
+	})
+}
+
 // A write to a coded file failed at once during an outage for which a replicated file waits.
 func TestWriteWaitsForFragmentServers(t *testing.T) {
 	suite.Long(t)
