@@ -159,3 +159,23 @@ func TestStripeKeepsOneServerForEachFragment(t *testing.T) {
 		t.Errorf("chunk %+v, stripe %+v", r, s)
 	}
 }
+
+// A stripe that lacked a seed or a truncation would keep the wrong bytes for good.
+func TestEncodeNeedsActivatedReplicas(t *testing.T) {
+	for name, change := range map[string]func(*Record){
+		"not born":             func(r *Record) { r.Born = false },
+		"a pending seed":       func(r *Record) { r.Seed = []byte("x") },
+		"a pending truncation": func(r *Record) { r.TruncateVersion, r.TruncateLength = r.Version, 1000 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			x := newCodingFixture(t)
+			r := x.m.chunks[x.id]
+			change(&r)
+			x.m.SetChunk(x.id, r)
+			x.expect(dfserr.ErrBusy, FinishEncode(x.m, x.next(), x.id, x.version(), x.stripe))
+			_, err := RecordDone(x.m, x.id, Done{Born: true, SeedStored: true, TruncateVersion: r.TruncateVersion})
+			x.expect(nil, err)
+			x.finish()
+		})
+	}
+}
