@@ -25,6 +25,7 @@ func TestWanted(t *testing.T) {
 		{"ooooxf", 0, 10, 4},
 		{"fffo", 0, 10, 4},
 		{"oxx", 0, 3, 3},
+		{"oxxoooo", 0, 10, 5},
 		{"oo", 1, 3, 2},
 	} {
 		states := fleet.States{}
