@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
@@ -268,7 +267,7 @@ func (s *Store) moveLogsAway(d *disk) (moved bool) {
 		}
 		moved = true
 		if share == lowSpaceShare {
-			_ = async.Sleep(s.background, time.Since(began)) // cancellation only shortens the pause
+			restAfter(s.background, began)
 		}
 	}
 	return moved

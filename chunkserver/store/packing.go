@@ -22,6 +22,8 @@ const (
 	packBytes = 64 * dfs.MiB
 	// stepsPerPause is how many logs a background task handles between two pauses.
 	stepsPerPause = 64
+	// maxRest limits such a pause. A hard disk copies a log of about a GiB in that time.
+	maxRest = 10 * time.Second
 )
 
 // PackIdle moves small replicas that were not used since the previous call into packs, on each disk
@@ -122,6 +124,11 @@ func (p *packs) pack(ctx context.Context, idle []*Replica) (n int, err error) {
 	return n, nil
 }
 
+// restAfter leaves the disk to others for as long as a background task has just used it.
+func restAfter(ctx context.Context, began time.Time) {
+	_ = async.Sleep(ctx, async.Rest(1, time.Since(began), maxRest)) // cancellation only shortens the pause
+}
+
 // pace throttles a background task: after stepsPerPause steps it pauses for as long as they took.
 type pace struct {
 	steps int
@@ -133,7 +140,7 @@ func (p *pace) step(ctx context.Context) bool {
 	if p.steps++; p.steps < stepsPerPause {
 		return false
 	}
-	_ = async.Sleep(ctx, time.Since(p.began)) // cancellation only shortens the pause
+	restAfter(ctx, p.began)
 	p.steps, p.began = 0, time.Now()
 	return true
 }

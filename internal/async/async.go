@@ -1,5 +1,5 @@
 // Package async has the primitives of background loops: waits that a context can end, wake-ups that
-// never block, a lock for each key, and groups of goroutines.
+// never block, a lock for each key, groups of goroutines, and rests that limit their load.
 package async
 
 import (

@@ -72,7 +72,7 @@ func (j *job) poll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	j.rest += restFactor * time.Since(began)
+	j.rest += async.Rest(restFactor, time.Since(began), async.MaxPass(int64(len(rules))))
 	if err := j.pace(ctx); err != nil {
 		return err
 	}
@@ -142,6 +142,11 @@ func (j *job) pauseAll(ctx context.Context, dirs []dfs.InodeID) error {
 	}
 	j.jumped = false
 	return nil
+}
+
+// restFor returns the rest that is owed for a page whose reading has just ended.
+func restFor(began time.Time) time.Duration {
+	return async.Rest(restFactor, time.Since(began), async.MaxSlice)
 }
 
 // pace takes the rest that the job owes for its reading.

@@ -43,7 +43,7 @@ func (p *pass) run(ctx context.Context) error {
 	for after := ""; ; {
 		began := time.Now()
 		read, top, err := p.readPage(p.dir, p.rule, after)
-		p.rest += restFactor * time.Since(began)
+		p.rest += restFor(began)
 		if p.top = top; err == nil {
 			err = p.expirePage(ctx, &read)
 		}

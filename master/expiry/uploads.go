@@ -61,7 +61,7 @@ func (s *Service) searchUploads(ctx context.Context, before map[upload]bool) (ma
 		began := time.Now()
 		found, next, err := s.idleUploads(after)
 		if err == nil {
-			err = async.Sleep(ctx, restFactor*time.Since(began))
+			err = async.Sleep(ctx, restFor(began))
 		}
 		if err != nil {
 			return nil, err

@@ -157,7 +157,7 @@ func (c *Collector) round(ctx context.Context) (again bool, err error) {
 		}
 		again = again || soon
 		// Leave other work at least as much CPU time as the collector takes.
-		if err := async.Sleep(ctx, min(time.Since(began), maxReclaimIdle)); err != nil {
+		if err := async.Sleep(ctx, async.Rest(1, time.Since(began), maxReclaimIdle)); err != nil {
 			return false, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -218,13 +219,13 @@ func (r *renewal) copyState(ctx context.Context) (err error) {
 			sum   Hash
 			keys  uint64
 			fnErr error
-			pace  = throttle{sleepRatio: renewalSleepRatio}
+			pace  = async.Throttle{Ratio: renewalSleepRatio}
 		)
 		_, err := iterate(view.txn, span{}, nil, func(key, value []byte) bool {
 			sum = sum.plus(r.h.sum(key, value))
 			keys++
 			r.live += weight(key, value)
-			if fnErr = pace.step(ctx); fnErr == nil {
+			if fnErr = pace.Step(ctx); fnErr == nil {
 				fnErr = l.add(key, value)
 			}
 			return fnErr == nil

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
@@ -171,7 +172,7 @@ func testBeside(t *testing.T, seed uint64) {
 		case 3: // every view's hash matches its record, in either generation
 			view, err := db.Read()
 			must(t, err)
-			sum, keys, _, err := sumPairs(ctx, view.txn, &throttle{})
+			sum, keys, _, err := sumPairs(ctx, view.txn, &async.Throttle{})
 			must(t, err)
 			if rec, err := view.record(); err != nil || sum != rec.hash || keys != rec.keys {
 				t.Fatalf("view at %d: %d keys, record %+v, %v", view.Index(), keys, rec, err)

@@ -18,9 +18,6 @@ const (
 	scrubSleepRatio = 200
 	// scrubBytesPerSecond limits its read rate.
 	scrubBytesPerSecond = 8 << 20
-	// maxTableTime is the most that counts as work on one table. More means that the process or the
-	// disk has stalled, which is no reason to sleep longer.
-	maxTableTime = 100 * time.Millisecond
 	// scrubPause is the pause between two passes.
 	scrubPause = 10 * time.Second
 	// hashEvery is how often it also verifies the state hash.
@@ -43,7 +40,7 @@ func (db *DB) Scrub(ctx context.Context) {
 		}
 		if time.Since(hashed) > hashEvery {
 			hashed = time.Now()
-			if err := db.verifyHash(ctx, &throttle{sleepRatio: scrubSleepRatio, steps: db.Keys(), within: hashWithin}); err != nil {
+			if err := db.verifyHash(ctx, &async.Throttle{Ratio: scrubSleepRatio, Steps: db.Keys(), Within: hashWithin}); err != nil {
 				return
 			}
 		}
@@ -73,8 +70,8 @@ func (db *DB) verifyLiveTables(ctx context.Context) error {
 				name, err)
 			return db.fail(errors.Join(err, gen.status.worsen(damaged)))
 		}
-		took := min(time.Since(began), maxTableTime)
-		if err := async.Sleep(ctx, max(took*scrubSleepRatio, time.Duration(t.OnDiskSize)*time.Second/scrubBytesPerSecond)); err != nil {
+		rest := async.Rest(scrubSleepRatio, time.Since(began), async.MaxSlice)
+		if err := async.Sleep(ctx, max(rest, time.Duration(t.OnDiskSize)*time.Second/scrubBytesPerSecond)); err != nil {
 			return err
 		}
 	}

@@ -15,9 +15,9 @@ import (
 // VerifyHash recomputes the hash and the number of keys at Applied by a full scan, and compares
 // them with the running values. A mismatch is ErrCorrupt and poisons the DB. It is recorded on
 // disk, so that the next Open also fails with ErrCorrupt.
-func (db *DB) VerifyHash(ctx context.Context) error { return db.verifyHash(ctx, &throttle{}) }
+func (db *DB) VerifyHash(ctx context.Context) error { return db.verifyHash(ctx, &async.Throttle{}) }
 
-func (db *DB) verifyHash(ctx context.Context, p *throttle) error {
+func (db *DB) verifyHash(ctx context.Context, p *async.Throttle) error {
 	txn, err := db.Read()
 	if err != nil {
 		return err
@@ -45,7 +45,7 @@ func (db *DB) verifyHash(ctx context.Context, p *throttle) error {
 
 // sumPairs computes the hash, the number of keys and the size in a state stream of the pairs
 // that txn sees.
-func sumPairs(ctx context.Context, txn *badger.Txn, p *throttle) (sum Hash, keys uint64, size int64, err error) {
+func sumPairs(ctx context.Context, txn *badger.Txn, p *async.Throttle) (sum Hash, keys uint64, size int64, err error) {
 	var (
 		h      pairHasher
 		ctxErr error
@@ -54,7 +54,7 @@ func sumPairs(ctx context.Context, txn *badger.Txn, p *throttle) (sum Hash, keys
 		sum = sum.plus(h.sum(k, v))
 		keys++
 		size += pairBytes(k, v)
-		ctxErr = p.step(ctx)
+		ctxErr = p.Step(ctx)
 		return ctxErr == nil
 	})
 	return sum, keys, size, errors.Join(err, ctxErr)
@@ -145,7 +145,8 @@ func (db *DB) CheckLoop(ctx context.Context) {
 				return
 			}
 		}
-		pause := max(minCheckPause, checkPauseFactor*db.checkOnce(ctx, urgent))
+		took := db.checkOnce(ctx, urgent)
+		pause := max(minCheckPause, async.Rest(checkPauseFactor, took, async.MaxPass(int64(db.Keys()))))
 		// A sign of damage cuts the pause short, but not twice in a row: if the hash is right, a
 		// fault of the software may show the same sign at every read.
 		cutShort := c.urgent
@@ -175,9 +176,9 @@ func (db *DB) checkOnce(ctx context.Context, urgent bool) time.Duration {
 	default:
 	}
 	c.mu.Unlock()
-	pace := &throttle{sleepRatio: checkSleepRatio}
+	pace := &async.Throttle{Ratio: checkSleepRatio}
 	if urgent {
-		pace = &throttle{}
+		pace = &async.Throttle{}
 	}
 	began := time.Now()
 	err := db.verifyHash(ctx, pace)

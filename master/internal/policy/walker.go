@@ -109,7 +109,7 @@ func (w *walker) rest(began, now time.Time) time.Duration {
 	if earliest := began.Add(-stretch * burst); w.restUntil.Before(earliest) {
 		w.restUntil = earliest
 	}
-	w.restUntil = w.restUntil.Add(stretch * min(maxCharge, now.Sub(began)))
+	w.restUntil = w.restUntil.Add(async.Rest(stretch, now.Sub(began), maxCharge))
 	return w.restUntil.Sub(now)
 }
 

@@ -32,7 +32,7 @@ type feed struct {
 	servers []dfs.ServerID // ascending
 	after   dfs.ChunkID    // the cursor; records.LastChunk between passes
 	changes uint64         // Repairer.changes when the pass began
-	busy    time.Duration  // the time that the pass has worked
+	rest    time.Duration  // what the pass owes for its work
 	nextAt  time.Time      // when the next pass may begin
 }
 
@@ -139,8 +139,8 @@ func (r *Repairer) advance(f *feed, kind feedKind) error {
 	if err != nil {
 		return err
 	}
-	f.after, f.busy = end, f.busy+time.Since(began)
-	f.nextAt = time.Now().Add(scanPauseFactor * f.busy)
+	f.after, f.rest = end, f.rest+async.Rest(scanPauseFactor, time.Since(began), async.MaxSlice)
+	f.nextAt = time.Now().Add(f.rest)
 	return nil
 }
 

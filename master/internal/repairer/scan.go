@@ -191,11 +191,11 @@ func (r *Repairer) scanLoop(ctx context.Context) {
 		if err := r.scan(ctx, in, troubled); err != nil && ctx.Err() == nil {
 			r.Log.Warn("cannot scan chunk records", "error", err)
 		}
-		factor := time.Duration(scanPauseFactor)
+		factor := scanPauseFactor
 		if r.Status().Missing > 0 {
 			factor = 1 // an operator may be waiting to see the missing chunks return
 		}
-		if rest := factor * time.Since(began); in.All {
+		if rest := async.Rest(factor, time.Since(began), async.MaxPass(total)); in.All {
 			fullAt, fullAllowedAt = time.Now(), time.Now().Add(rest)
 		} else {
 			pause = max(pause, rest)

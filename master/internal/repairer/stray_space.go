@@ -53,7 +53,7 @@ func (r *Repairer) straySpaceLoop(ctx context.Context) {
 		began := time.Now()
 		review, err := r.reviewStrays()
 		due, replaced := review.pins, review.replaced
-		pause = max(straySpacePause, straySpacePauseFactor*time.Since(began))
+		pause = max(straySpacePause, async.Rest(straySpacePauseFactor, time.Since(began), async.MaxPass(review.chunks)))
 		for _, server := range slices.Sorted(maps.Keys(due)) {
 			err = errors.Join(err, r.sendPins(ctx, server, due[server]))
 		}
@@ -74,6 +74,7 @@ func (r *Repairer) straySpaceLoop(ctx context.Context) {
 // strayReview is what remains to be done about strays. The planner sees neither kind of former
 // replica of a coded chunk.
 type strayReview struct {
+	chunks     int64                              // how many have strays
 	pins       pinLists                           // those that the strays have not been sent
 	replaced   map[dfs.ServerID][]chunkcalls.Item // former replicas whose stripes are whole
 	lastCopies []strayKey                         // former replicas whose stripes are lost
@@ -88,6 +89,7 @@ func (r *Repairer) reviewStrays() (review strayReview, _ error) {
 	if len(ids) == 0 {
 		return review, nil
 	}
+	review.chunks = int64(len(ids))
 	slices.Sort(ids) // the list of unrecorded replicas needs this order
 	v, err := r.Meta.View()
 	if err != nil {

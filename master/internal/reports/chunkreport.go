@@ -182,7 +182,7 @@ func (j *reportJoin) step(ctx context.Context, compare func(v *fsm.View) error) 
 	if err == nil && j.rc.Records.Indexing.Load() {
 		// Without the index each report reads all records. Many reports end sooner if they leave
 		// the processors to the work on the index.
-		err = async.Sleep(ctx, unindexedPauseFactor*time.Since(began))
+		err = async.Sleep(ctx, async.Rest(unindexedPauseFactor, time.Since(began), async.MaxSlice))
 	}
 	<-j.rc.reportSlots
 	if err != nil {
