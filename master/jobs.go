@@ -47,6 +47,10 @@ func (c *jobCalls) Create(ctx context.Context, r *dfsv1.CreateRequest) error {
 	return callAsLeader(ctx, c, r, r.GetHeader(), (*meta.Service).Create)
 }
 
+func (c *jobCalls) SetXattr(ctx context.Context, r *dfsv1.SetXattrRequest) error {
+	return callAsLeader(ctx, c, r, r.GetHeader(), (*meta.Service).SetXattr)
+}
+
 func (c *jobCalls) Expire(ctx context.Context, r *dfsv1.BatchRequest, guard *dfsv1.ExpiryGuard) (index dfs.Index, _ error) {
 	err := callAsLeader(ctx, c, r, r.GetHeader(), func(s *meta.Service, ctx context.Context, r *dfsv1.BatchRequest) (*dfsv1.BatchReply, error) {
 		reply, err := s.Expire(ctx, r, guard)

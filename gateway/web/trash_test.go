@@ -125,7 +125,7 @@ func hidesOwnDirs(s site) {
 	}
 }
 
-// Expiry, Hadoop's client and earlier releases do not mark their directories.
+// Hadoop's client and earlier releases do not mark their directories.
 func judgesUnmarkedDirs(s site) {
 	v := s.ann
 	s.mkdir("logs", 0o755)

@@ -13,13 +13,12 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
-	"dfs/internal/onclient/trashcan"
 	"dfs/internal/trash"
 )
 
 // What an entry of the trash stands for. A checkpoint mixes the entries that the user has deleted
-// with the private directories that the trash has created to hold them. Package trashcan marks
-// those, but expiry rules, Hadoop's client and earlier releases do not.
+// with the private directories that the trash has created to hold them. Package trashcan and expiry
+// rules mark those, but Hadoop's client and earlier releases do not.
 
 const (
 	// suffixDigits is the length of the time in milliseconds that follows a name which was taken.
@@ -86,7 +85,7 @@ func (q *request) trashedIn(ctx context.Context, dir *trashed, info *client.File
 		return e, nil
 	}
 	if a.Xattrs > 0 && (!moved || unused) { // setting the mark has changed the ctime of an unused one
-		mark, err := q.FS.Getxattr(ctx, e.path, trashcan.Mark)
+		mark, err := q.FS.Getxattr(ctx, e.path, trash.Mark)
 		if err != nil && !errors.Is(err, client.ErrNoAttr) {
 			return nil, err
 		}

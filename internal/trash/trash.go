@@ -20,6 +20,10 @@ const (
 	Current = "Current"
 )
 
+// Mark is the extended attribute of a directory that was created in Current to hold removed
+// entries. Its value is the name of the directory from which they came.
+const Mark = "user.dfs.trash"
+
 // Root returns the path of a user's trash.
 func Root(user string) string { return Homes + "/" + user + "/" + Dir }
 

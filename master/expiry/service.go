@@ -47,9 +47,10 @@ type Leader interface {
 	// SafeMode reports whether an administrator has made the cluster refuse changes.
 	SafeMode() bool
 
-	// Create, Remove and Expire run a request like a client's. They add a session to its header,
-	// which EndSession ends. Expire returns the index of its command.
+	// Create, SetXattr, Remove and Expire run a request like a client's. They add a session to its
+	// header, which EndSession ends. Expire returns the index of its command.
 	Create(context.Context, *dfsv1.CreateRequest) error
+	SetXattr(context.Context, *dfsv1.SetXattrRequest) error
 	Remove(context.Context, *dfsv1.RemoveRequest) error
 	Expire(context.Context, *dfsv1.BatchRequest, *dfsv1.ExpiryGuard) (dfs.Index, error)
 	EndSession(context.Context)

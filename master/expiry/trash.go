@@ -101,6 +101,7 @@ func (p *pass) privateSubdir(ctx context.Context, dir dfs.InodeID, name string) 
 				p.created = append(p.created, &dfsv1.RemoveRequest{
 					Header: headerOf(p.rule), Parent: inodeRef(dir), Name: []byte(candidate), What: dfsv1.RemoveRequest_DIRECTORY,
 				})
+				p.mark(ctx, e, name)
 			}
 		}
 		if err != nil || e.isPrivate(p.rule.GetCaller().GetUid()) && !e.hasQuota {
@@ -108,6 +109,17 @@ func (p *pass) privateSubdir(ctx context.Context, dir dfs.InodeID, name string) 
 		}
 	}
 	return 0, dfserr.Errorf(dfserr.ErrPermission, "there is no private directory for %q", name)
+}
+
+// mark records the name for which a new directory stands. Only a plain creation may exceed a limit
+// on names, so this is a command of its own. Its failure must not keep files from expiring: readers
+// allow for unmarked directories.
+func (p *pass) mark(ctx context.Context, dir entry, name string) {
+	if dir.isPrivate(p.rule.GetCaller().GetUid()) { // the user may have removed it already
+		_ = p.cfg.Leader.SetXattr(ctx, &dfsv1.SetXattrRequest{
+			Header: headerOf(p.rule), Ref: inodeRef(dir.id), Name: []byte(trash.Mark), Value: []byte(name), Create: true,
+		})
+	}
 }
 
 // removeCreated removes the directories that were created for files which have stayed. A failure,

@@ -27,10 +27,6 @@ import (
 // leader has renamed Current.
 const attempts = 100
 
-// Mark is the extended attribute of a directory that Put has created to hold removed entries. Its
-// value is the name of the directory from which they came.
-const Mark = "user.dfs.trash"
-
 // Refusal says in a sentence why the trash cannot be used.
 type Refusal string
 
@@ -192,7 +188,7 @@ func (c *Can) subdir(ctx context.Context, dir, name string) (directory, error) {
 		if made {
 			// Only a plain creation may exceed a limit on names, so this is a second call. Its
 			// failure must not prevent the removal: readers allow for unmarked directories.
-			_ = c.FS.Setxattr(client.Below(ctx, p, info.Dir()), p, Mark, []byte(name), client.XattrCreate)
+			_ = c.FS.Setxattr(client.Below(ctx, p, info.Dir()), p, trash.Mark, []byte(name), client.XattrCreate)
 		}
 		if err != nil || made {
 			return directory{p, info}, err
