@@ -64,7 +64,7 @@ func CheckState(state *StateFile) error {
 	if state.Incomplete() {
 		return dfserr.Errorf(dfserr.ErrBehindLost, "the state file is incomplete, because it could not grow")
 	}
-	for _, r := range state.Table(saved.Counters).Records() {
+	for _, r := range state.Table(statefile.Counters).Records() {
 		switch risk := r.Get(saved.AtRisk); {
 		case risk&saved.ClosesAtRisk != 0:
 			return dfserr.Errorf(dfserr.ErrBehindLost, "the previous process ended before the cluster had the files that it had closed asynchronously")

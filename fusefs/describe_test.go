@@ -78,18 +78,18 @@ func (d *description) add(format string, args ...any) {
 // clientTables describes the records that a client shows only to its own cluster. It removes the
 // sessions, whose numbers mean something else in this one, so the locks count as lost.
 func (d *description) clientTables() {
-	sessions := d.state.Table(saved.Sessions)
+	sessions := d.state.Table(statefile.Sessions)
 	for _, r := range sessions.Records() {
 		d.add("session %d has the origin %d", r.Key(), r.Get(0))
 		sessions.Remove(r)
 	}
-	for _, r := range d.state.Table(saved.Permits).Records() {
+	for _, r := range d.state.Table(statefile.Permits).Records() {
 		d.add("inode %d has the permit %#x", r.Key(), r.Get(0))
 	}
-	for _, r := range d.state.Table(saved.Slots).Records() {
+	for _, r := range d.state.Table(statefile.Slots).Records() {
 		d.add("slot %d is of snapshot %d, entered through %d", r.Key(), r.Get(0), r.Get(1))
 	}
-	for _, r := range d.state.Table(saved.LostFiles).Records() {
+	for _, r := range d.state.Table(statefile.LostFiles).Records() {
 		d.add("closed file %d is lost: %v", r.Key(), dfserr.Errno(saved.Error(r.Get(0), 0)))
 	}
 	d.add("the client has handles of %v", slices.Sorted(slices.Values(files.SavedInodes(d.state))))

@@ -32,13 +32,10 @@ type lastKnown struct {
 	realRoot  bool             // root has come from there, and is no placeholder
 }
 
-// rootValues is the number of values in savedRoot.
-const rootValues = 10
-
 // setRoot records the root's attributes. A death in between leaves a mix of two real versions.
 func (k *lastKnown) setRoot(a Attr) {
 	k.root.Store(&a)
-	for i, v := range [rootValues]uint64{
+	for i, v := range [...]uint64{
 		uint64(a.UID), uint64(a.GID), uint64(a.Nlink), uint64(a.Length), uint64(a.AtimeNS), uint64(a.MtimeNS), uint64(a.CtimeNS), uint64(a.BtimeNS),
 		uint64(a.Inode), uint64(a.Mode), // last, because it marks the record as filled
 	} {

@@ -74,7 +74,7 @@ func (v *savedState) checkRecoverable() error {
 // directories.
 func (s *Server) inheritKernelState() {
 	v := s.saved
-	s.lastKnown.savedRoot = v.file.Table(statefile.Kind{Number: 11, Values: rootValues}).Single()
+	s.lastKnown.savedRoot = v.file.Table(statefile.RootAttr).Single()
 	v.inodes = s.attrs.Inherit(v.file)
 	s.dentries.Inherit(v.file, s.attrs.Referenced)
 	if !v.inherited {

@@ -30,7 +30,7 @@ type unreportedLosses struct {
 }
 
 func newUnreportedLosses(state *statefile.File) *unreportedLosses {
-	l := &unreportedLosses{table: state.Table(statefile.Kind{Number: 12}), files: map[dfs.InodeID]statefile.Record{}}
+	l := &unreportedLosses{table: state.Table(statefile.UnreportedLosses), files: map[dfs.InodeID]statefile.Record{}}
 	for _, r := range l.table.Records() {
 		l.files[dfs.InodeID(r.Key())] = r
 	}

@@ -30,7 +30,6 @@ const (
 	headerPhase
 	headerRestarts
 	headerRecoveries
-	headerValues
 )
 
 // The values of headerPhase.
@@ -45,7 +44,6 @@ const (
 	handleInode = iota
 	handleFlags // of open(2)
 	handleFlocked
-	handleValues
 )
 
 // The values of a lock owner's record, whose key is the handle.
@@ -53,7 +51,6 @@ const (
 	ownerID = iota
 	ownerInode
 	ownerClosed // the owner has closed the file, and its locks are being released
-	ownerValues
 )
 
 // savedState is the mount's view of the state file. Without a guard, its tables are nil and ignore
@@ -85,11 +82,11 @@ func openSavedState(w *mountguard.Worker) *savedState {
 	if w != nil {
 		v.file = w.State
 	}
-	v.header = v.file.Table(statefile.Kind{Number: 1, Values: headerValues}).Single()
-	v.handles = v.file.Table(statefile.Kind{Number: 5, Values: handleValues})
-	v.owners = v.file.Table(statefile.Kind{Number: 6, Values: ownerValues})
-	v.requests = v.file.Table(statefile.Kind{Number: 7, Values: 1})
-	v.cursors = v.file.Table(statefile.Kind{Number: 8, Values: 510})
+	v.header = v.file.Table(statefile.Header).Single()
+	v.handles = v.file.Table(statefile.MountHandles)
+	v.owners = v.file.Table(statefile.LockOwners)
+	v.requests = v.file.Table(statefile.Requests)
+	v.cursors = v.file.Table(statefile.Cursors)
 	for _, r := range v.requests.Records() {
 		v.begun[fuse.RequestID(r.Key())] = r
 	}
@@ -116,7 +113,7 @@ func newSavedState(w *mountguard.Worker, c connection) *savedState {
 // readOnly returns whether the kernel's mount is read-only, which the first worker has decided. It
 // may have done so because of its login, which a successor does not know yet.
 func (v *savedState) readOnly(wanted bool) bool {
-	t := v.file.Table(statefile.Kind{Number: 13})
+	t := v.file.Table(statefile.ReadOnly)
 	if wanted && !v.inherited {
 		t.Add(1)
 	}
@@ -124,7 +121,7 @@ func (v *savedState) readOnly(wanted bool) bool {
 }
 
 // pidNamespace returns the table whose only key is the pid namespace of the first worker.
-func (v *savedState) pidNamespace() *statefile.Table { return v.file.Table(statefile.Kind{Number: 10}) }
+func (v *savedState) pidNamespace() *statefile.Table { return v.file.Table(statefile.PIDNamespace) }
 
 // moved reports whether the mount was made in another pid namespace than this process's.
 func (v *savedState) moved() bool {

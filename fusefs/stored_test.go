@@ -122,11 +122,11 @@ func recordState(t *testing.T, path string, options ...string) {
 	s.must(err)
 
 	// Only a limited login, a fault or `dfs mount` itself would write these records.
-	state.Table(saved.Permits).Add(dir, 0x0123456789abcdef)
-	state.Table(saved.Unsent).Add(unsent)
-	state.Table(saved.LostChanges).Add(dir, saved.Code(client.ErrNameQuota))
-	state.Table(saved.LostFiles).Add(1<<20, saved.Code(client.ErrNoSpace))
-	state.Table(statefile.Kind{Number: 32, Values: 2}).Add(1, 0x1122334455667788, xxh3.HashString("client/host"))
+	state.Table(statefile.Permits).Add(dir, 0x0123456789abcdef)
+	state.Table(statefile.Unsent).Add(unsent)
+	state.Table(statefile.LostChanges).Add(dir, saved.Code(client.ErrNameQuota))
+	state.Table(statefile.LostFiles).Add(1<<20, saved.Code(client.ErrNoSpace))
+	state.Table(statefile.Origin).Add(1, 0x1122334455667788, xxh3.HashString("client/host"))
 
 	var compressed bytes.Buffer
 	out := gzip.NewWriter(&compressed)

@@ -20,7 +20,7 @@ import (
 // Handles in a state file. A successor reopens each without an RPC: as a read handle that the
 // leader does not know yet, with a deferred open (reopen.go) if it is for writing.
 
-// The values of a record in saved.Handles.
+// The values of a record in statefile.ClientHandles.
 const (
 	savedInode   = iota
 	savedFlags   // the bits below
@@ -87,7 +87,7 @@ func (f *File) saveErrorsLocked() {
 
 // SavedInodes returns the inode of each handle in a state file.
 func SavedInodes(state *statefile.File) (inodes []dfs.InodeID) {
-	for _, r := range state.Table(saved.Handles).Records() {
+	for _, r := range state.Table(statefile.ClientHandles).Records() {
 		inodes = append(inodes, dfs.InodeID(r.Get(savedInode)))
 	}
 	return inodes
@@ -96,8 +96,8 @@ func SavedInodes(state *statefile.File) (inodes []dfs.InodeID) {
 // Restore makes Save use a state file, and reopens the handles in it. The handles of files whose
 // write-back has died with an earlier process fail. No file may be open yet.
 func (t *Table) Restore(state *statefile.File) (handles []Restored) {
-	t.saved = state.Table(saved.Handles)
-	unsent := state.Table(saved.Unsent)
+	t.saved = state.Table(statefile.ClientHandles)
+	unsent := state.Table(statefile.Unsent)
 	losses, lost := unsent.Records(), map[dfs.InodeID]bool{}
 	for _, r := range losses {
 		lost[dfs.InodeID(r.Key())] = true

@@ -19,7 +19,7 @@ import (
 func (t *Table) Restore(state *statefile.File) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.saved = saved.NewMap(state.Table(saved.Locked))
+	t.saved = saved.NewMap(state.Table(statefile.Locked))
 	for _, r := range t.saved.All() {
 		t.losses = max(t.losses, r.Get(0))
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 
-	"dfs/client/saved"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/statefile"
@@ -25,7 +24,7 @@ const writtenPerCall = 1 << 15
 func (m *Conn) Restore(state *statefile.File) (predecessors bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.sessions = state.Table(saved.Sessions)
+	m.sessions = state.Table(statefile.Sessions)
 	m.predecessors = m.sessions.Records()
 	slices.SortFunc(m.predecessors, func(a, b statefile.Record) int { return cmp.Compare(a.Key(), b.Key()) })
 	if s := m.Session(); s != nil {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"sync"
 
-	"dfs/client/saved"
 	"dfs/internal/claim"
 	"dfs/internal/dfs"
 	"dfs/internal/method"
@@ -67,7 +66,7 @@ func (p *Permits) Restore(state *statefile.File, inodes []dfs.InodeID) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.table = state.Table(saved.Permits)
+	p.table = state.Table(statefile.Permits)
 	for _, inode := range inodes {
 		if p.kept[inode] == nil {
 			p.kept[inode] = &keptPermit{permit: p.knownLocked(inode)}

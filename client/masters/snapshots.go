@@ -118,7 +118,7 @@ func (s *Snapshots) saveLocked(k *slot) {
 func (s *Snapshots) Restore(state *statefile.File) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.table, s.counters = state.Table(saved.Slots), state.Table(saved.Counters).Single()
+	s.table, s.counters = state.Table(statefile.Slots), state.Table(statefile.Counters).Single()
 	made := uint32(s.counters.Get(saved.LatestSlot))
 	if made == 0 {
 		for _, k := range s.slots {

@@ -25,8 +25,8 @@ func (l *Log) Restore(state *statefile.File) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.records = records{
-		counters: state.Table(saved.Counters).Single(), unsent: state.Table(saved.Unsent),
-		lostChanges: saved.NewMap(state.Table(saved.LostChanges)), lostFiles: saved.NewMap(state.Table(saved.LostFiles)),
+		counters: state.Table(statefile.Counters).Single(), unsent: state.Table(statefile.Unsent),
+		lostChanges: saved.NewMap(state.Table(statefile.LostChanges)), lostFiles: saved.NewMap(state.Table(statefile.LostFiles)),
 	}
 	for dir, r := range l.records.lostChanges.All() {
 		l.queue.lost[dir] = saved.Error(r.Get(0), dir)

@@ -1,6 +1,6 @@
-// Package saved defines the client's tables in a mount's state file (docs/format/mount-state.md).
-// Each other package of the client keeps its own records current, and continues from those of an
-// earlier process. The package is implementation and may change.
+// Package saved defines the values that the client's packages share in a mount's state file
+// (docs/format/mount-state.md). Each of them keeps its own records current, and continues from
+// those of an earlier process. The package is implementation and may change.
 //
 // It has no mutexes or goroutines: the owner of a Map guards it.
 package saved
@@ -16,20 +16,7 @@ import (
 	"dfs/internal/statefile"
 )
 
-// The tables. Each comment gives the key, and then the values.
-var (
-	Sessions    = statefile.Kind{Number: 16, Values: 1} // session: its origin
-	Permits     = statefile.Kind{Number: 17, Values: 1} // inode: its pinned permit, or 0
-	Slots       = statefile.Kind{Number: 18, Values: 3} // slot: snapshot, entry directory, upper half of the live number
-	Counters    = statefile.Kind{Number: 19, Values: 3} // one record, whose values are named below
-	Handles     = statefile.Kind{Number: 20, Values: 9} // the mount's key: see package files
-	Unsent      = statefile.Kind{Number: 21, Values: 0} // inode with write-back in flight
-	Locked      = statefile.Kind{Number: 22, Values: 2} // inode: the latest loss of its locks, whether it has locks
-	LostChanges = statefile.Kind{Number: 23, Values: 1} // directory: the Code of its unreported loss
-	LostFiles   = statefile.Kind{Number: 24, Values: 1} // closed file: the Code of its unreported loss
-)
-
-// The values of the record in Counters.
+// The values of the record in statefile.Counters.
 const (
 	LatestSlot    = iota // the number of the latest snapshot slot, or 0
 	AtRisk               // NamesAtRisk and ClosesAtRisk

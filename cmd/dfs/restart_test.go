@@ -431,7 +431,7 @@ func (c *restartCluster) unmountDuringRestart(t *testing.T) {
 func (m *guardedMount) withoutResend() {
 	const flags, hasResend = 1, 1 << 39
 	state := must(statefile.Open(m.stateFile()))
-	header := state.Table(statefile.Kind{Number: 1, Values: 7}).Records()[0]
+	header := state.Table(statefile.Header).Records()[0]
 	header.Set(flags, header.Get(flags)&^hasResend)
 	state.Unmap()
 	m.restart()

@@ -1,7 +1,7 @@
 // Package statefile keeps what the next process of a mount must know, in memory that outlives the
 // process (docs/format/mount-state.md). The file holds tables of fixed-size records, and the
-// process maps it, so a change costs no system call. The package does not know what the records
-// mean.
+// process maps it, so a change costs no system call. The package lists the tables, but does not
+// interpret their records.
 //
 // A process may die between any two instructions. Each word is therefore written atomically, and a
 // record exists exactly while its first word, the key, is not 0. The file does not survive a

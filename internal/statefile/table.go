@@ -8,8 +8,7 @@ import (
 	"unsafe"
 )
 
-// Kind identifies a table: its number, and how many values follow the key of each record. Numbers 1
-// to 15 belong to package fusefs, and 16 to 31 to the client.
+// Kind identifies a table: its number, and how many values follow the key of each record.
 type Kind struct{ Number, Values uint32 }
 
 // label is the first word of the table's segments.

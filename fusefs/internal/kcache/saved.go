@@ -15,8 +15,8 @@ import (
 // from then on, and returns the inodes. It does not call refers for them. It must precede the first
 // request.
 func (t *AttrTracker) Inherit(state *statefile.File) (inodes []dfs.InodeID) {
-	t.savedInodes = state.Table(statefile.Kind{Number: 2, Values: 1})
-	t.savedRemoved = state.Table(statefile.Kind{Number: 3, Values: 8})
+	t.savedInodes = state.Table(statefile.Inodes)
+	t.savedRemoved = state.Table(statefile.RemovedDirs)
 	for _, r := range t.savedInodes.Records() {
 		inode := dfs.InodeID(r.Key())
 		t.shard(inode).inodes[inode] = trackedInode{lookups: r.Get(0), saved: r, inherited: true}
@@ -53,8 +53,8 @@ func removedAttr(r statefile.Record) wire.Attr {
 func (d *Dentries) Inherit(state *statefile.File, referenced func(dfs.InodeID) bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.savedStandIns = state.Table(statefile.Kind{Number: 4, Values: 2})
-	d.savedParents = state.Table(statefile.Kind{Number: 9, Values: 1})
+	d.savedStandIns = state.Table(statefile.StandIns)
+	d.savedParents = state.Table(statefile.Parents)
 	for _, r := range d.savedParents.Records() {
 		if dir := dfs.InodeID(r.Key()); referenced(dir) {
 			d.locations[dir] = placed{Location{Parent: fuse.NodeID(r.Get(0))}, r}

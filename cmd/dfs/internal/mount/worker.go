@@ -135,7 +135,7 @@ func originTable(w *mountguard.Worker) *statefile.Table {
 	if w == nil {
 		return nil
 	}
-	return w.State.Table(statefile.Kind{Number: 32, Values: 2})
+	return w.State.Table(statefile.Origin)
 }
 
 // savedRoot returns the directory that earlier workers have served, or 0. It fails if they had
