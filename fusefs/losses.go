@@ -22,29 +22,23 @@ import (
 
 // unreportedLosses is the set of those files. It is normally empty, and then costs one atomic load.
 type unreportedLosses struct {
-	table *statefile.Table
-	count atomic.Int64
+	count atomic.Int64 // of files; changed under mu
 
 	mu    sync.Mutex
-	files map[dfs.InodeID]statefile.Record // guarded by mu
+	files *statefile.Map // guarded by mu
 }
 
 func newUnreportedLosses(state *statefile.File) *unreportedLosses {
-	l := &unreportedLosses{table: state.Table(statefile.UnreportedLosses), files: map[dfs.InodeID]statefile.Record{}}
-	for _, r := range l.table.Records() {
-		l.files[dfs.InodeID(r.Key())] = r
-	}
-	l.count.Store(int64(len(l.files)))
+	l := &unreportedLosses{files: statefile.NewMap(state.Table(statefile.UnreportedLosses))}
+	l.count.Store(int64(l.files.Len()))
 	return l
 }
 
 func (l *unreportedLosses) add(inode dfs.InodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, ok := l.files[inode]; !ok {
-		l.files[inode] = l.table.Add(uint64(inode))
-		l.count.Add(1)
-	}
+	l.files.Put(inode)
+	l.count.Store(int64(l.files.Len()))
 }
 
 // take removes a file from the set, and reports whether it was there.
@@ -54,27 +48,22 @@ func (l *unreportedLosses) take(inode dfs.InodeID) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r, ok := l.files[inode]
-	if ok {
-		l.table.Remove(r)
-		delete(l.files, inode)
-		l.count.Add(-1)
-	}
-	return ok
+	l.files.Delete(inode)
+	left := int64(l.files.Len())
+	return l.count.Swap(left) > left
 }
 
 // reportAll empties the set, and returns an error unless it was empty.
 func (l *unreportedLosses) reportAll() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n := len(l.files)
+	n := l.files.Len()
 	if n == 0 {
 		return nil
 	}
-	for _, r := range l.files {
-		l.table.Remove(r)
+	for inode := range l.files.All() {
+		l.files.Delete(inode)
 	}
-	clear(l.files)
 	l.count.Store(0)
 	return dfserr.Errorf(dfserr.ErrBehindLost, "writes to %d files have died with a worker", n)
 }

@@ -5,7 +5,6 @@ import (
 	"math"
 
 	"dfs/client/masters"
-	"dfs/client/saved"
 	"dfs/internal/dfs"
 	"dfs/internal/statefile"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -19,7 +18,7 @@ import (
 func (t *Table) Restore(state *statefile.File) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.saved = saved.NewMap(state.Table(statefile.Locked))
+	t.saved = statefile.NewMap(state.Table(statefile.Locked))
 	for _, r := range t.saved.All() {
 		t.losses = max(t.losses, r.Get(0))
 	}

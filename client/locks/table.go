@@ -16,10 +16,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client/masters"
-	"dfs/client/saved"
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/statefile"
 )
 
 // waitsMax bounds the client's concurrent lock waits at the leader; further ones queue locally. A
@@ -43,7 +43,7 @@ type Table struct {
 	lost   map[dfs.InodeID]uint64          // guarded by mu: value of losses when the file last lost locks
 	losses uint64                          // guarded by mu: number of lost sessions
 	queues map[owner]*ownerQueue           // guarded by mu: owners with requests in flight
-	saved  *saved.Map                      // guarded by mu: the files in held and lost; nil without a state file
+	saved  *statefile.Map                  // guarded by mu: the files in held and lost; nil without a state file
 }
 
 // owner identifies a lock owner by file, number and kind of lock. With leaving, it identifies a

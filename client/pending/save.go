@@ -15,8 +15,8 @@ import (
 type records struct {
 	counters    statefile.Record
 	unsent      *statefile.Table
-	lostChanges *saved.Map // mirrors changeQueue.lost
-	lostFiles   *saved.Map // mirrors asyncCloses.unreported
+	lostChanges *statefile.Map // mirrors changeQueue.lost
+	lostFiles   *statefile.Map // mirrors asyncCloses.unreported
 }
 
 // Restore records the write-back in a state file from now on, and takes over the losses that
@@ -26,7 +26,7 @@ func (l *Log) Restore(state *statefile.File) {
 	defer l.mu.Unlock()
 	l.records = records{
 		counters: state.Table(statefile.Counters).Single(), unsent: state.Table(statefile.Unsent),
-		lostChanges: saved.NewMap(state.Table(statefile.LostChanges)), lostFiles: saved.NewMap(state.Table(statefile.LostFiles)),
+		lostChanges: statefile.NewMap(state.Table(statefile.LostChanges)), lostFiles: statefile.NewMap(state.Table(statefile.LostFiles)),
 	}
 	for dir, r := range l.records.lostChanges.All() {
 		l.queue.lost[dir] = saved.Error(r.Get(0), dir)

@@ -7,9 +7,9 @@
 // record exists exactly while its first word, the key, is not 0. The file does not survive a
 // reboot, and neither does a mount.
 //
-// Only one process may change the file at a time. Within it, all methods are safe for concurrent
-// use. Table.mu comes before File.mu, and both are leaves for other packages. A nil File has nil
-// Tables and zero Records, which ignore changes, so that code need not ask whether it has a file.
+// Only one process may change the file at a time. Within it, all types but Map are safe for
+// concurrent use. Table.mu comes before File.mu, and both are leaves for other packages. A nil File
+// has nil Tables and zero Records, which ignore changes, so code need not ask whether it has one.
 package statefile
 
 import (
