@@ -10,17 +10,17 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/fdpass"
 )
 
 // mountAsUser has the setuid program HelperName mount the file system, and returns the descriptor
 // of /dev/fuse that the helper passes back over a socket.
 func mountAsUser(dir string, opts *Options) (int, error) {
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	ours, theirs, err := fdpass.SocketPair(unix.SOCK_STREAM)
 	if err != nil {
-		return -1, fmt.Errorf("creating a socket for %s: %w", HelperName, err)
+		return -1, fmt.Errorf("starting %s: %w", HelperName, err)
 	}
-	defer unix.Close(pair[0])
-	theirs := os.NewFile(uintptr(pair[1]), "socket")
+	defer ours.Close()
 	defer theirs.Close()
 	cmd := exec.Command(HelperName, "-o", helperOptions(opts), "--", dir)
 	cmd.Env, cmd.ExtraFiles = append(os.Environ(), "_FUSE_COMMFD=3"), []*os.File{theirs}
@@ -30,7 +30,7 @@ func mountAsUser(dir string, opts *Options) (int, error) {
 		}
 		return -1, fmt.Errorf("%w; to mount without root, you need the fuse3 package, access to /dev/fuse and a mount point that you own; -o allow_other also requires user_allow_other in /etc/fuse.conf", err)
 	}
-	fd, err := receiveDescriptor(pair[0])
+	fd, err := receiveDescriptor(int(ours.Fd()))
 	if err != nil {
 		return -1, errors.Join(fmt.Errorf("receiving /dev/fuse from %s: %w", HelperName, err), Unmount(dir, true))
 	}
@@ -59,10 +59,8 @@ func receiveDescriptor(socket int) (int, error) {
 	if err != nil {
 		return -1, err
 	}
-	if messages, err := unix.ParseSocketControlMessage(control[:n]); err == nil && len(messages) == 1 {
-		if fds, err := unix.ParseUnixRights(&messages[0]); err == nil && len(fds) == 1 {
-			return fds[0], nil
-		}
+	if fds := fdpass.Descriptors(control[:n]); len(fds) == 1 {
+		return fds[0], nil
 	}
 	return -1, dfserr.Errorf(dfserr.ErrUnsupported, "the message has no descriptor")
 }

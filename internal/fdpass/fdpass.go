@@ -1,6 +1,7 @@
 // Package fdpass passes descriptors of replica logs from a chunkserver to a client on the same
 // host, over a unix socket (SCM_RIGHTS). It carries no file data and does not decide what a client
-// may read: the chunkserver's read plan does (docs/design/read-path.md).
+// may read: the chunkserver's read plan does (docs/design/read-path.md). The package also has the
+// operations on Unix sockets that mounts, their guards and logins share.
 //
 // # Protocol
 //
@@ -273,21 +274,11 @@ func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, l
 // received returns the first descriptor in a control message as a file, or nil if there is none. It
 // closes any further descriptors.
 func received(oob []byte, path string) (f *os.File) {
-	messages, err := syscall.ParseSocketControlMessage(oob)
-	if err != nil {
-		return nil
-	}
-	for i := range messages {
-		fds, err := syscall.ParseUnixRights(&messages[i])
-		if err != nil {
-			continue
-		}
-		for _, fd := range fds {
-			if f == nil {
-				f = os.NewFile(uintptr(fd), path)
-			} else {
-				_ = syscall.Close(fd) // not asked for
-			}
+	for _, fd := range Descriptors(oob) {
+		if f == nil {
+			f = os.NewFile(uintptr(fd), path)
+		} else {
+			_ = syscall.Close(fd) // not asked for
 		}
 	}
 	return f

@@ -15,12 +15,11 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"dfs/internal/accounts"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/fdpass"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -124,12 +123,7 @@ func socketsIn(dir string) (found []socket) {
 // removeStale removes sockets that killed processes have left.
 func removeStale(dir string) {
 	for _, s := range socketsIn(dir) {
-		conn, err := net.DialTimeout("unix", s.path, time.Second)
-		if err == nil {
-			_ = conn.Close()
-		} else if dfserr.IsRefused(err) {
-			_ = os.Remove(s.path)
-		}
+		fdpass.RemoveStale("unix", s.path)
 	}
 }
 
@@ -184,17 +178,12 @@ func certify(
 // peer returns the user at the other end of a socket, and that user's groups on this machine. The
 // process's own group comes first.
 func peer(conn *net.UnixConn) (uid uint32, groups []uint32, err error) {
-	raw, err := conn.SyscallConn()
+	uid, gid, err := fdpass.Peer(conn)
 	if err != nil {
 		return 0, nil, err
 	}
-	var cred *unix.Ucred
-	var credErr error
-	if err := raw.Control(func(fd uintptr) { cred, credErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); err != nil || credErr != nil {
-		return 0, nil, errors.Join(err, credErr)
-	}
-	others := slices.DeleteFunc(accounts.System().GroupsOf(cred.Uid), func(g uint32) bool { return g == cred.Gid })
-	return cred.Uid, append([]uint32{cred.Gid}, others...), nil
+	others := slices.DeleteFunc(accounts.System().GroupsOf(uid), func(g uint32) bool { return g == gid })
+	return uid, append([]uint32{gid}, others...), nil
 }
 
 // FromMachine returns a membership that a local mount issues to this user for the cluster, or nil

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/fdpass"
 )
 
 // Address says where a guard accepts requests.
@@ -54,7 +55,7 @@ func (a Address) dial(ctx context.Context, runDir string) (*link, error) {
 	}
 	unixConn, _ := conn.(*net.UnixConn)
 	// Any user's file system can report an address, so the address alone proves nothing.
-	if uid, err := peerUID(unixConn); err != nil || uid != a.UID {
+	if uid, _, err := fdpass.Peer(unixConn); err != nil || int(uid) != a.UID {
 		conn.Close()
 		return nil, dfserr.Errorf(dfserr.ErrPermission, "the socket of the mount's guard does not belong to user %d", a.UID)
 	}
@@ -101,12 +102,9 @@ func removeStaleSockets(dir string) {
 		if !strings.HasPrefix(e.Name(), socketPrefix) {
 			continue
 		}
-		path := filepath.Join(dir, e.Name())
-		conn, err := net.DialUnix(socketType, nil, &net.UnixAddr{Name: path})
-		if err == nil {
-			conn.Close()
-		} else if info, statErr := e.Info(); dfserr.IsRefused(err) && statErr == nil && time.Since(info.ModTime()) > time.Minute {
-			_ = os.Remove(path) // A newer file may belong to a guard that is about to listen.
+		// A newer file may belong to a guard that is about to listen.
+		if info, err := e.Info(); err == nil && time.Since(info.ModTime()) > time.Minute {
+			fdpass.RemoveStale(socketType, filepath.Join(dir, e.Name()))
 		}
 	}
 }
@@ -136,14 +134,14 @@ func (c *control) listenOn(name string) error {
 // accept turns other users away at once, so that they cannot tie up the guard.
 func (c *control) accept(conn *net.UnixConn) {
 	l := newLink(conn)
-	uid, err := peerUID(conn)
-	if err != nil || uid != 0 && uid != c.address.UID {
+	uid, _, err := fdpass.Peer(conn)
+	if err != nil || uid != 0 && int(uid) != c.address.UID {
 		l.send(failure(fmt.Errorf("permission denied: only the user who runs the mount (uid %d) and root may restart it", c.address.UID)))
 		l.close()
 		return
 	}
 	c.wg.Go(func() {
-		if err := c.forward(l, uid); err != nil {
+		if err := c.forward(l, int(uid)); err != nil {
 			l.send(failure(err))
 			l.close()
 		}

@@ -3,13 +3,13 @@ package mountguard
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net"
 	"os"
 
 	"golang.org/x/sys/unix"
 
 	"dfs/internal/dfs"
+	"dfs/internal/fdpass"
 )
 
 // kind says what a message means. The comments name the fields and descriptors that it carries.
@@ -107,15 +107,6 @@ func linkOn(socket *os.File) (*link, error) {
 	return newLink(unixConn), nil
 }
 
-// socketPair returns two connected sockets.
-func socketPair() (ours, theirs *os.File, err error) {
-	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
-	if err != nil {
-		return nil, nil, fmt.Errorf("creating a socket: %w", err)
-	}
-	return os.NewFile(uintptr(ends[0]), "socket"), os.NewFile(uintptr(ends[1]), "socket"), nil
-}
-
 // send sends a message with copies of its descriptors. It returns no error, because the only one
 // that matters means that the other side has gone, which the channel received shows.
 func (l *link) send(m message) {
@@ -143,7 +134,7 @@ func (l *link) receive() {
 		if err != nil {
 			return
 		}
-		m := message{fds: descriptorsIn(control[:controlLen])}
+		m := message{fds: fdpass.Descriptors(control[:controlLen])}
 		if json.Unmarshal(packet[:n], &m) != nil {
 			m.discard()
 			return
@@ -157,30 +148,8 @@ func (l *link) receive() {
 	}
 }
 
-func descriptorsIn(control []byte) (fds []int) {
-	messages, _ := unix.ParseSocketControlMessage(control) // The kernel has written them.
-	for i := range messages {
-		rights, _ := unix.ParseUnixRights(&messages[i]) // Other kinds of messages have none.
-		fds = append(fds, rights...)
-	}
-	return fds
-}
-
 // close closes the connection. Only the link's owner calls it, once.
 func (l *link) close() {
 	close(l.closed)
 	l.conn.Close()
-}
-
-// peerUID returns the effective user of the process that has made the other end.
-func peerUID(conn *net.UnixConn) (uid int, err error) {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return 0, err
-	}
-	var cred *unix.Ucred
-	if cerr := raw.Control(func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); cerr != nil || err != nil {
-		return 0, errors.Join(cerr, err)
-	}
-	return int(cred.Uid), nil
 }

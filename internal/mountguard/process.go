@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"dfs/internal/fdpass"
 )
 
 // WorkerName is the name of a worker in lists of processes.
@@ -68,7 +70,7 @@ type process struct {
 
 // spawn starts a worker, and sends it kindHello.
 func (g *guard) spawn(b *binary, role Role) (*process, error) {
-	ours, theirs, err := socketPair()
+	ours, theirs, err := fdpass.SocketPair(fdpass.Packets)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +79,7 @@ func (g *guard) spawn(b *binary, role Role) (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	jobs, theirJobs, err := socketPair()
+	jobs, theirJobs, err := fdpass.SocketPair(fdpass.Packets)
 	if err != nil {
 		l.close()
 		return nil, err

@@ -23,7 +23,7 @@ func mayImport() map[string][]string {
 		"internal/repocheck":   {},
 		"internal/async":       {},
 		"internal/smallset":    {},
-		"internal/mountguard":  {"internal/dfs", "internal/dfserr", "internal/statefile"},
+		"internal/mountguard":  {"internal/dfs", "internal/dfserr", "internal/statefile", "internal/fdpass"},
 		"internal/statefile":   {"internal/dfserr", "internal/dfs"},
 		"internal/lru":         {},
 		"internal/bubble":      {},
@@ -49,7 +49,7 @@ func mayImport() map[string][]string {
 		"internal/wording":     {},
 		"internal/planted":     {},
 		"internal/meter":       {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
-		"internal/join":        {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc"},
+		"internal/join":        {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc", "internal/fdpass"},
 
 		"master/kv":                 {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":            {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
@@ -175,10 +175,10 @@ func mayImport() map[string][]string {
 
 		"fusefs/internal/wire":   {"internal/dfs", "internal/namespace", "internal/race"},
 		"fusefs/internal/kcache": {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/statefile"},
-		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr"},
+		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr", "internal/fdpass"},
 		"fusefs/internal/proc":   {"client"},
 
-		"fusefs":      {"fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording"},
+		"fusefs":      {"fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording", "internal/fdpass"},
 		"testcluster": {"…"},
 
 		// Of the servers' subpackages, only those whose types appear in their Config.

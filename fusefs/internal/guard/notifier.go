@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"bazil.org/fuse"
-	"golang.org/x/sys/unix"
 
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/fdpass"
 )
 
 // Codes of the kernel's notifications (enum fuse_notify_code).
@@ -171,11 +171,10 @@ func (n *Notifier) useLocked(sock *os.File) {
 
 // start starts a guard, and returns the socket to it once it is ready.
 func (n *Notifier) start() (*os.File, error) {
-	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	ours, its, err := fdpass.SocketPair(fdpass.Packets)
 	if err != nil {
 		return nil, err
 	}
-	ours, its := os.NewFile(uintptr(ends[0]), Name), os.NewFile(uintptr(ends[1]), Name)
 	// The guard gets a session of its own, so that a signal to the mount's process group spares it.
 	cmd := &exec.Cmd{
 		Path: "/proc/self/exe", Args: []string{Name}, Dir: "/", ExtraFiles: []*os.File{n.dev, its},
