@@ -49,7 +49,7 @@ type SnapshotDiff struct {
 // the tree. The error is ErrPermission if the caller may not list a directory that differs.
 func (c *Client) DiffSnapshots(ctx context.Context, dir, from, to string) (SnapshotDiff, error) {
 	var diff SnapshotDiff
-	err := c.aboutSnapshots(ctx, "diff snapshots", dir, func(r *dfsv1.Ref) error {
+	err := c.callAbout(ctx, snapshotFeature, "diff snapshots", dir, func(r *dfsv1.Ref) error {
 		req := &dfsv1.DiffSnapshotsRequest{Caller: c.caller, Ref: r, From: []byte(from), To: []byte(to)}
 		return c.masters.Ask(ctx, masters.Flushed, func(attempt context.Context, m dfsv1.MasterClient) error {
 			sctx, cancel := context.WithCancel(ctx)

@@ -37,7 +37,7 @@ type SnapshotUsage struct {
 // is ErrUnsupported if the leader is too old.
 func (a Admin) MeasureSnapshots(ctx context.Context, dir string) (SnapshotUsage, error) {
 	usage := SnapshotUsage{Frees: map[Index]MeasuredBytes{}}
-	err := a.c.aboutSnapshots(ctx, "measure snapshots", dir, func(r *dfsv1.Ref) error {
+	err := a.c.callAbout(ctx, snapshotFeature, "measure snapshots", dir, func(r *dfsv1.Ref) error {
 		for after := []byte(nil); ; {
 			reply, err := ask(ctx, a.c, dfsv1.MasterClient.MeasureSnapshots, &dfsv1.MeasureSnapshotsRequest{Caller: a.c.caller, Ref: r, After: after})
 			if errors.Is(err, dfserr.ErrUnsupported) {

@@ -104,15 +104,6 @@ func snapshotReportOf(m *dfsv1.SnapshotReport) *SnapshotReport {
 	return r
 }
 
-// aboutSnapshots makes a call about the snapshots of dir, and wraps its error.
-func (c *Client) aboutSnapshots(ctx context.Context, op, dir string, call func(*dfsv1.Ref) error) error {
-	r, err := ref(ctx, dir, false)
-	if err == nil {
-		err = c.explainUnsupported(ctx, snapshotFeature, call(r))
-	}
-	return explainedErr(op, dir, err)
-}
-
 // explainedErr is pathErr for errors that users would not understand without their text, such as
 // that a snapshot is missing and not its directory.
 func explainedErr(op, path string, err error) error {
@@ -131,7 +122,7 @@ func explainedErr(op, path string, err error) error {
 // directory's owner after Admin.AllowSnapshots. The error is ErrExist if the name is taken.
 func (c *Client) CreateSnapshot(ctx context.Context, dir, name string) (Snapshot, error) {
 	var reply *dfsv1.CreateSnapshotReply
-	err := c.aboutSnapshots(ctx, "create snapshot", dir, func(r *dfsv1.Ref) error {
+	err := c.callAbout(ctx, snapshotFeature, "create snapshot", dir, func(r *dfsv1.Ref) error {
 		defer c.masters.Snapshots.Doubt()
 		return c.pending.ByPath(ctx, c.caller, masters.Flushed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 			reply, err = m.CreateSnapshot(ctx, &dfsv1.CreateSnapshotRequest{Header: h, Ref: r, Name: []byte(name)})
@@ -165,7 +156,7 @@ func (a Admin) DeleteSnapshot(ctx context.Context, dir, name string, o DeleteSna
 		defer a.c.masters.Snapshots.Doubt()
 	}
 	var reply *dfsv1.DeleteSnapshotReply
-	err = a.c.aboutSnapshots(ctx, "delete snapshot", dir, func(r *dfsv1.Ref) error {
+	err = a.c.callAbout(ctx, snapshotFeature, "delete snapshot", dir, func(r *dfsv1.Ref) error {
 		return a.c.pending.ByPath(ctx, a.c.caller, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 			reply, err = m.DeleteSnapshot(ctx, &dfsv1.DeleteSnapshotRequest{Header: h, Ref: r, Name: []byte(name), Plan: o.DryRun})
 			return err
@@ -177,7 +168,7 @@ func (a Admin) DeleteSnapshot(ctx context.Context, dir, name string, o DeleteSna
 // RenameSnapshot renames a snapshot that was taken of dir. The new name must be free.
 func (c *Client) RenameSnapshot(ctx context.Context, dir, oldName, newName string) error {
 	defer c.masters.Snapshots.Doubt()
-	return c.aboutSnapshots(ctx, "rename snapshot", dir, func(r *dfsv1.Ref) error {
+	return c.callAbout(ctx, snapshotFeature, "rename snapshot", dir, func(r *dfsv1.Ref) error {
 		req := &dfsv1.RenameSnapshotRequest{Ref: r, Name: []byte(oldName), NewName: []byte(newName)}
 		return mutate(ctx, c, dfsv1.MasterClient.RenameSnapshot, req, &req.Header)
 	})
@@ -186,7 +177,7 @@ func (c *Client) RenameSnapshot(ctx context.Context, dir, oldName, newName strin
 // Snapshots returns the snapshots that contain a directory, oldest first, and what is set up for
 // that directory itself.
 func (c *Client) Snapshots(ctx context.Context, dir string) (all []Snapshot, about SnapshotDir, err error) {
-	err = c.aboutSnapshots(ctx, "list snapshots", dir, func(r *dfsv1.Ref) error {
+	err = c.callAbout(ctx, snapshotFeature, "list snapshots", dir, func(r *dfsv1.Ref) error {
 		for after := uint64(0); ; {
 			reply, err := ask(ctx, c, dfsv1.MasterClient.ListSnapshots, &dfsv1.ListSnapshotsRequest{Caller: c.caller, Ref: r, After: after})
 			if err != nil {
@@ -233,7 +224,7 @@ func (a Admin) SnapshotDirs(ctx context.Context) (all []SnapshotDir, err error) 
 // AllowSnapshots lets a directory's owner take snapshots of it, or withdraws that permission. Only
 // an administrator may call it.
 func (a Admin) AllowSnapshots(ctx context.Context, dir string, allow bool) error {
-	return a.c.aboutSnapshots(ctx, "allow snapshots", dir, func(r *dfsv1.Ref) error {
+	return a.c.callAbout(ctx, snapshotFeature, "allow snapshots", dir, func(r *dfsv1.Ref) error {
 		_, err := ask(ctx, a.c, dfsv1.MasterClient.AllowSnapshots, &dfsv1.AllowSnapshotsRequest{Caller: a.c.caller, Ref: r, Allow: allow})
 		return err
 	})
@@ -243,7 +234,7 @@ func (a Admin) AllowSnapshots(ctx context.Context, dir string, allow bool) error
 // keep the latest keep of them. It replaces the rule with the same interval. If keep is 0, it
 // removes that rule and leaves its snapshots. Only an administrator may call it.
 func (a Admin) ScheduleSnapshots(ctx context.Context, dir string, every time.Duration, keep int) error {
-	return a.c.aboutSnapshots(ctx, "schedule snapshots", dir, func(r *dfsv1.Ref) error {
+	return a.c.callAbout(ctx, snapshotFeature, "schedule snapshots", dir, func(r *dfsv1.Ref) error {
 		if keep < 0 || int(uint32(keep)) != keep {
 			return dfserr.Errorf(dfserr.ErrInvalid, "cannot keep %d snapshots", keep)
 		}
