@@ -193,16 +193,11 @@ func (rc *Receiver) record(rec *record, payload []byte) error {
 // appendTail appends a mutation unless the replica already has it. Its version may be lower than
 // the replica's.
 func (rc *Receiver) appendTail(rec *record, payload []byte) error {
-	o, err := rc.r.acquire()
+	o, err := rc.r.beginAppend()
 	if err != nil {
 		return err
 	}
-	defer rc.r.release()
-	o.appendMu.Lock()
-	defer o.appendMu.Unlock()
-	if err := o.checkIntact(); err != nil {
-		return err
-	}
+	defer rc.r.endAppend(o)
 	if rec.seq <= o.x.lastSeq {
 		return nil
 	}

@@ -46,16 +46,11 @@ func (r *Replica) Release(v dfs.Version, pins []dfs.Index) error {
 	if !r.onDisk().hasHadPins() { // so the log need not be opened
 		return nil
 	}
-	o, err := r.acquire()
+	o, err := r.beginAppend()
 	if err != nil {
 		return err
 	}
-	defer r.release()
-	o.appendMu.Lock()
-	defer o.appendMu.Unlock()
-	if err := o.checkIntact(); err != nil {
-		return err
-	}
+	defer r.endAppend(o)
 	x := o.x
 	// Pins above the replica's version need only its present state.
 	kept := slices.DeleteFunc(pinSet{}.with(pins), func(pin dfs.Index) bool { return pin == 0 || pin > dfs.Index(x.version) })
