@@ -62,7 +62,7 @@ func (q *request) trashFor(ctx context.Context, p string) (interval time.Duratio
 	if interval, err = q.FS.Admin().TrashInterval(ctx); err != nil || interval == 0 {
 		return 0, "The cluster's trash is off.", err
 	}
-	resolved, err := q.realParents(ctx, p)
+	resolved, err := trashcan.RealParents(ctx, q.FS, p)
 	switch root := q.trashRoot(); {
 	case !within(root, q.Path):
 		why = trashOutOfReach

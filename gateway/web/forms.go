@@ -11,7 +11,6 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/frontend"
-	"dfs/internal/onclient/trashcan"
 	"dfs/internal/wording"
 )
 
@@ -146,10 +145,4 @@ func (q *request) done(dir, outcome string) { q.redirect(q.link("/files", dir) +
 // put its own words on a page.
 var outcomes = map[string]string{
 	"renamed": "Renamed.", "trashed": "Moved to the trash.", "deleted": "Deleted for good.", "restored": "Restored.", "revoked": "The key is revoked.",
-}
-
-// realParents resolves the symbolic links above the last name of a path. It keeps missing names.
-func (q *request) realParents(ctx context.Context, p string) (string, error) {
-	dir, err := trashcan.RealPath(ctx, q.FS, path.Dir(p), client.ErrNotExist, client.ErrOutside)
-	return path.Join(dir, path.Base(p)), err
 }

@@ -13,6 +13,7 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/frontend"
+	"dfs/internal/onclient/trashcan"
 )
 
 // maxConcurrentRestores bounds the restores from snapshots. They may copy files through the
@@ -102,7 +103,7 @@ func (q *request) restorableAt(ctx context.Context, p string) (r restorable, err
 	if q.ReadOnly {
 		return r, errReadOnly
 	}
-	if r.path, err = q.realParents(ctx, p); err != nil {
+	if r.path, err = trashcan.RealParents(ctx, q.FS, p); err != nil {
 		return r, err
 	}
 	if r.info, err = q.FS.Peek(ctx, r.path, true); err != nil {
@@ -137,7 +138,7 @@ func (q *request) restoreTarget(ctx context.Context, to string, from restorable)
 	if to = path.Clean(to); !within(to, q.Path) {
 		return unusable, q.errOutside()
 	}
-	switch resolved, err := q.realParents(ctx, to); {
+	switch resolved, err := trashcan.RealParents(ctx, q.FS, to); {
 	case err != nil:
 		return unusable, err
 	case resolved != to:

@@ -262,3 +262,11 @@ func RealPath(ctx context.Context, c *client.Client, p string, passed ...error) 
 	}
 	return resolved, nil
 }
+
+// RealParents is RealPath that does not follow a final symbolic link. It keeps the names that are
+// missing, and those above the directory to which the client is confined.
+func RealParents(ctx context.Context, c *client.Client, p string) (string, error) {
+	parents, name := path.Split(strings.TrimRight(p, "/"))
+	dir, err := RealPath(ctx, c, parents, fs.ErrNotExist, client.ErrOutside)
+	return path.Join(dir, name), err
+}

@@ -19,6 +19,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
+	"dfs/internal/onclient/trashcan"
 	"dfs/internal/trash"
 )
 
@@ -162,11 +163,11 @@ func (g *Guard) realRoot(ctx context.Context, p string) (string, error) {
 // CheckRestore refuses to replace files from src, a path in a snapshot, unless live leads to where
 // src was. A symbolic link can make the two differ.
 func (g *Guard) CheckRestore(ctx context.Context, src, live string) error {
-	from, err := g.realParents(ctx, src)
+	from, err := trashcan.RealParents(ctx, g.sh.FS.Client, src)
 	if err != nil {
 		return cli.WithPath(src, err)
 	}
-	to, err := g.realParents(ctx, live)
+	to, err := trashcan.RealParents(ctx, g.sh.FS.Client, live)
 	if err != nil {
 		return cli.WithPath(live, err)
 	}

@@ -198,9 +198,3 @@ func below(dir, name string) (rest string, ok bool) {
 func (g *Guard) RealPath(ctx context.Context, p string) (string, error) {
 	return trashcan.RealPath(ctx, g.sh.FS.Client, p, fs.ErrNotExist, client.ErrOutside)
 }
-
-// realParents is RealPath that does not follow a final symbolic link.
-func (g *Guard) realParents(ctx context.Context, p string) (string, error) {
-	dir, err := g.RealPath(ctx, shell.ParentOf(p))
-	return path.Join(dir, path.Base(p)), err
-}
