@@ -14,7 +14,7 @@ import (
 // has a lock. After a crash that file fails, and the others are fenced and continue.
 func TestHandoverWithOlderMasters(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
-		ctx, state := t.Context(), statefile.InMemory()
+		ctx, state := t.Context(), must[*client.StateFile](t)(statefile.Create())
 		before := b.TotalCalls()
 		check(t, errOf(c.Inodes().Inherit(ctx, client.Inheritance{State: state})))
 		if n := b.TotalCalls() - before; n != 0 {

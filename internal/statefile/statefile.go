@@ -70,13 +70,6 @@ func Create() (*File, error) {
 	return f, nil
 }
 
-// InMemory returns an empty state file on the heap, for tests.
-func InMemory() *File {
-	f := &File{}
-	_ = f.format() // The heap does not fail.
-	return f
-}
-
 func (f *File) format() (err error) {
 	if f.header, err = f.growLocked(); err == nil {
 		f.header[wordVersion].Store(Version)

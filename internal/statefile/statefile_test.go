@@ -25,9 +25,14 @@ func created(t *testing.T) *File {
 
 // Each successor finds exactly the records that exist, and can go on changing them.
 func TestSuccessorsFindTheRecords(t *testing.T) {
+	empty := created(t).Bytes()
 	rapid.Check(t, func(t *rapid.T) {
 		kind := Kind{Number: 2, Values: rapid.Uint32Range(1, 3000).Draw(t, "values")}
-		f, want, next, last := InMemory(), map[uint64]uint64{}, uint64(0), int(kind.Values-1)
+		f, err := FromBytes(empty)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want, next, last := map[uint64]uint64{}, uint64(0), int(kind.Values-1)
 		pick := func(t *rapid.T) Record {
 			if len(want) == 0 {
 				t.Skip()
@@ -53,7 +58,6 @@ func TestSuccessorsFindTheRecords(t *testing.T) {
 				f.Table(kind).Remove(r)
 			},
 			"succeed": func(t *rapid.T) {
-				var err error
 				if f, err = FromBytes(f.Bytes()); err != nil {
 					t.Fatal(err)
 				}
@@ -97,7 +101,7 @@ func TestAnotherMappingSeesTheRecords(t *testing.T) {
 }
 
 func TestStringsOfBytes(t *testing.T) {
-	table := InMemory().Table(Kind{Number: 3, Values: 3})
+	table := created(t).Table(Kind{Number: 3, Values: 3})
 	rapid.Check(t, func(t *rapid.T) {
 		want := rapid.SliceOf(rapid.Byte()).Draw(t, "bytes")
 		table.SetBytes(want)

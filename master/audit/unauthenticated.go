@@ -55,10 +55,3 @@ func (s *unauthenticatedCalls) flushLocked(log *Log) {
 		s.flushLocked(log)
 	})
 }
-
-// Unlogged returns the number of refused calls of unauthenticated peers that no line covers yet.
-func (l *Log) Unlogged() int {
-	l.unauthenticated.mu.Lock()
-	defer l.unauthenticated.mu.Unlock()
-	return l.unauthenticated.calls
-}

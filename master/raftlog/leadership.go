@@ -102,31 +102,3 @@ func (n *Node) Leader() (addr, id string) {
 	a, i := n.raft.LeaderWithID()
 	return string(a), string(i)
 }
-
-// LeaderAddr returns the address of Leader.
-func (n *Node) LeaderAddr() string {
-	addr, _ := n.Leader()
-	return addr
-}
-
-// WaitLeader waits until this node is the leader and has caught up. The error is ctx's or the
-// node's failure.
-func (n *Node) WaitLeader(ctx context.Context) error {
-	for {
-		n.leaderMu.Lock()
-		changed := n.leaderChanged.Next()
-		n.leaderMu.Unlock()
-		if n.IsLeader() {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-n.latch.ch:
-			return n.latch.err()
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-n.ctx.Done():
-			return errClosed()
-		}
-	}
-}

@@ -61,7 +61,7 @@ type leadership struct {
 }
 
 // Open recovers what is on disk and joins the group. It returns before a leader is known: see
-// WaitLeader. Errors wrap ErrInvalid for a bad Config, ErrInUse when another process has the
+// IsLeader. Errors wrap ErrInvalid for a bad Config, ErrInUse when another process has the
 // directory, ErrCorrupt when what is on disk must not be used (the text says what is damaged or
 // missing), and ErrFormat for an unknown format.
 func Open(ctx context.Context, cfg Config) (_ *Node, err error) {

@@ -35,7 +35,7 @@ func TestOneVoter(t *testing.T) {
 			t.Fatalf("barrier gives %d after a proposal at %d", read, at)
 		}
 	}
-	if addr, id := n.Leader(); addr != "a" || id != "a" || n.LeaderAddr() != "a" || !n.IsLeader() {
+	if addr, id := n.Leader(); addr != "a" || id != "a" || !n.IsLeader() {
 		t.Fatalf("leader %q at %q", id, addr)
 	}
 	must(t, n.Close())

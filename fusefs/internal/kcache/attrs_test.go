@@ -216,7 +216,10 @@ func TestStablePages(t *testing.T) {
 // never forgets.
 func TestInheritedCountMayBeTooHigh(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		state := statefile.InMemory()
+		state, err := statefile.Create()
+		if err != nil {
+			t.Fatal(err)
+		}
 		tracker := func() *AttrTracker {
 			h := NewAttrTracker(1, func(dfs.InodeID) error { return fuse.ErrNotCached }, func(dfs.InodeID, bool) {})
 			h.Inherit(state)

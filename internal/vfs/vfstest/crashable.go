@@ -227,19 +227,6 @@ func (t *tree) walkLocked(visit func(*node)) {
 	walk(t.root)
 }
 
-// DropSynced simulates a disk whose cache lost writes that it had reported as synced. The durable
-// contents of file name become empty, so a power failure keeps none of its data.
-func (c *Crashable) DropSynced(name string) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	n, err := c.lookupLocked("dropsynced", name)
-	if err != nil {
-		return err
-	}
-	n.durable, n.pending = image{}, nil
-	return nil
-}
-
 // Corrupt simulates bit rot: damage modifies the contents of file name in place, and the result is
 // durable.
 func (t *tree) Corrupt(name string, damage func(contents []byte)) error {
