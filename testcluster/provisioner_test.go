@@ -1,6 +1,7 @@
 package testcluster
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ import (
 // provisioned is a cluster with the provisioner k8s for /pool/k8s, and one of its nodes.
 type provisioned struct {
 	*guarded
+	host                     rpc.Network // of all clients
 	admin, provisioner, node *client.Client
 	member                   *join.Membership // of the provisioner
 }
@@ -36,7 +38,7 @@ func nodeOptions() client.TokenOptions {
 func (p *provisioned) dial(dir string, err error) *client.Client {
 	p.t.Helper()
 	p.must(err)
-	c, err := client.Dial(p.t.Context(), client.Config{Masters: p.Masters(), LoginDir: dir, Caller: &client.Caller{}})
+	c, err := client.Dial(p.t.Context(), client.Config{Masters: p.Masters(), Network: p.host, LoginDir: dir, Caller: &client.Caller{}})
 	p.must(err)
 	p.t.Cleanup(func() { c.Close() })
 	return c
@@ -53,14 +55,14 @@ func (p *provisioned) token(by *client.Client, o client.TokenOptions) auth.Token
 
 func (p *provisioned) logIn(token auth.Token, suffix string) (*client.Client, *join.Membership) {
 	p.t.Helper()
-	m, err := join.Join(p.t.Context(), nil, p.Masters(), token, suffix)
+	m, err := join.Join(p.t.Context(), p.host, p.Masters(), token, suffix)
 	p.must(err)
 	dir := p.t.TempDir()
 	return p.dial(dir, m.Save(join.FileIn(dir, m))), m
 }
 
 func (p *provisioned) rawMaster(m *join.Membership) (dfsv1.MasterClient, dfsv1.MembersClient) {
-	pool := rpc.NewPool(nil, m.Dial())
+	pool := rpc.NewPool(p.host, m.Dial())
 	p.t.Cleanup(pool.Close)
 	cc, err := pool.Get(p.Masters()[0])
 	p.must(err)
@@ -76,23 +78,25 @@ func (p *provisioned) refused(what string, got, want error) {
 
 // TestProvisioner runs its steps in order on one cluster.
 func TestProvisioner(t *testing.T) {
-	p := &provisioned{guarded: newGuarded(t)}
-	p.admin = p.dial(p.Login(auth.Admin, "admin", auth.Users{}))
-	for _, dir := range []string{poolDir + "/v", poolDir + "/leaving", "/pool/k8s2", "/other"} {
-		p.must(p.admin.MkdirAll(t.Context(), dir, 0o777))
-	}
-	p.provisioner, p.member = p.logIn(p.token(p.admin, provisionerOptions("k8s", poolDir)), "")
-	p.node, _ = p.logIn(p.token(p.provisioner, nodeOptions()), "n1")
-	p.checkInside()
-	p.checkOutside()
-	p.checkTokens()
-	p.checkNames()
-	p.checkExpulsions()
+	inMemory(t, Config{Chunkservers: 3, Certificates: true}, func(ctx context.Context, t *testing.T, c *Cluster) {
+		p := &provisioned{guarded: &guarded{Cluster: c, t: t}, host: c.network(ClientHost(0))}
+		p.admin = p.dial(p.Login(auth.Admin, "admin", auth.Users{}))
+		for _, dir := range []string{poolDir + "/v", poolDir + "/leaving", "/pool/k8s2", "/other"} {
+			p.must(p.admin.MkdirAll(ctx, dir, 0o777))
+		}
+		p.provisioner, p.member = p.logIn(p.token(p.admin, provisionerOptions("k8s", poolDir)), "")
+		p.node, _ = p.logIn(p.token(p.provisioner, nodeOptions()), "n1")
+		p.checkInside()
+		p.checkOutside()
+		p.checkTokens()
+		p.checkNames()
+		p.checkExpulsions()
+	})
 }
 
 func (p *provisioned) checkInside() {
 	t, ctx, v, space := p.t, p.t.Context(), poolDir+"/v", client.QuotaChange{Space: new(int64(dfs.GiB))}
-	p.must(p.member.Renew(ctx, nil))
+	p.must(p.member.Renew(ctx, p.host))
 	if !p.member.Holder.Identity().Provisioner {
 		t.Error("a renewal has dropped the right")
 	}
@@ -115,7 +119,7 @@ func (p *provisioned) checkInside() {
 	p.refused("allowing snapshots", p.provisioner.Admin().AllowSnapshots(ctx, v, true), client.ErrNoAccess)
 	p.must(p.admin.Admin().ScheduleSnapshots(ctx, v, time.Hour, 1))
 	var scheduled []client.Snapshot
-	for tick := time.Tick(10 * time.Millisecond); len(scheduled) == 0; <-tick {
+	for tick := time.Tick(time.Second); len(scheduled) == 0; <-tick {
 		scheduled, _, err = p.admin.Snapshots(ctx, v)
 		p.must(err)
 	}
@@ -257,7 +261,7 @@ func (p *provisioned) checkNames() {
 	for suffix, want := range map[string]error{
 		"ci": dfserr.ErrNoAccess, "byhand": dfserr.ErrNoAccess, "": dfserr.ErrInvalid, "N/1": dfserr.ErrInvalid, strings.Repeat("n", 45): dfserr.ErrInvalid,
 	} {
-		p.refused("joining as k8s-"+suffix, second(join.Join(ctx, nil, p.Masters(), token, suffix)), want)
+		p.refused("joining as k8s-"+suffix, second(join.Join(ctx, p.host, p.Masters(), token, suffix)), want)
 	}
 	old := p.node
 	p.node, _ = p.logIn(token, "n1")
@@ -273,7 +277,7 @@ func (p *provisioned) checkNames() {
 
 func (p *provisioned) checkExpulsions() {
 	ctx := p.t.Context()
-	joinWith := func(token auth.Token) error { return second(join.Join(ctx, nil, p.Masters(), token, "n3")) }
+	joinWith := func(token auth.Token) error { return second(join.Join(ctx, p.host, p.Masters(), token, "n3")) }
 	token := p.token(p.provisioner, nodeOptions())
 	expelled, _ := p.logIn(token, "n2")
 	p.must(p.admin.Admin().RevokeMember(ctx, "client", "k8s-n2"))

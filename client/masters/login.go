@@ -3,7 +3,6 @@ package masters
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"dfs/internal/auth"
@@ -16,10 +15,12 @@ import (
 type login struct {
 	m *Conn
 
-	mu sync.Mutex // held while looking for a new certificate
+	// looking is held while the client looks for a new certificate. Its holder sleeps, so a wait
+	// for a mutex would stop virtual time.
+	looking chan struct{}
 	// waitForNext is set once the leader has accepted the certificate. After the first refusal the
 	// client then waits for a new one, which 'dfs login' stores just after revoking the old.
-	waitForNext bool // guarded by mu
+	waitForNext bool // guarded by looking
 }
 
 // loginTimeout is how long a client waits for the new certificate.
@@ -53,8 +54,8 @@ func (m *Conn) Reach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.login.mu.Lock()
-	defer m.login.mu.Unlock()
+	m.login.looking <- struct{}{}
+	defer func() { <-m.login.looking }()
 	m.login.waitForNext = true
 	return nil
 }
@@ -72,8 +73,8 @@ func (l *login) shouldRetry(ctx context.Context, held any, err error) bool {
 	if member == nil || !errors.Is(err, dfserr.ErrNoAccess) {
 		return false
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.looking <- struct{}{}
+	defer func() { <-l.looking }()
 	if l.held() != held {
 		return true
 	}

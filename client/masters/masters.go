@@ -166,7 +166,7 @@ type Conn struct {
 func New(cfg Config) *Conn {
 	m := &Conn{cfg: cfg, opening: make(chan struct{}, 1), busy: make(chan struct{}, 1), Clock: newClock(), Snapshots: newSnapshots(cfg.Boot)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
-	m.login.m = m
+	m.login = login{m: m, looking: make(chan struct{}, 1)}
 	m.leader = resolver.New(resolver.Config{Seeds: cfg.Addrs, Save: m.saveMasters, Pool: cfg.Pool, Cluster: m.ownCluster})
 	m.Handles, m.Accesses, m.Permits = newHandles(m), newAccesses(m), newPermits(m)
 	return m
