@@ -20,6 +20,9 @@ import (
 // In these tests the guards run in the test's process, and each worker is the test binary. A worker
 // connects to the test, takes each step only on its order, and reports what happens to it. The
 // device is a pipe that holds the alphabet. The guards' timeouts expire only when a test says so.
+//
+// A worker's report does not show what its guard has done so far. In particular, a guard refuses
+// requests until it has answered the previous one, so a test awaits that answer before the next.
 
 func TestMain(m *testing.M) {
 	if !IsWorker() {

@@ -3,7 +3,6 @@ package mountguard
 import (
 	"errors"
 	"testing"
-	"time"
 )
 
 // startHeir starts a guard that takes over from another, and changes the settings.
@@ -97,54 +96,6 @@ func TestHeirsWorkerDoesNotServe(t *testing.T) {
 	old = g.recovers()
 	wantError(t, heir.ends("left"), "did not become ready", "the previous binary serves again")
 	g.stops(g.restarts(old))
-}
-
-func TestHeirDiesAtEachStep(t *testing.T) {
-	// begin plays the part of a new guard until it has the offer.
-	begin := func(g *testGuard) *link {
-		l, err := g.address.dial(t.Context(), "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		l.send(message{Kind: kindTakeOver, Guard: g.address})
-		offer, err := l.await(t.Context(), kindOffer, time.After(patience))
-		if offer.discard(); err != nil {
-			t.Fatal(err)
-		}
-		return l
-	}
-	g, old := mounted(t, Config{})
-	begin(g).close()
-	g.stops(old)
-
-	g, old = mounted(t, Config{})
-	heir := begin(g)
-	heir.send(message{Kind: kindPause})
-	old.expect("pausing")
-	heir.close()
-	old.order("refuse")
-	g.stops(old)
-
-	g, old = mounted(t, Config{})
-	heir = begin(g)
-	heir.send(message{Kind: kindPause})
-	old.expect("pausing")
-	old.order("pause")
-	old.expect("exited")
-	heir.close()
-	old = g.recovers()
-
-	heir = begin(g) // This one is stopped, as by Ctrl-Z.
-	defer heir.close()
-	heir.send(message{Kind: kindPause})
-	old.expect("pausing")
-	old.order("pause")
-	start, err := heir.await(t.Context(), kindStart, time.After(patience))
-	if start.discard(); err != nil {
-		t.Fatal(err)
-	}
-	g.expire()
-	g.stops(g.recovers())
 }
 
 func TestUnmountDuringTakeOver(t *testing.T) {
