@@ -158,6 +158,7 @@ type testGuard struct {
 	result  chan error  // of Run
 }
 
+// startGuard starts a guard. If cfg.Hold is set, it serves only to delay the guard.
 func startGuard(t *testing.T, cfg Config) *testGuard {
 	t.Helper()
 	workers, err := net.ListenUnix("unix", &net.UnixAddr{Name: "@dfs-test." + rand.Text()})
@@ -167,7 +168,13 @@ func startGuard(t *testing.T, cfg Config) *testGuard {
 	t.Cleanup(func() { workers.Close() })
 	g := &testGuard{t: t, workers: workers, timeout: make(chan time.Time), ready: make(chan string, 1), ended: make(chan string, 1), result: make(chan error, 1)}
 	cfg.Settings, cfg.WorkerArgs, cfg.Logger = []byte(`"first"`), []string{workers.Addr().String()}, hclog.NewNullLogger()
-	cfg.Hold = func(device int) (Connection, error) { return pipeConnection{device, g.ended}, nil }
+	delay := cfg.Hold
+	cfg.Hold = func(device int) (_ Connection, err error) {
+		if delay != nil {
+			_, err = delay(device)
+		}
+		return pipeConnection{device, g.ended}, err
+	}
 	cfg.Ready = func(notice string) { g.ready <- notice }
 	cfg.after = func(time.Duration) <-chan time.Time { return g.timeout }
 	ctx, stop := context.WithCancel(t.Context())
