@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/fusefs"
 )
@@ -150,6 +151,11 @@ func (b *binding) open(mountDir, below string, from origin) error {
 	if err != nil {
 		return fmt.Errorf("cannot identify the cluster at %s: %w", mountDir, err)
 	}
+	return b.openAt(top, mounted, below, from)
+}
+
+// openAt binds a directory below top, which is the descriptor of a mount of the given cluster.
+func (b *binding) openAt(top int, mounted client.ClusterID, below string, from origin) error {
 	if from.cluster != "" && from.cluster != mounted.String() {
 		return notFound("the volume is unknown: %s", otherCluster(from.cluster, mounted))
 	}
