@@ -2,7 +2,6 @@ package testcluster
 
 import (
 	"context"
-	"flag"
 	"slices"
 	"sync"
 	"testing"
@@ -16,8 +15,6 @@ import (
 )
 
 // These tests stop each conversion at each of its steps, and let something happen there.
-
-var everyStep = flag.Bool("every-step", false, "try every fault at every step of the conversions of coded chunks")
 
 // conversionStep is a moment at which a conversion waits for calls.
 type conversionStep struct {
@@ -266,10 +263,10 @@ func (s *stepCase) checkOutcome() {
 	}
 }
 
-// atEveryStep lets each event happen at each step. Without -every-step it takes only one in
-// stride of these cases.
-func atEveryStep(t *testing.T, cfg Config, stride int, events []stepEvent) {
-	n := 0
+// atEveryStep lets each event happen at each step. The short tier takes only one in shortStride of
+// these cases.
+func atEveryStep(t *testing.T, cfg Config, shortStride int, events []stepEvent) {
+	n, stride := 0, suite.Scale(t, shortStride, 1)
 	for _, c := range conversions() {
 		t.Run(c.name, func(t *testing.T) {
 			withCodedCluster(t, cfg, func(w *codedCluster) {
@@ -282,7 +279,7 @@ func atEveryStep(t *testing.T, cfg Config, stride int, events []stepEvent) {
 				}()
 				for _, step := range c.steps {
 					for _, event := range events {
-						if n++; (n%stride == 0 || *everyStep) && !w.t.Failed() {
+						if n++; n%stride == 0 && !w.t.Failed() {
 							current = step.name + ", " + event.name
 							(&stepCase{codedCluster: w, other: other}).run(c, step, event)
 						}
@@ -332,13 +329,13 @@ func TestFaultsDuringConversions(t *testing.T) {
 				s.cl.starts(s.ctx, s.t, running...)
 			}},
 		})
-	atEveryStep(t, Config{Chunkservers: 8}, suite.Scale(t, 17, 4), events)
+	atEveryStep(t, Config{Chunkservers: 8}, 17, events)
 }
 
 // The former leader returns once its successor has taken over, and its held calls then arrive.
 func TestFailoverDuringConversions(t *testing.T) {
 	suite.Long(t)
-	atEveryStep(t, Config{MasterCount: 3}, 3, []stepEvent{
+	atEveryStep(t, Config{MasterCount: 3}, 1, []stepEvent{
 		{"the leader loses power", func(s *stepCase) {
 			leader := s.killLeader(true)
 			s.undo = func() {
@@ -362,7 +359,7 @@ func TestChangesDuringConversions(t *testing.T) {
 			s.edit = func(b []byte) []byte { return b[:length] }
 		}
 	}
-	atEveryStep(t, Config{}, suite.Scale(t, 7, 1), []stepEvent{
+	atEveryStep(t, Config{}, 7, []stepEvent{
 		{"a write", func(s *stepCase) {
 			s.must(s.change(s.other, s.f, func(f *client.File) error { return second(f.WriteAt(data, 600_000)) }))
 			s.edit = func(b []byte) []byte { return patched(b, 600_000, data) }
@@ -400,7 +397,7 @@ func TestOldDeletionDuringConversions(t *testing.T) {
 			}
 		}
 	}
-	atEveryStep(t, Config{}, suite.Scale(t, 5, 1), []stepEvent{{"an old deletion", func(s *stepCase) {
+	atEveryStep(t, Config{}, 5, []stepEvent{{"an old deletion", func(s *stepCase) {
 		deleteOld(s)
 		s.undo = func() {
 			s.must(s.checkStored(s.layout(s.f)))
