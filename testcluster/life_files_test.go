@@ -226,7 +226,7 @@ func (w *writer) create(ctx context.Context) (*lifeFile, error) {
 	large := w.rng.IntN(4) == 0
 	if large {
 		size = dfs.MinChunkSize + w.rng.IntN(3*dfs.MinChunkSize/2)
-	} else if hasPolicies(w.l.seed) && w.rng.IntN(3) > 0 { // enough for every code to save space
+	} else if w.l.config.policies && w.rng.IntN(3) > 0 { // enough for every code to save space
 		size += 70_000
 	}
 	w.files = append(w.files, f)

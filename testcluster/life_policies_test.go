@@ -14,20 +14,9 @@ import (
 
 const setsPolicy = "a policy is set or removed"
 
-// hasPolicies reports whether a seed sets policies.
-func hasPolicies(seed uint64) bool { return seed%7 != 0 }
-
-// lifeLayout gives one seed in four a class of its own for one or two machines.
-func lifeLayout(seed uint64) layout {
-	if seed%4 == 1 && hasPolicies(seed) {
-		return layout{servers: lifeMachines, ssds: 1 + int(seed/4%2)}
-	}
-	return layout{servers: lifeMachines}
-}
-
 // setPolicy changes or removes the policy. The first one has a code.
 func (l *life) setPolicy(ctx context.Context) {
-	if !hasPolicies(l.seed) {
+	if !l.config.policies {
 		return
 	}
 	kind := l.rng.IntN(8)
@@ -36,7 +25,7 @@ func (l *life) setPolicy(ctx context.Context) {
 		l.must(l.admin.Admin().UnsetPolicy(ctx, "/"))
 		return
 	}
-	p := lifeLayout(l.seed).drawPolicy(l.rng, l.widest == 0 || kind > 1, 0, 0, 20*time.Second, 3*time.Minute)
+	p := l.config.layout().drawPolicy(l.rng, l.widest == 0 || kind > 1, 0, 0, 20*time.Second, 3*time.Minute)
 	if l.widest > 0 { // the leader may refuse a code for two replicas
 		p.Replication = []int{0, 0, 2, 3}[l.rng.IntN(4)]
 	}

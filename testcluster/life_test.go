@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -51,13 +50,13 @@ import (
 //   - No disk is slow: the store holds a log's mutex during disk I/O, and virtual time stops while
 //     another goroutine waits for it. TestSlowDisk covers slow disks.
 //
-// make sim runs many seeds, each deterministically (tools/replay). DFS_SIM_SEEDS and DFS_SIM_SEED
-// work as for TestSimulation.
+// A seed also fixes the configuration (lifeRuns). The soak tier and tools/replay run it at full
+// length.
 
 const (
 	lifeMachines = 5
 	lifeWriters  = 3
-	lifeLength   = 3 * time.Hour // of its clock; make test has the first half hour
+	lifeLength   = 3 * time.Hour // of its clock; make check has the first half hour
 	lifeScrub    = 10 * time.Minute
 	lifeGrace    = 10 * time.Minute // for which garbage is kept
 	lifeHeals    = 40 * time.Minute // the longest that it may take until the report is clean
@@ -65,22 +64,14 @@ const (
 
 func TestLife(t *testing.T) {
 	suite.Long(t)
-	first, n, length := 2, 1, lifeLength/6
-	if v, err := strconv.Atoi(os.Getenv("DFS_SIM_SEEDS")); err == nil {
-		n, length = v, lifeLength
-	}
-	if v, err := strconv.Atoi(os.Getenv("DFS_SIM_SEED")); err == nil {
-		first, n, length = v, 1, lifeLength
-	}
-	for seed := first; seed < first+n; seed++ {
-		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) { live(t, uint64(seed), length) })
-	}
+	runSeeds(t, lifeRuns, drawLifeConfig, live)
 }
 
 // life is one run. Its fields belong to the operator's goroutine unless noted otherwise.
 type life struct {
 	t        *testing.T
 	seed     uint64
+	config   lifeConfig
 	rng      *rand.Rand
 	cl       *Cluster
 	admin    *client.Client
@@ -103,9 +94,12 @@ type life struct {
 	conversions tally
 }
 
-func live(t *testing.T, seed uint64, length time.Duration) {
+func live(t *testing.T, seed uint64, config lifeConfig) {
 	cryptotest.SetGlobalRandom(t, 1) // so that a run can be replayed (tools/replay)
-	l := &life{seed: seed, rng: rand.New(rand.NewPCG(seed, 1)), log: vfstest.NewCrashable(), done: map[string]int{}, conversions: tally{}}
+	l := &life{
+		seed: seed, config: config, rng: rand.New(rand.NewPCG(seed, 1)), log: vfstest.NewCrashable(),
+		done: map[string]int{}, conversions: tally{},
+	}
 	for i := range l.machines {
 		l.machines[i] = newMachine(i)
 	}
@@ -121,14 +115,14 @@ func live(t *testing.T, seed uint64, length time.Duration) {
 			c.LogFS, c.GarbageGrace = l.log, lifeGrace
 			c.ServingLease = 6 * time.Second // fewer heartbeats, which are most of an idle cluster's work
 			c.Ballast, c.MinFree = -1, dfs.MiB
-			c.PartialScans, c.MinCodedBytes = seed%3 == 0, simMinCoded
+			c.PartialScans, c.MinCodedBytes = config.partialScans, simMinCoded
 		},
 		Chunkserver: func(i int, c *chunkserver.Config) {
 			c.Reserve, c.ScrubInterval = dfs.MiB, lifeScrub
 			c.PackAfter, c.PackLeast = 2*time.Minute, 4
 			c.MaxChunks = 32
 			l.machines[i].configure(c)
-			lifeLayout(seed).configure(i, c)
+			config.layout().configure(i, c)
 		},
 		Client: func(c *client.Config) { c.OpTimeout, c.DialTimeout = lifeHeals, lifeHeals },
 	}
@@ -144,7 +138,7 @@ func live(t *testing.T, seed uint64, length time.Duration) {
 			}
 		}()
 		l.cl, l.trace = cl, newTrace(t, seed)
-		l.run(ctx, length)
+		l.run(ctx, suite.Effort(lifeLength/6, lifeLength))
 		cl.checkDerivedState(t)
 		t.Logf("seed %d: %v", seed, l.done)
 		t.Logf("seed %d: %v", seed, l.conversions)
@@ -189,10 +183,10 @@ func (l *life) run(ctx context.Context, length time.Duration) {
 			runtime.GC() // a replayed run has no other collections (tools/replay)
 		}
 		e := drawEvent(l.rng, events)
-		if n == 0 && hasPolicies(l.seed) {
+		if n == 0 && l.config.policies {
 			e = lifeEvent{name: setsPolicy, do: (*life).setPolicy}
 		}
-		if n == 2 && l.seed%4 != 0 { // so that most events meet a snapshot
+		if n == 2 && l.config.earlySnapshot {
 			e = lifeEvent{name: takesSnapshot, do: (*life).takeSnapshot}
 		}
 		l.say("%s", e.name)
@@ -231,7 +225,7 @@ func (l *life) must(err error) {
 // fail reports a failure, which stops the operator and the writers.
 func (l *life) fail(format string, args ...any) {
 	l.t.Helper()
-	l.t.Errorf("%v: %s\nagain: make sim SEED=%d", time.Since(l.trace.begun).Round(time.Millisecond), fmt.Sprintf(format, args...), l.seed)
+	l.t.Errorf("seed %d, %v: %s", l.seed, time.Since(l.trace.begun).Round(time.Millisecond), fmt.Sprintf(format, args...))
 }
 
 func (l *life) recoverFailed() {

@@ -36,7 +36,11 @@ func (b *bank) setup(ctx context.Context, s *sim, c *client.Client) {
 	first.WriteFile("/bank/b", []byte("0"), 0o666)
 	s.must(c.Commit(ctx, &first))
 	s.must(c.PutFile(ctx, "/bank/report", bytes.NewReader(report(100)), 0o666))
-	s.must(c.WriteFile(ctx, "/bank/guarded", make([]byte, []int{8, 2 * dfs.InlineMax}[min(1, s.seed/4%4)]), 0o666))
+	guarded := make([]byte, 2*dfs.InlineMax)
+	if s.config.inlineGuard {
+		guarded = guarded[:8]
+	}
+	s.must(c.WriteFile(ctx, "/bank/guarded", guarded, 0o666))
 }
 
 // report returns the content of a file of a length.

@@ -49,12 +49,8 @@ var idleDirs = []string{"/idle", "/idle/inner"}
 
 var simAfter = []time.Duration{0, 0, 0, time.Second, 3 * time.Second}
 
-// newSimPolicies chooses a layout, which may have more than the given number of servers.
-func newSimPolicies(s *sim, servers int) *simPolicies {
-	layouts := []layout{{servers: servers}, {servers: servers}, {servers: servers}, {servers: 7}, {servers: 6, racks: 3}, {servers: 7, ssds: 3}}
-	return &simPolicies{
-		layout: layouts[s.rng(9900).IntN(len(layouts))], cells: newCellSet(), conversions: tally{}, damaged: map[dfs.ChunkID]bool{},
-	}
+func newSimPolicies(y layout) *simPolicies {
+	return &simPolicies{layout: y, cells: newCellSet(), conversions: tally{}, damaged: map[dfs.ChunkID]bool{}}
 }
 
 func (p *simPolicies) setup(ctx context.Context, s *sim, c, admin *client.Client) {

@@ -2,10 +2,8 @@ package testcluster
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"os"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,8 +20,7 @@ import (
 // The simulation runs a whole cluster in one process on virtual time. Four clients write, append,
 // truncate, read and rename, and two more constantly read and overwrite the same few bytes.
 // Meanwhile chunkservers are killed, paused and isolated, links are cut and delayed, calls are lost
-// and duplicated, and the master restarts. Odd seeds use three masters, which have their own faults
-// (simMasters).
+// and duplicated, and the master restarts. Three masters have faults of their own (simMasters).
 //
 // Every read is checked: against a model for files that one client owns, as a linearizable register
 // for shared cells (History), and as an exactly-once set for appended records. All clients also
@@ -31,13 +28,13 @@ import (
 // while they write. One mount hands its session from process to process (heirs). Clients publish
 // files, commit batches and hold guarded locks (bank), and create, use and remove keys (keys). An
 // append to a file that other clients extend must land after all data that existed when it began
-// (extension). In four seeds of five, an administrator takes and deletes snapshots meanwhile
-// (simSnapshots). In six of seven, storage policies have idle files coded, and clients go on
-// changing them (simPolicies). In the end the disks must hold nothing that no file needs (audit).
+// (extension). In most configurations an administrator takes and deletes snapshots meanwhile
+// (simSnapshots), and storage policies have idle files coded while clients go on changing them
+// (simPolicies). In the end the disks must hold nothing that no file needs (audit).
 //
-// A seed fixes every client's operations and the whole schedule of faults in virtual time. Under
-// tools/replay (make sim) it fixes everything, so that a run can be repeated exactly. DFS_SIM_SEEDS
-// says how many seeds to run, and DFS_SIM_SEED runs one.
+// A seed fixes the configuration (simRuns), every client's operations and the whole schedule of
+// faults in virtual time. Under tools/replay it fixes everything, so that a run can be repeated
+// exactly.
 
 const (
 	simClients = 4
@@ -47,35 +44,19 @@ const (
 
 func TestSimulation(t *testing.T) {
 	suite.Long(t)
-	first, n := uint64(1), 1 // make sim runs many more
-	if s := os.Getenv("DFS_SIM_SEEDS"); s != "" {
-		v, err := strconv.Atoi(s)
-		if err != nil {
-			t.Fatalf("DFS_SIM_SEEDS=%q: %v", s, err)
-		}
-		n = v
-	}
-	if s := os.Getenv("DFS_SIM_SEED"); s != "" {
-		v, err := strconv.ParseUint(s, 10, 64)
-		if err != nil {
-			t.Fatalf("DFS_SIM_SEED=%q: %v", s, err)
-		}
-		first, n = v, 1
-	}
-	for seed := first; seed < first+uint64(n); seed++ {
-		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) { simulate(t, seed) })
-	}
+	runSeeds(t, simRuns, drawSimConfig, simulate)
 }
 
 // sim is one run.
 type sim struct {
-	t     *testing.T
-	seed  uint64
-	who   client.Caller // uses the mounts
-	cl    *Cluster
-	round uint64 // 1 from simPolicies.liveAlone on, so that its random numbers are new
-	ticks atomic.Int64
-	trace *trace
+	t      *testing.T
+	seed   uint64
+	config simConfig
+	who    client.Caller // uses the mounts
+	cl     *Cluster
+	round  uint64 // 1 from simPolicies.liveAlone on, so that its random numbers are new
+	ticks  atomic.Int64
+	trace  *trace
 
 	cells     cellSet   // of "/shared"
 	cut       cellSet   // of "/cut"
@@ -107,8 +88,8 @@ func (s *sim) tick() int64 { return s.ticks.Add(1) }
 
 func (s *sim) rng(stream uint64) *rand.Rand { return rand.New(rand.NewPCG(s.seed, s.round<<32|stream)) }
 
-func simulate(t *testing.T, seed uint64) {
-	s := &sim{t: t, seed: seed, records: map[record]bool{}, fired: map[string]int{}}
+func simulate(t *testing.T, seed uint64, config simConfig) {
+	s := &sim{t: t, seed: seed, config: config, records: map[record]bool{}, fired: map[string]int{}}
 	s.callRNG = s.rng(1000)
 	s.cells, s.cut, s.behind.cells, s.names = newCellSet(), newCellSet(), newCellSet(), newNames()
 	for _, row := range s.cut {
@@ -117,12 +98,12 @@ func simulate(t *testing.T, seed uint64) {
 		}
 	}
 	cfg := Config{
-		Chunkservers: 4,
-		Certificates: seed%4 == 3, // and on behalf of some users only
+		Chunkservers: config.layout.servers,
+		Certificates: config.certificates,
 		Faults:       s.fate,
 		Master: func(c *master.Config) {
 			c.DeadAfter, c.GarbageGrace = 10*time.Second, 5*time.Second
-			c.PartialScans, c.MinCodedBytes = seed%3 == 0, simMinCoded
+			c.PartialScans, c.MinCodedBytes = config.partialScans, simMinCoded
 			if s.masters != nil {
 				s.masters.configure(c)
 			}
@@ -130,15 +111,13 @@ func simulate(t *testing.T, seed uint64) {
 		Chunkserver: func(i int, c *chunkserver.Config) {
 			c.Reserve, c.SpreadBelow, c.StreamWindow = dfs.MiB, 3*cellBytes, 2*dfs.MiB
 			c.PackAfter, c.PackLeast = time.Second, 1
-			if c.PieceSize = cellBytes / 3; i == 0 && seed%4 == 0 {
-				c.PieceSize = -1 // like an older release
+			if c.PieceSize = cellBytes / 3; i == 0 && config.oldPieces {
+				c.PieceSize = -1
 			}
-			if seed%2 == 1 { // chunks become idle, and are dropped from memory
+			if config.idleChunks {
 				c.IdleRelease, c.MaxChunks = time.Second, 16
 			}
-			if s.policies != nil {
-				s.policies.layout.configure(i, c)
-			}
+			config.layout.configure(i, c)
 		},
 		Client: func(c *client.Config) {
 			c.OpTimeout, c.DialTimeout = 10*time.Minute, 10*time.Minute // a client may be paused while it dials
@@ -146,12 +125,11 @@ func simulate(t *testing.T, seed uint64) {
 			c.LoginDir = s.keys.logins[c.Name]
 		},
 	}
-	if seed%2 == 1 {
-		cfg.MasterCount, cfg.Chunkservers, s.masters = 3, 5, newSimMasters(s)
+	if config.threeMasters {
+		cfg.MasterCount, s.masters = 3, newSimMasters(s)
 	}
-	if hasPolicies(seed) {
-		s.policies = newSimPolicies(s, cfg.Chunkservers)
-		cfg.Chunkservers = s.policies.layout.servers
+	if config.policies {
+		s.policies = newSimPolicies(config.layout)
 	}
 	if cfg.Certificates {
 		s.who = client.Caller{UID: 1000, GID: 1000}
@@ -215,7 +193,7 @@ func (s *sim) run(ctx context.Context) {
 	for i := range simQuotaClients {
 		hammers.Go(func() { s.quotas.work(ctx, s, i, stop) })
 	}
-	if s.seed%5 != 0 {
+	if s.config.snapshots {
 		hammers.Go(func() { s.snapshots.live(ctx, s, admin, stop) })
 	}
 	if s.policies != nil {

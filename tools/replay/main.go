@@ -168,7 +168,8 @@ func (r *runner) once(s run, which string) ([]byte, bool) {
 	// Keep the environment minimal, because its size shifts the addresses of what follows it in
 	// memory.
 	cmd.Env = []string{
-		"PATH=/usr/bin:/bin", "HOME=/", "TMPDIR=" + tmp, "DFS_SIM_TRACE=" + dir, fmt.Sprintf("DFS_SIM_SEED=%d", s.seed),
+		"PATH=/usr/bin:/bin", "HOME=/", "TMPDIR=" + tmp, "DFS_SIM_TRACE=" + dir,
+		fmt.Sprintf("DFS_TEST_SEED=%d", s.seed), "DFS_TEST_SOAK=1",
 		"GOMAXPROCS=1", "GOGC=off", "GOMEMLIMIT=3GiB", "GODEBUG=memprofilerate=0",
 	}
 	if level := os.Getenv("DFS_TEST_LOG"); level != "" {
@@ -200,7 +201,8 @@ func (r *runner) fail(s run, which, what string) {
 	if len(lines) > 40 {
 		lines = lines[len(lines)-40:]
 	}
-	fmt.Printf("%v FAILED (%s; again: make sim SEED=%d):\n%s\n", s, log, s.seed, strings.Join(lines, "\n"))
+	fmt.Printf("%v FAILED (%s; again: go -C tools run ./replay -tests %s -first %d -seeds 1):\n%s\n",
+		s, log, s.test, s.seed, strings.Join(lines, "\n"))
 }
 
 // difference describes where two traces first differ.
