@@ -186,7 +186,9 @@ func (m *Master) start(ctx context.Context) error {
 	if err := m.openState(ctx); err != nil {
 		return err
 	}
-	m.fsm = fsm.New(m.db, fsm.Config{CacheBytes: m.cfg.CacheBytes / 2, OnFail: m.fail, Logger: m.log.Named("fsm")})
+	m.fsm = fsm.New(m.db, fsm.Config{
+		CacheBytes: m.cfg.CacheBytes / 2, OnFail: m.fail, Logger: m.log.Named("fsm"), Observer: fsm.ObserverOf(ctx),
+	})
 	if err := m.fsm.CheckLevel(); err != nil {
 		return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
 	}

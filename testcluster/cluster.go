@@ -32,6 +32,7 @@ import (
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
 	"dfs/master"
+	"dfs/master/fsm"
 )
 
 // Nodes is what a test can do to a cluster, however it runs. Chunkservers are numbered from 0.
@@ -74,6 +75,7 @@ type Config struct {
 
 	disk            func(i int) vfs.FS // nil: vfstest.NewMem; in-memory only
 	firstMasterOnly bool               // only the first master is started
+	observer        fsm.Observer       // of all masters; may be nil
 }
 
 // Cluster is a cluster inside this process.

@@ -69,6 +69,8 @@ func conversions() []conversion {
 // stepCase is one conversion of one file, during which one thing happens.
 type stepCase struct {
 	*codedCluster
+	invariants *invariants
+
 	other  *client.Client
 	f      *codedFile
 	before chunkLayout
@@ -269,7 +271,10 @@ func atEveryStep(t *testing.T, cfg Config, shortStride int, events []stepEvent) 
 	n, stride := 0, suite.Scale(t, shortStride, 1)
 	for _, c := range conversions() {
 		t.Run(c.name, func(t *testing.T) {
-			withCodedCluster(t, cfg, func(w *codedCluster) {
+			watched := cfg
+			v := watchInvariants(t, &watched)
+			withCodedCluster(t, watched, func(w *codedCluster) {
+				v.reportTo(w.t)
 				other, current := w.cl.dial(w.ctx, w.t), ""
 				defer other.Close()
 				defer func() {
@@ -281,7 +286,7 @@ func atEveryStep(t *testing.T, cfg Config, shortStride int, events []stepEvent) 
 					for _, event := range events {
 						if n++; n%stride == 0 && !w.t.Failed() {
 							current = step.name + ", " + event.name
-							(&stepCase{codedCluster: w, other: other}).run(c, step, event)
+							(&stepCase{codedCluster: w, invariants: v, other: other}).run(c, step, event)
 						}
 					}
 				}
@@ -315,6 +320,7 @@ func TestFaultsDuringConversions(t *testing.T) {
 		[]stepEvent{
 			{"the target restarts without its logs", func(s *stepCase) {
 				s.cl.kills(s.ctx, s.t, s.target)
+				s.invariants.losesData(s.target)
 				for _, name := range replicaFiles(s.t, s.disk(s.target)) {
 					s.must(s.disk(s.target).Remove(name))
 				}

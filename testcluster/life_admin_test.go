@@ -249,6 +249,7 @@ func (l *life) restore(ctx context.Context) {
 		}
 	}
 	l.must(l.cl.KillMaster(ctx))
+	l.invariants.restoresMaster()
 	dir, file := filepath.Join(l.cl.cfg.Dir, "master"), filepath.Join(l.cl.cfg.Dir, "backup")
 	l.must(errors.Join(os.RemoveAll(dir), os.WriteFile(file, then.text.Bytes(), 0o600)))
 	l.log = vfstest.NewCrashable()

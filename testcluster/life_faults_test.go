@@ -165,6 +165,7 @@ func (l *life) damage(unreadable bool) {
 	}
 	at := l.rng.Int64N(info.Size())
 	l.say("machine %d: %s, byte %d of %d", i, file, at, info.Size())
+	l.invariants.losesData(i)
 	if unreadable {
 		d.unreadable(file, at)
 	} else {

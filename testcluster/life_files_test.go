@@ -53,6 +53,7 @@ type loss struct {
 }
 
 func (l *life) bytesGone(machine int) {
+	l.invariants.losesData(machine)
 	l.losses.mu.Lock()
 	defer l.losses.mu.Unlock()
 	l.losses.list = append(l.losses.list, loss{time.Now(), machine})

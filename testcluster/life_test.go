@@ -30,6 +30,7 @@ import (
 // TestSimulation covers the short term: what happens within one write or one configuration change.
 //
 // It checks that:
+//   - Each commit agrees with the disks, and no server deletes a listed log (invariants).
 //   - Whenever the report is clean, every file is intact after the loss of any servers that leave
 //     each chunk one replica, or k fragments (everyCombination).
 //   - Any k fragments of a stripe give the right bytes, and in the end the disks hold nothing that
@@ -92,6 +93,7 @@ type life struct {
 
 	widest      int // the most fragments of any code so far
 	conversions tally
+	invariants  *invariants // has a lock
 }
 
 func live(t *testing.T, seed uint64, config lifeConfig) {
@@ -126,10 +128,12 @@ func live(t *testing.T, seed uint64, config lifeConfig) {
 		},
 		Client: func(c *client.Config) { c.OpTimeout, c.DialTimeout = lifeHeals, lifeHeals },
 	}
+	l.invariants = watchInvariants(t, &cfg)
 	defer time.AfterFunc(4*hangs, func() { panic(t.Name() + " does not end") }).Stop()
 	bubble.Test(t, func(t *testing.T) {
 		ctx := context.Background()
 		l.t, l.over, l.pause = t, make(chan struct{}), make(gate, lifeWriters)
+		l.invariants.reportTo(t)
 		cl, err := Start(ctx, cfg)
 		check(t, err)
 		defer func() {

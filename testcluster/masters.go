@@ -11,6 +11,7 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfserr"
 	"dfs/master"
+	"dfs/master/fsm"
 )
 
 // masterNode is one master, whether it runs or not.
@@ -148,7 +149,7 @@ func (c *Cluster) startMaster(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
-	if err := m.Start(ctx); err != nil {
+	if err := m.Start(fsm.WithObserver(ctx, c.cfg.observer)); err != nil {
 		m.Close()
 		return err
 	}

@@ -228,6 +228,7 @@ func (f *idleFile) read(ctx context.Context, s *sim, c *client.Client) {
 
 // loseFragments deletes the fragments of a stopped chunkserver, as far as the fault model allows.
 func (p *simPolicies) loseFragments(ctx context.Context, s *sim, i int) {
+	s.invariants.losesData(i)
 	st, err := store.Open(ctx, []store.Disk{{Name: fmt.Sprint("disk-", i), FS: s.cl.Disk(i)}}, store.Options{NoCompaction: true})
 	s.must(err)
 	defer st.Kill()

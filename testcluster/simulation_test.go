@@ -30,7 +30,8 @@ import (
 // append to a file that other clients extend must land after all data that existed when it began
 // (extension). In most configurations an administrator takes and deletes snapshots meanwhile
 // (simSnapshots), and storage policies have idle files coded while clients go on changing them
-// (simPolicies). In the end the disks must hold nothing that no file needs (audit).
+// (simPolicies). Each commit is compared with the disks (invariants), and in the end those must
+// hold nothing that no file needs (audit).
 //
 // A seed fixes the configuration (simRuns), every client's operations and the whole schedule of
 // faults in virtual time. Under tools/replay it fixes everything, so that a run can be repeated
@@ -73,7 +74,8 @@ type sim struct {
 	policies  *simPolicies // nil: there are none
 	masters   *simMasters  // nil: there is one
 
-	getAttrs atomic.Int64 // calls to the masters that return attributes
+	invariants *invariants
+	getAttrs   atomic.Int64 // calls to the masters that return attributes
 
 	mu      sync.Mutex
 	records map[record]bool // guarded by mu: sent; true once acknowledged
@@ -135,8 +137,10 @@ func simulate(t *testing.T, seed uint64, config simConfig) {
 		s.who = client.Caller{UID: 1000, GID: 1000}
 	}
 	s.calm.Store(true)
+	s.invariants = watchInvariants(t, &cfg)
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		s.t, s.cl = t, cl
+		s.invariants.reportTo(t)
 		s.trace = newTrace(t, seed)
 		s.run(ctx)
 		t.Logf("seed %d: trace %s", seed, s.trace.end())

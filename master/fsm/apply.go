@@ -73,6 +73,10 @@ func (f *FSM) applyEntry(index dfs.Index, term uint64, data []byte) (*dfsv1.Resu
 		return t.refusal(ended), t.commit(&f.orphans) // only the applied index advances
 	}
 	res, err := t.execute(cmd)
+	var observed []ChunkChange
+	if f.cfg.Observer != nil {
+		observed = t.chunkChanges()
+	}
 	if t.err != nil {
 		return nil, t.err
 	}
@@ -93,7 +97,7 @@ func (f *FSM) applyEntry(index dfs.Index, term uint64, data []byte) (*dfsv1.Resu
 		if cmd.GetBatch() != nil {
 			err = dfserr.Errorf(err, "the batch rewrites too many small files or attributes, counting the copies for snapshots: split it")
 		}
-		res = t.refusal(err)
+		res, observed = t.refusal(err), nil
 		if err = nil; cmd.GetChangeNames() == nil || !t.rules.sums { // otherwise the leader proposes it again, in parts
 			err = t.cacheReply(cmd, res)
 		}
@@ -105,6 +109,9 @@ func (f *FSM) applyEntry(index dfs.Index, term uint64, data []byte) (*dfsv1.Resu
 		return nil, err
 	}
 	f.notifyWatcher(t, cmd, res)
+	if f.cfg.Observer != nil {
+		f.cfg.Observer(index, observed)
+	}
 	if cmd.GetLevel() != nil || cmd.GetPolicy() != nil {
 		f.rules = nil
 		f.noPolicies.Store(false)

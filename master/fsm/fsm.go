@@ -73,6 +73,8 @@ type Config struct {
 	OnFail func(error)
 	// Logger receives the failure. nil discards it.
 	Logger hclog.Logger
+	// Observer is nil, except in tests.
+	Observer Observer
 }
 
 const defaultCacheBytes = 64 << 20
