@@ -225,6 +225,8 @@ func (s *sim) run(ctx context.Context) {
 		}
 		s.checkLeftovers(ctx, admin)
 		s.cl.checkDerivedState(s.t)
+	} else if left := s.snapshots.model.c; left != nil {
+		_ = left.Close() // its goroutines would make the bubble panic, and so end the other subtests
 	}
 	s.must(c.Close())
 	s.mu.Lock()
