@@ -77,6 +77,7 @@ type stepCase struct {
 	// source is a server that has a part of the chunk's old form, and target one that gets a new
 	// log.
 	source, target int
+	targets        []int // all servers that are known to get one
 
 	written     chan error          // the result of the write that has caused a decode; nil without one
 	edit        func([]byte) []byte // what the event does to the file's bytes
@@ -186,7 +187,7 @@ func (s *stepCase) chooseServers(h *heldCalls) {
 	if h.method == "Activate" || h.method == "DescribeStripe" { // only the primary has a part so far
 		targets, sources = nil, s.before.servers
 	}
-	s.target = slices.Concat(targets, s.outside(s.before))[0]
+	s.targets, s.target = targets, slices.Concat(targets, s.outside(s.before))[0]
 	s.source = sources[slices.IndexFunc(sources, func(i int) bool { return i != s.target })]
 }
 
@@ -271,10 +272,7 @@ func atEveryStep(t *testing.T, cfg Config, shortStride int, events []stepEvent) 
 	n, stride := 0, suite.Scale(t, shortStride, 1)
 	for _, c := range conversions() {
 		t.Run(c.name, func(t *testing.T) {
-			watched := cfg
-			v := watchInvariants(t, &watched)
-			withCodedCluster(t, watched, func(w *codedCluster) {
-				v.reportTo(w.t)
+			withWatchedCluster(t, cfg, func(w *codedCluster, v *invariants) {
 				other, current := w.cl.dial(w.ctx, w.t), ""
 				defer other.Close()
 				defer func() {

@@ -220,8 +220,13 @@ func (v *invariants) checkRebuildInPlace(changes []fsm.ChunkChange) {
 		return
 	}
 	servers := v.unharmed("rebuild in place", c.After.Replicas, c.Before.Version)
-	built := func(s *watchedServer) bool { return s.durableSince(c.ID, c.Before.Version) }
-	if len(servers) == len(c.After.Replicas) && !slices.ContainsFunc(servers, built) {
+	built := false
+	for _, s := range servers {
+		if s.durableSince(c.ID, c.Before.Version) && !s.lacks(c.ID, nil) {
+			built, s.needed[c.ID] = true, true
+		}
+	}
+	if !built && len(servers) == len(c.After.Replicas) {
 		v.violated(c.ID, "the target of the rebuild has not synced its log")
 	}
 }
