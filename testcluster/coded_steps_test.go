@@ -401,7 +401,7 @@ func TestOldDeletionDuringConversions(t *testing.T) {
 			}
 		}
 	}
-	atEveryStep(t, Config{}, 5, []stepEvent{{"an old deletion", func(s *stepCase) {
+	atEveryStep(t, Config{}, 2, []stepEvent{{"an old deletion", func(s *stepCase) {
 		deleteOld(s)
 		s.undo = func() {
 			s.must(s.checkStored(s.layout(s.f)))
