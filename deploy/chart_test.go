@@ -14,7 +14,7 @@ var rewrite = flag.Bool("rewrite", false, "render the manifests again")
 
 const (
 	manifests = "manifests/dfs.yaml"
-	preface   = "# Rendered from deploy/helm/dfs by 'make gen-manifests'. Do not edit. docs/guide/kubernetes.md says how to install it.\n"
+	preface   = "# Rendered from deploy/helm/dfs by 'make gen ONLY=manifests'. Do not edit. docs/guide/kubernetes.md says how to install it.\n"
 	snapshots = "--api-versions=snapshot.storage.k8s.io/v1"
 )
 
@@ -45,7 +45,7 @@ func TestManifestsMatchTheChart(t *testing.T) {
 		}
 	}
 	if have, err := os.ReadFile(manifests); err != nil || string(have) != preface+got {
-		t.Errorf("%s differs from the chart (%v); run 'make gen-manifests'", manifests, err)
+		t.Errorf("%s differs from the chart (%v); run 'make gen ONLY=manifests'", manifests, err)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestValues(t *testing.T) {
 	}
 }
 
-// The sidecars that 'make kubernetes' builds must be those that users get.
+// The sidecars that 'make interop ONLY=kubernetes' builds must be those that users get.
 func TestSidecarVersions(t *testing.T) {
 	values, err1 := os.ReadFile("helm/dfs/values.yaml")
 	module, err2 := os.ReadFile("../tools/kubernetes/sidecars/go.mod")

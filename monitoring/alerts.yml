@@ -45,7 +45,7 @@ groups:
           summary: "Prometheus cannot scrape {{ $labels.instance }}, so some alerts cannot fire."
           description: "Check the process, its http_listen and the firewall."
 
-  # One rule for each finding of 'dfs admin health'. 'make gen-alerts' writes the rest of this file.
+  # One rule for each finding of 'dfs admin health'. 'make gen ONLY=alerts' writes the rest of this file.
   - name: dfs-findings
     rules:
       - alert: DfsChunksUnreadable

@@ -1,10 +1,10 @@
 // Scale measures how the costs of real dfs processes grow with the size of the cluster. Most rows
 // run at two sizes a factor of 10 apart, and compare the ratio of their costs with a limit. A
-// missed limit fails the run, after all rows have printed their figures (docs/testing.md).
+// missed limit fails the run, after all rows have printed their figures (bench/README.md).
 //
-//	make scale
-//	make scale FILES=100000000 ROWS='start|writer|dead|drain'
-//	make scale-small
+//	make bench ONLY=scale
+//	make bench ONLY=scale FILES=100000000 ROWS='start|writer|dead|drain'
+//	make bench ONLY=scale SMALL=true
 package main
 
 import (

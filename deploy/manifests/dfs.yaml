@@ -1,4 +1,4 @@
-# Rendered from deploy/helm/dfs by 'make gen-manifests'. Do not edit. docs/guide/kubernetes.md says how to install it.
+# Rendered from deploy/helm/dfs by 'make gen ONLY=manifests'. Do not edit. docs/guide/kubernetes.md says how to install it.
 ---
 # Source: dfs/templates/rbac.yaml
 apiVersion: v1

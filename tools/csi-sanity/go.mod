@@ -1,4 +1,4 @@
-// The CSI project's conformance tests, for 'make csi-sanity'. The libraries that dfs uses too have its versions, so
+// The CSI project's conformance tests, for TestSanity. The libraries that dfs uses too have its versions, so
 // that they are compiled once.
 module dfs/tools/csi-sanity
 

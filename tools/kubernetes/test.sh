@@ -1,4 +1,4 @@
-# The steps of 'make kubernetes', which run on the node. The arguments name steps; "install" always comes first, and the
+# The steps of 'make interop ONLY=kubernetes', which run on the node. The arguments name steps; "install" always comes first, and the
 # others are independent of each other. $ROUNDS (10) is the number of upgrades and of kills.
 set -eEuo pipefail
 . "$REPO/tools/kubernetes/functions.sh"

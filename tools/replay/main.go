@@ -201,7 +201,7 @@ func (r *runner) fail(s run, which, what string) {
 	if len(lines) > 40 {
 		lines = lines[len(lines)-40:]
 	}
-	fmt.Printf("%v FAILED (%s; again: go -C tools run ./replay -tests %s -first %d -seeds 1):\n%s\n",
+	fmt.Printf("%v FAILED (%s; again: make sim SIMS=%s SEED=%d):\n%s\n",
 		s, log, s.test, s.seed, strings.Join(lines, "\n"))
 }
 

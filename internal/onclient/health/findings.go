@@ -2,7 +2,7 @@ package health
 
 // This file has the one table of what can be wrong with a cluster. `dfs admin health`, the leader's
 // metric dfs_master_health_finding and the rules in monitoring/alerts.yml all come from it. After a
-// change, run `make gen-alerts`.
+// change, run `make gen ONLY=alerts`.
 
 // Finding is a kind of problem.
 type Finding struct {

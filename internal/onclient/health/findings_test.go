@@ -104,7 +104,7 @@ func TestEveryFinding(t *testing.T) {
 
 // TestAlerts checks that the end of the rule file is what the table gives.
 func TestAlerts(t *testing.T) {
-	const file, mark = "../../../monitoring/alerts.yml", "  # One rule for each finding of 'dfs admin health'. 'make gen-alerts' writes the rest of this file.\n"
+	const file, mark = "../../../monitoring/alerts.yml", "  # One rule for each finding of 'dfs admin health'. 'make gen ONLY=alerts' writes the rest of this file.\n"
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func TestAlerts(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if string(text) != want {
-		t.Error("monitoring/alerts.yml is out of date: run 'make gen-alerts'")
+		t.Error("monitoring/alerts.yml is out of date: run 'make gen ONLY=alerts'")
 	}
 }
 

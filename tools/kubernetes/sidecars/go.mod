@@ -1,4 +1,4 @@
-// The CSI sidecars that make kubernetes runs, in the versions that the chart names. They are a module of their own because they
+// The CSI sidecars that make interop ONLY=kubernetes runs, in the versions that the chart names. They are a module of their own because they
 // need most of Kubernetes.
 module dfs/tools/kubernetes/sidecars
 
