@@ -93,9 +93,9 @@ $(TOOLS)/csi-sanity: tools/csi-sanity/go.mod
 	cd tools/csi-sanity && $(GO) build -o ../../$@ github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity
 $(TOOLS)/%: tools/go.mod
 	cd tools && $(GO) build -o ../$@ $$($(GO) list -find tool | grep '/$*$$')
-out/releases/dfs-%:
+out/releases/dfs-%: # Optimizing it would take longer than its tests do.
 	set -e; sources=$$(mktemp -d); trap 'rm -rf $$sources' EXIT; git archive $* | tar x -C $$sources; \
-	  $(GO) build -C $$sources -ldflags "-s -w -X main.version=$*" -o '$(CURDIR)/$@' ./cmd/dfs
+	  $(GO) build -C $$sources -gcflags 'dfs/...=-N -l -dwarf=false' -ldflags "-s -w -X main.version=$*" -o '$(CURDIR)/$@' ./cmd/dfs
 out/axe/axe.js: Makefile
 	mkdir -p $(@D) && cd $(@D) && npm pack --silent --ignore-scripts axe-core@$(AXE)
 	tar -xOzf $(@D)/axe-core-$(AXE).tgz package/axe.min.js >$@.new

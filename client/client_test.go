@@ -1116,6 +1116,7 @@ func TestTruncateByOthersIsSeen(t *testing.T) {
 }
 
 func TestFS(t *testing.T) {
+	suite.NoRace(t)
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		ctx := t.Context()
 		check(t, c.MkdirAll(ctx, "/dir/sub", 0o755))

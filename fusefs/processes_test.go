@@ -190,6 +190,7 @@ func groupCases(t *testing.T, dir string) {
 
 // TestGroups runs the same cases on a mount that sees its processes, and without a mount.
 func TestGroups(t *testing.T) {
+	suite.Need(t, suite.Root)
 	t.Run("local", func(t *testing.T) { groupCases(t, openDir(t)) })
 	t.Run("mount", func(t *testing.T) {
 		dir, _ := mountCluster(t)

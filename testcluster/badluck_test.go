@@ -484,7 +484,7 @@ func TestAddressOfAnotherCluster(t *testing.T) {
 			defer s.Close()
 			<-s.Ready()
 		}
-		other, err := client.Dial(ctx, client.Config{Masters: []string{m.Addr()}, Network: cl.Net.Host("127.0.2.2")})
+		other, err := client.Dial(ctx, client.Config{Masters: []string{m.Addr()}, Network: cl.Net.Host("127.0.2.2"), Caller: &client.Caller{}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -117,7 +117,7 @@ func TestRelocatedClones(t *testing.T) {
 			_, err := startClone(ctx, t, cl, i, dir, dfs.DeploymentAt(addrs))
 			check(t, err)
 		}
-		c, err := client.Dial(ctx, client.Config{Masters: addrs[:1], Network: cl.network(ClientHost(9)), DialTimeout: time.Minute})
+		c, err := client.Dial(ctx, client.Config{Caller: &client.Caller{}, Masters: addrs[:1], Network: cl.network(ClientHost(9)), DialTimeout: time.Minute})
 		check(t, err)
 		defer c.Close()
 		for i := range 100 { // the clones' log outgrows the original's
@@ -144,7 +144,7 @@ func TestCloneOfASingleMaster(t *testing.T) {
 		mustWriteFile(ctx, t, original, "/f", pattern(dfs.MiB, 1))
 		_, err := startClone(ctx, t, cl, 0, cloneMasters(ctx, t, cl)[0], "")
 		check(t, err)
-		c, err := client.Dial(ctx, client.Config{Masters: []string{cloneAddr(0)}, Network: cl.network(ClientHost(9))})
+		c, err := client.Dial(ctx, client.Config{Caller: &client.Caller{}, Masters: []string{cloneAddr(0)}, Network: cl.network(ClientHost(9))})
 		check(t, err)
 		defer c.Close()
 		cannotOverwrite(ctx, t, c)

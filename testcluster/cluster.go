@@ -316,6 +316,7 @@ func (c *Cluster) clientAndHost(ctx context.Context, name string) (made *client.
 			cfg.Caller = &client.Caller{UID: 1000, GID: 1000}
 		}
 	}
+	cfg.Caller = cmp.Or(cfg.Caller, &client.Caller{}) // root, whichever user runs the test
 	cfg.LoginDir = cmp.Or(cfg.LoginDir, filepath.Join(c.cfg.Dir, "no-logins"))
 	cfg.MachineDir = cmp.Or(cfg.MachineDir, c.machineDir())
 	made, err = client.Dial(ctx, cfg)

@@ -222,7 +222,7 @@ func namespaceOfDamaged(ctx context.Context, t *testing.T, files map[string][]by
 		return nil, err
 	}
 	defer m.Close()
-	c, err := client.Dial(ctx, client.Config{Masters: []string{m.Addr()}, Network: net.Host("127.0.0.2"), OpTimeout: 10 * time.Second})
+	c, err := client.Dial(ctx, client.Config{Caller: &client.Caller{}, Masters: []string{m.Addr()}, Network: net.Host("127.0.0.2"), OpTimeout: 10 * time.Second})
 	if err != nil {
 		return nil, errors.Join(err, m.Err())
 	}

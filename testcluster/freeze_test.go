@@ -266,7 +266,7 @@ func TestExpelledChunkserver(t *testing.T) {
 		t.Run(fmt.Sprintf("%s, %s", positions()[victim], formatSize(size)), func(t *testing.T) {
 			inMemory(t, Config{Client: likeMounts, Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				c := cl.dial(ctx, t)
-				admin, err := client.Dial(ctx, client.Config{Masters: cl.Masters(), Network: cl.network(ClientHost(0)), LoginDir: cl.loginDir(auth.Admin, "admin")})
+				admin, err := client.Dial(ctx, client.Config{Caller: &client.Caller{}, Masters: cl.Masters(), Network: cl.network(ClientHost(0)), LoginDir: cl.loginDir(auth.Admin, "admin")})
 				check(t, err)
 				defer admin.Close()
 				want := pattern(dfs.MiB, 1)

@@ -149,8 +149,9 @@ func (m *simMasters) dial(ctx context.Context) {
 func (s *sim) administrator(ctx context.Context, host int) *client.Client {
 	cl := s.cl
 	cfg := client.Config{Masters: cl.Masters(), Network: cl.network(ClientHost(host)), OpTimeout: 10 * time.Minute, DialTimeout: 10 * time.Minute}
+	cfg.Caller = &client.Caller{}
 	if cl.cfg.Certificates {
-		cfg.LoginDir, cfg.Caller = cl.loginDir(auth.Admin, "admin"), &client.Caller{}
+		cfg.LoginDir = cl.loginDir(auth.Admin, "admin")
 	}
 	admin, err := client.Dial(ctx, cfg)
 	s.must(err)

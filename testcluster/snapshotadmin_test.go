@@ -240,7 +240,7 @@ func addSnapshotRows(g *guarded, rows map[string]func(), m dfsv1.MasterClient, h
 	rows["ListSnapshotDirs"] = func() {
 		login, err := g.Login(auth.Admin, "lister", auth.Users{})
 		g.must(err)
-		admin, err := client.Dial(ctx, client.Config{Masters: g.Masters(), LoginDir: login})
+		admin, err := client.Dial(ctx, client.Config{Masters: g.Masters(), LoginDir: login, Caller: &client.Caller{}})
 		g.must(err)
 		defer admin.Close()
 		g.must(errors.Join(admin.Admin().AllowSnapshots(ctx, "/home", true), admin.Admin().AllowSnapshots(ctx, "/home/own", true)))

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/chunkserver"
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfs"
@@ -47,7 +48,13 @@ func newClusterRig(t *testing.T) (r *rig, clusterDir string) {
 	}
 	t.Cleanup(func() { cl.Close() })
 	r = newRig(t)
-	r.env.Dial, r.env.WrapAdmin = cli.Dial, nil
+	r.env.WrapAdmin = nil
+	r.env.Dial = func(ctx context.Context, at cli.Target) (*client.Client, error) {
+		return client.Dial(ctx, client.Config{
+			Masters: at.Masters, LoginDir: at.LoginDir, MachineDir: at.RunDir, OpTimeout: cli.OpTimeout, Umask: uint32(at.Umask),
+			Caller: &client.Caller{}, // root, whichever user runs the test
+		})
+	}
 	if err := r.env.SetCurrent(cl.Masters()); err != nil {
 		t.Fatal(err)
 	}

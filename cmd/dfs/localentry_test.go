@@ -18,6 +18,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -48,6 +49,7 @@ func newPipe(t *testing.T, path string) (written func() string) {
 // directory, even if an earlier get copied a symbolic link whose source is now a directory or a
 // file.
 func TestGetStaysInItsDirectory(t *testing.T) {
+	suite.Need(t, suite.Root) // -p gives the copies to their owner
 	r := newRig(t)
 	ctx := t.Context()
 	elsewhere := filepath.Join(r.dir, "home", ".ssh")
@@ -115,6 +117,7 @@ func TestGetMeetsDevices(t *testing.T) {
 // TestGetStaysWhileNamesChange puts a link in the place of a directory that a copy is filling, and
 // of one that it has made.
 func TestGetStaysWhileNamesChange(t *testing.T) {
+	suite.Need(t, suite.Root) // -p gives the copies to their owner
 	r := newRig(t)
 	for _, path := range []string{"/d/", "/d/sub/", "/d/sub/deep/"} {
 		r.place(path, "", recordedAt)

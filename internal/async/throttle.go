@@ -28,7 +28,8 @@ const workSlice = 5 * time.Millisecond
 type Throttle struct {
 	// After each slice of work, the scan sleeps Ratio times as long as it has worked.
 	Ratio int
-	// If Steps is not 0, it sleeps less where necessary to finish so many steps within the duration.
+	// If Steps is not 0, it sleeps less where necessary to finish so many steps within the
+	// duration.
 	Steps  uint64
 	Within time.Duration
 

@@ -19,6 +19,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/internal/rpc/memnet"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -126,6 +127,7 @@ func callServer(t *testing.T, tls func(string) *tls.Config, addr string, id dfs.
 // TestMethods calls every method of every service in every role, and compares the results with the
 // intended table.
 func TestMethods(t *testing.T) {
+	suite.Long(t)
 	addr := serve(t, member(t, authority, auth.Master, "m1", time.Now()), false)
 	s := rpc.NewServer(rpc.ServerOptions{})
 	dfsv1.RegisterMasterServer(s, master{})

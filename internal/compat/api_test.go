@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"dfs/internal/suite"
 )
 
 // sdk is the package whose API must stay compatible.
@@ -21,6 +23,7 @@ const sdk = "dfs/client"
 
 // TestAPI checks that everything that a release exported still exists, with the same type.
 func TestAPI(t *testing.T) {
+	suite.NoRace(t)
 	now := apiOf(load(t, sdk))
 	for name, was := range kept(t, ".api") {
 		mustKeep(t, name, was, now)

@@ -100,6 +100,7 @@ func (p *program) up(archive string) {
 // TestCommands compares command lines, options, exit statuses, JSON fields and configuration keys
 // with those of earlier releases.
 func TestCommands(t *testing.T) {
+	suite.NoRace(t)
 	suite.Long(t)
 	suite.Need(t, suite.Root) // the kept answers are those that root gets
 	t.Parallel()

@@ -2,11 +2,14 @@ package compat
 
 import (
 	"testing"
+
+	"dfs/internal/suite"
 )
 
 // TestExports does for the other top-level packages what TestAPI does for the SDK. TestProtocol
 // covers the generated code of proto.
 func TestExports(t *testing.T) {
+	suite.NoRace(t)
 	now := exports(t)
 	for name, was := range kept(t, ".exports") {
 		mustKeep(t, name, was, now)

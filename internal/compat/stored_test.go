@@ -348,6 +348,7 @@ func (o *opened) checkEnded(now facts) {
 // TestStoredLog replays the logs of earlier releases from the start. The resulting state must equal
 // the release's, byte for byte.
 func TestStoredLog(t *testing.T) {
+	suite.Long(t)
 	t.Parallel()
 	for _, r := range releases(t) {
 		t.Run(r.name, func(t *testing.T) {

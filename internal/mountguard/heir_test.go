@@ -82,8 +82,8 @@ func TestHeirDiesAtEachStep(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			g, w := mounted(t, Config{})
-			// The first heir closes only its own direction. The guard takes that for its death, but the
-			// test still gets the answer, after which the guard accepts the second heir.
+			// The first heir closes only its own direction. The guard takes that for its death, but
+			// the test still gets the answer, after which the guard accepts the second heir.
 			first := g.offered()
 			defer first.close()
 			step.reach(first, w)

@@ -15,6 +15,7 @@ const root = "../.."
 
 // A change that moves a check or renames a test must update the tables too.
 func TestTablesFitTheSources(t *testing.T) {
+	suite.NoRace(t)
 	bugs, err := readBugs(root, regexp.MustCompile(""))
 	if err != nil {
 		t.Fatal(err)
@@ -49,6 +50,7 @@ func readTests(t *testing.T, pkg string) string {
 }
 
 func TestVerdicts(t *testing.T) {
+	suite.NoRace(t)
 	suite.Long(t)
 	const product = `package p
 func clamp(n int) (m int) {

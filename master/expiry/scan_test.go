@@ -12,6 +12,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/suite"
 	"dfs/master/fsm"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -77,6 +78,7 @@ func scanAll(t testing.TB, f *fsm.FSM, top dfs.InodeID, clause *dfsv1.ExpiryClau
 
 // With three files in a directory, pages end on files and on directories.
 func TestScanReadsEachEntryOnce(t *testing.T) {
+	suite.NoRace(t)
 	for _, perDir := range []int{1, 3} {
 		f, top, paths := newTree(t, 1200, perDir)
 		due, entries, pages := scanAll(t, f, top, &dfsv1.ExpiryClause{AgeNs: 99})

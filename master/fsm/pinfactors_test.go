@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/master/internal/invariant"
 	"dfs/master/internal/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -76,6 +77,7 @@ func TestRestoreKeepsTheFactorsOfPins(t *testing.T) {
 }
 
 func TestSetReplicationUnderSnapshotsIsBounded(t *testing.T) {
+	suite.NoRace(t)
 	const depth = 40
 	m := newMachine(t)
 	dir, dirs := "/", []uint64{}

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/suite"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -189,6 +190,8 @@ func TestNewOrphansAreReported(t *testing.T) {
 // TestWriteBackAtDepthLimit moves a directory to the depth limit. A session with write-back changes
 // in it loses none.
 func TestWriteBackAtDepthLimit(t *testing.T) {
+	suite.Long(t)
+	suite.NoRace(t)
 	m := newMachine(t)
 	s := m.sender()
 	right := s.mkdirDelegated("mine")

@@ -418,6 +418,7 @@ func (m *machine) records() map[dfs.ChunkID]*chunks.Record {
 // TestSnapshotsEqualTheirCopies changes, moves and links files at random under nested snapshots,
 // deletes those in any order, and restores the master on the way.
 func TestSnapshotsEqualTheirCopies(t *testing.T) {
+	suite.NoRace(t)
 	outcomes := map[string]int{}
 	for seed := range suite.SeedRange(t, suite.Scale(t, 1, 4)) {
 		m := &snapshotModel{newMachine(t), rand.New(rand.NewPCG(seed, 14)), map[dfs.Index]treeCopy{}, map[dfs.ChunkID][]dfs.Version{}, outcomes}

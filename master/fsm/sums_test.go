@@ -174,6 +174,7 @@ func treeCommand(r *rand.Rand, inodes uint64) *dfsv1.Command {
 // TestSumsEqualARecount changes a tree at random before, during and after the first count, and
 // compares all sums with a recount after each command.
 func TestSumsEqualARecount(t *testing.T) {
+	suite.NoRace(t)
 	outcomes := map[string]int{}
 	for seed := range suite.SeedRange(t, suite.Scale(t, 3, 12)) {
 		m, r := newOldMachine(t), rand.New(rand.NewPCG(seed, 13))

@@ -113,6 +113,7 @@ func (b bytesModel) clear(o Owner, first, last int) {
 // TestAgainstBytes runs random operations on a few bytes of a few files, and compares the locks
 // with a per-byte model.
 func TestAgainstBytes(t *testing.T) {
+	suite.NoRace(t)
 	for seed := range suite.SeedRange(t, 20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		m := newMem(1, 2, 3)

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // cluster makes n nodes in the given number of racks; weight returns each one's capacity.
@@ -183,6 +184,7 @@ func placeMany(t *testing.T, p *Placer, chunks, replicas int) (worst float64) {
 
 // TestBoundedLoad fills clusters of 3 to 1,000 servers and checks every server against its bound.
 func TestBoundedLoad(t *testing.T) {
+	suite.NoRace(t)
 	for _, n := range []int{3, 4, 5, 10, 30, 100, 300, 1000} {
 		for name, weight := range map[string]func(int) int64{
 			"equal": equal,

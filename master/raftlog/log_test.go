@@ -147,6 +147,7 @@ func TestLogRefusesGaps(t *testing.T) {
 // TestTornTailAndCorruptionAreToldApart damages each byte of a log of three appends: in the last
 // one it is a torn tail, before it corruption.
 func TestTornTailAndCorruptionAreToldApart(t *testing.T) {
+	suite.NoRace(t)
 	fsys := vfstest.NewMem()
 	l := mustLog(t, fsys, 1<<20)
 	must(t, l.StoreLogs([]*raft.Log{entry(1, 30), entry(2, 30)}))

@@ -1,4 +1,5 @@
-// Package browser tests the web page with Chromium, against real processes: `make check ONLY=TestBrowser`.
+// Package browser tests the web page with Chromium, against real processes: `make check
+// ONLY=TestBrowser`.
 package browser
 
 import (

@@ -76,7 +76,8 @@ func TestGeneratedFiles(t *testing.T) {
 func TestBrowser(t *testing.T) {
 	suite.Long(t)
 	suite.Need(t, suite.Downloads, "chromium", "npm")
-	testTool(t, "browser", "-dfs", suite.Program(t), "-axe", suite.Make(t, "out/axe/axe.js"), "-out", suite.RootDir(t)+"/out/browser")
+	const quickly = "-gcflags=github.com/chromedp/...=-N -l -dwarf=false" // these packages are huge
+	testTool(t, "browser", quickly, "-dfs", suite.Program(t), "-axe", suite.Make(t, "out/axe/axe.js"), "-out", suite.RootDir(t)+"/out/browser")
 }
 
 // TestPackages compiles everything once more, without cgo.

@@ -486,6 +486,7 @@ func TestCertificateDueForRenewal(t *testing.T) {
 }
 
 func TestCosts(t *testing.T) {
+	suite.NoRace(t)
 	inMemory(t, func(r *rig) {
 		var h hook
 		c := r.newController(h.fault)
