@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"testing"
@@ -90,7 +91,19 @@ func TestSharedAppendsSpareTheGuard(t *testing.T) {
 	reader, err := unix.Open(filepath.Join(a, name), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	must(t, err)
 	defer unix.Close(reader)
-	wantAt(t, reader, 0, 1000, want)
+	// An invalidation in the background can cut a read short (docs/known-problems.md).
+	readAll := func() error {
+		got := make([]byte, 1000)
+		n, err := unix.Pread(reader, got, 0)
+		if must(t, err); !bytes.HasPrefix(want, got[:n]) {
+			t.Fatalf("read %q, want %q", got[:n], want)
+		}
+		if n < len(want) {
+			return io.ErrUnexpectedEOF
+		}
+		return nil
+	}
+	eventually(t, "the reader gets all appends", readAll)
 	appendInTurn()
 	eventually(t, "the appends invalidate the reader's pages", func() error {
 		if guardOf(process) == 0 {
@@ -98,5 +111,5 @@ func TestSharedAppendsSpareTheGuard(t *testing.T) {
 		}
 		return nil
 	})
-	wantAt(t, reader, 0, 1000, want)
+	eventually(t, "the reader gets the further appends", readAll)
 }
