@@ -51,7 +51,7 @@ func TestRefusalsNameFlags(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.Dial(t.Context(), client.Config{Masters: masters, LoginDir: r.env.LoginDir()})
+	c, err := client.Dial(t.Context(), client.Config{Caller: &client.Caller{}, Masters: masters, LoginDir: r.env.LoginDir()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,6 +32,10 @@ func TestText(t *testing.T) {
 			continue
 		}
 		for i, line := range strings.Split(string(text), "\n") {
+			// The expressions are slow, and each of their matches has one of these parts.
+			if !slices.ContainsFunc([]string{"/wo", ".org", ".io", ".cn", "TO", "FIX"}, func(part string) bool { return strings.Contains(line, part) }) {
+				continue
+			}
 			where := fmt.Sprintf("%s:%d", name, i+1)
 			if machine.MatchString(line) {
 				paths = append(paths, finding{where, strings.TrimSpace(line)})

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"os/exec"
@@ -16,7 +18,7 @@ import (
 
 // An executor builds test binaries, and runs jobs with them.
 type executor struct {
-	dir       string                // keeps the binaries between runs, and the logs of the last one
+	dir       string                // keeps the binaries and the logs
 	test2json string                // the path of that Go tool
 	builds    map[bool]func() error // by mode.race; each builds its binaries at its first call
 }
@@ -66,26 +68,17 @@ func (e *executor) run(ctx context.Context, j job) (*result, error) {
 	}
 	// The output goes to a file, because a daemon that a test leaves would keep a pipe open.
 	name := strings.NewReplacer(" ", "-", "/", "-").Replace(j.label(j.tests[0].name))
-	log, err := os.Create(filepath.Join(e.dir, "logs", fmt.Sprintf("%s-%d.log", name, j.seed)))
+	log, err := os.CreateTemp(filepath.Join(e.dir, "logs"), name+"-*.log")
 	if err != nil {
 		return nil, err
 	}
 	defer log.Close()
-	args := []string{e.binary(j), "-test.v=test2json", "-test.paniconexit0", "-test.parallel=3"}
-	if j.selector == "fuzz" { // only the go command builds for fuzzing
-		args = []string{"go", "test", "-vet=off", "-v", "-parallel=1", "-fuzzminimizetime=100x"}
+	r := &result{job: j, log: log.Name()}
+	exit := e.execute(ctx, r, log)
+	if _, ran := errors.AsType[*exec.ExitError](exit); ctx.Err() != nil || exit != nil && !ran {
+		return nil, cmp.Or(context.Cause(ctx), exit)
 	}
-	cmd := confined(ctx, j.alone && j.tests[0].downloads, append(args, j.testFlags("-test.")...))
-	cmd.Dir, cmd.Stdout, cmd.Stderr = j.pkg.dir, log, log
-	// Without GORACE, each process that a test starts would sleep for a second at its end.
-	cmd.Env = slices.Concat(cmd.Environ(), []string{"GORACE=atexit_sleep_ms=0"}, j.environment())
-	began := time.Now()
-	exit := cmd.Run()
-	if ctx.Err() != nil || cmd.ProcessState == nil {
-		return nil, errors.Join(context.Cause(ctx), exit)
-	}
-	r := &result{job: j, log: log.Name(), elapsed: time.Since(began), cpu: cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}
-	if _, err := log.Seek(0, 0); err != nil {
+	if _, err := log.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
 	convert := exec.CommandContext(ctx, e.test2json, "-t")
@@ -94,5 +87,37 @@ func (e *executor) run(ctx context.Context, j job) (*result, error) {
 	if err != nil {
 		return nil, fmt.Errorf("test2json: %w", err)
 	}
-	return r, r.read(events, exit)
+	if err := r.read(events, exit); err != nil || len(r.failed) > 0 {
+		return r, err
+	}
+	r.log = filepath.Join(e.dir, "logs", name+".log") // the next success replaces it
+	return r, os.Rename(log.Name(), r.log)
+}
+
+// execute runs the process of a result's job, and records its times.
+func (e *executor) execute(ctx context.Context, r *result, log *os.File) error {
+	// A test that is stopped cannot remove its files. The name is short, as those of sockets must
+	// be.
+	tmp, err := os.MkdirTemp("", "")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(tmp)
+	if err := os.Chmod(tmp, os.ModeSticky|0o777); err != nil { // some tests act as other users
+		return err
+	}
+	j := r.job
+	args := []string{e.binary(j), "-test.v=test2json", "-test.paniconexit0", "-test.parallel=3"}
+	if j.selector == "fuzz" { // only the go command builds for fuzzing
+		args = []string{"go", "test", "-vet=off", "-v", "-parallel=1", "-fuzzminimizetime=100x"}
+	}
+	cmd := confined(ctx, j.alone && j.tests[0].downloads, append(args, j.testFlags("-test.")...))
+	cmd.Dir, cmd.Stdout, cmd.Stderr = j.pkg.dir, log, log
+	// Without GORACE, each process that a test starts would sleep for a second at its end.
+	cmd.Env = slices.Concat(cmd.Environ(), []string{"TMPDIR=" + tmp, "GORACE=atexit_sleep_ms=0"}, j.environment())
+	began := time.Now()
+	if err = cmd.Run(); cmd.ProcessState != nil {
+		r.elapsed, r.cpu = time.Since(began), cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime()
+	}
+	return err
 }

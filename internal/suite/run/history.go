@@ -73,7 +73,8 @@ func (h *history) add(r *result, now time.Time) error {
 	return os.Rename(next, h.file)
 }
 
-// sort puts the least recently run jobs first.
+// sort puts the least recently run jobs first. Among those that have never run, the modes take
+// turns.
 func (h *history) sort(jobs []job) {
 	oldest := func(j job) time.Time {
 		var times []time.Time
@@ -82,7 +83,7 @@ func (h *history) sort(jobs []job) {
 		}
 		return slices.MinFunc(times, time.Time.Compare)
 	}
-	slices.SortStableFunc(jobs, func(a, b job) int { return oldest(a).Compare(oldest(b)) })
+	slices.SortStableFunc(jobs, func(a, b job) int { return cmp.Or(oldest(a).Compare(oldest(b)), cmp.Compare(a.turn(), b.turn())) })
 }
 
 // print says which tests of the jobs have yet to pass.

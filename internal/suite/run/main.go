@@ -20,7 +20,6 @@ import (
 	"os/signal"
 	"regexp"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -66,7 +65,9 @@ func parseOptions(args []string) options {
 	_ = flags.Parse(args) // it exits after an error
 	o.tier = strings.Join(flags.Args(), " ")
 	if o.processes <= 0 {
-		o.processes = 2 * runtime.GOMAXPROCS(0)
+		if o.processes = runtime.GOMAXPROCS(0); o.tier != "soak" { // most of its tests load a whole cluster
+			o.processes *= 2
+		}
 	}
 	return o
 }
@@ -88,6 +89,9 @@ func run(ctx context.Context, o options, out io.Writer) error {
 		}
 		past.sort(jobs)
 		defer past.print(out, jobs)
+	}
+	if o.duration == 0 {
+		return nil
 	}
 	e, err := newExecutor(ctx, dir, jobs)
 	if err != nil {
@@ -124,7 +128,7 @@ func (o options) plan(ctx context.Context) (jobs []job, err error) {
 				return nil, err
 			}
 		}
-		jobs = slices.Concat(jobs, plan(m, packages[m.race], o.only))
+		jobs = append(jobs, plan(m, packages[m.race], o.only)...)
 	}
 	if len(jobs) == 0 {
 		return nil, fmt.Errorf("no test of 'make %s' matches %q; a test has a label such as \"%s testcluster TestLife\"", o.tier, o.only, modes[0].name)
