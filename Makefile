@@ -36,6 +36,7 @@ test: ## the short tests, which need no root; ONLY=regexp selects packages or te
 check: ## the long tests too, an upgrade from the last release, and the race detector
 soak: ## new seeds, fuzzing, chaos and planted bugs, the least recently run first; FOR=1h limits the time, SEED repeats a failure
 test check soak: $(TOOLS)/run
+	@$(GO) mod download # Tests that build a program may have no network.
 	@$< $(call flags,ONLY FOR SEED JOBS MAY_LACK V) $@
 
 # Memory is cheaper than collecting garbage, also in the compiler and the linker.
@@ -51,7 +52,7 @@ interop.kubernetes = $(MAKE) bin/static/dfs && tools/kubernetes/run test $(STEPS
 interop: build ## other projects' clients use dfs; ONLY=webhdfs (the default), s3, nfs or kubernetes; CLIENTS or STEPS selects some
 	$(or $(interop.$(or $(ONLY),webhdfs)),$(error ONLY must be webhdfs, s3, nfs or kubernetes))
 
-bench.speed  = ./bench $(if $(BASE),-json out/bench.json) $(if $(PLAIN),-plain) $(call flags,BASE ROUNDS MIB)
+bench.speed  = ./bench $(if $(BASE),,-json out/bench.json) $(if $(PLAIN),-plain) $(call flags,BASE ROUNDS MIB)
 bench.peers  = ./bench -peers -mib 256 -rounds 3 $(call flags,ROUNDS MIB)
 bench.stalls = ./bench -stalls $(or $(TRIALS),30)
 bench.scale  = ./bench/scale $(call flags,SMALL FILES SERVERS REPLICAS CLIENTS DIR)

@@ -20,7 +20,7 @@ const postgres = "/usr/lib/postgresql/*/bin"
 type program struct {
 	name   string
 	needs  []string
-	slow   bool // it runs only with -programs-all
+	slow   bool // it runs only in the soak tier
 	script string
 }
 
@@ -128,6 +128,7 @@ diff -r $SOURCE/internal internal && diff -r $SOURCE/internal $OTHER/src/interna
 func TestPrograms(t *testing.T) {
 	suite.Long(t)
 	suite.NoRace(t)
+	suite.Need(t, suite.FUSE, suite.RootDir(t)+"/.git")
 	source := projectSource(t)
 	a, _ := mountOf(t, masters(t))
 	b, _ := mountOf(t, masters(t))

@@ -36,17 +36,12 @@ type local struct {
 
 const localPath = "/file"
 
-// startLocal makes the cluster and the file. Names of sockets are short, so the directory is not
-// the test's.
+// startLocal makes the cluster and the file.
 func startLocal(t *testing.T, size int, change func(*Config)) *local {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
-	dir, err := os.MkdirTemp("", "dfs-local-")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := suite.SocketDir(t)
 	cfg := Config{
 		Dir: dir, Real: true, Chunkservers: 3, Logger: testLogger(), Chunkserver: func(_ int, c *chunkserver.Config) { c.Reserve = -1 },
 		Client: func(c *client.Config) { c.HedgeAfter = -1 },

@@ -35,11 +35,7 @@ import (
 // clusterDir.
 func newClusterRig(t *testing.T) (r *rig, clusterDir string) {
 	t.Helper()
-	clusterDir, err := os.MkdirTemp("", "dfs-copy-") // socket paths must be short
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(clusterDir) })
+	clusterDir = suite.SocketDir(t)
 	cl, err := testcluster.Start(t.Context(), testcluster.Config{
 		Dir: clusterDir, Real: true, Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) { c.Reserve = -1 },
 	})

@@ -50,7 +50,7 @@ func withBinaries(w *world) *restartCluster {
 
 // newRestartCluster starts three masters and three chunkservers with TLS.
 func newRestartCluster(t *testing.T) *restartCluster {
-	suite.Need(t, suite.FUSE)
+	suite.Need(t, suite.FUSE, "Linux 6.9")
 	w := newWorld(t)
 	t.Parallel()
 	w.env = append(w.env, "DFS_MASTER_HTTP_LISTEN=127.0.0.1:0")

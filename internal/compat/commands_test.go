@@ -31,7 +31,7 @@ type program struct {
 // newProgram takes the binary of -dfs, or builds one.
 func newProgram(t *testing.T) *program {
 	t.Helper()
-	p := &program{t: t, dir: tempDir(t)}
+	p := &program{t: t, dir: suite.SocketDir(t)}
 	var err error
 	if *dfsProgram == "" {
 		// The go command caches a test's result until a file that the test opened changes. These

@@ -89,7 +89,7 @@ func TestKeep(t *testing.T) {
 	base := cmp.Or(*keepAs, filepath.Join(t.TempDir(), "kept"))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
-	dir := tempDir(t)
+	dir := suite.SocketDir(t)
 	bin := newProgram(t).bin
 	cluster := filepath.Join(dir, "cluster")
 	p, err := testcluster.StartProcesses(ctx, bin, cluster, 3)

@@ -61,21 +61,6 @@ func releases(t *testing.T) []release {
 	return all
 }
 
-// tempDir returns a directory with a short name: sockets are made in it.
-func tempDir(t *testing.T) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("", "dfs-compat-")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := os.RemoveAll(dir); err != nil {
-			t.Error(err)
-		}
-	})
-	return dir
-}
-
 // opened is a cluster of this build on a copy of what a release has written.
 type opened struct {
 	t       *testing.T
@@ -151,7 +136,7 @@ func TestStored(t *testing.T) {
 			onlyCopy(t, r.name)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
-			o := &opened{t: t, ctx: ctx, release: r, dir: tempDir(t)}
+			o := &opened{t: t, ctx: ctx, release: r, dir: suite.SocketDir(t)}
 			o.must(unpack(r.archive, o.dir))
 			o.must(os.Rename(filepath.Join(o.dir, "master1"), filepath.Join(o.dir, "master")))
 			for i := range 3 {
@@ -382,7 +367,7 @@ func TestStoredLog(t *testing.T) {
 // masterOf unpacks an archive, and returns its master's directory.
 func masterOf(t *testing.T, archive string) string {
 	t.Helper()
-	dir := tempDir(t)
+	dir := suite.SocketDir(t)
 	if err := unpack(archive, dir); err != nil {
 		t.Fatal(err)
 	}

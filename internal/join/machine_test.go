@@ -17,6 +17,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/join"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -47,7 +48,7 @@ func TestUsersOfAMachine(t *testing.T) {
 	ca := authority(t, 1)
 	masters := serveMembers(t, ca)
 
-	run, login := t.TempDir(), t.TempDir()
+	run, login := suite.SocketDir(t), suite.SocketDir(t)
 	if got, err := join.FromMachine(t.Context(), run, masters); got != nil || err != nil {
 		t.Errorf("without a mount: %v, %v", got, err)
 	}
@@ -105,7 +106,7 @@ func TestOversizedRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	run, login, masters := t.TempDir(), t.TempDir(), []string{"127.0.0.1:1"}
+	run, login, masters := suite.SocketDir(t), suite.SocketDir(t), []string{"127.0.0.1:1"}
 	member := &join.Membership{Masters: masters, Holder: machine}
 	if err := member.Save(join.FileIn(login, member)); err != nil {
 		t.Fatal(err)
@@ -154,7 +155,7 @@ func TestStrictUmask(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	run, login, masters := filepath.Join(t.TempDir(), "dfs"), t.TempDir(), []string{"127.0.0.1:1"}
+	run, login, masters := filepath.Join(suite.SocketDir(t), "dfs"), suite.SocketDir(t), []string{"127.0.0.1:1"}
 	member := &join.Membership{Masters: masters, Holder: machine}
 	if err := member.Save(join.FileIn(login, member)); err != nil {
 		t.Fatal(err)
@@ -179,7 +180,7 @@ func TestStrictUmask(t *testing.T) {
 func TestUserAfterNewLogin(t *testing.T) {
 	ca := authority(t, 1)
 	masters := serveMembers(t, ca)
-	run, login := t.TempDir(), t.TempDir()
+	run, login := suite.SocketDir(t), suite.SocketDir(t)
 	enter := func(admission uint64) {
 		machine, err := ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: admission, Users: auth.AllButRoot().String()}, time.Now(), time.Hour)
 		if err != nil {
@@ -211,7 +212,7 @@ func TestUserAfterNewLogin(t *testing.T) {
 func TestOldLoginWhereTheMachineHasMounted(t *testing.T) {
 	ca := authority(t, 1)
 	masters := serveMembers(t, ca)
-	run, login, own := t.TempDir(), t.TempDir(), t.TempDir()
+	run, login, own := suite.SocketDir(t), suite.SocketDir(t), suite.SocketDir(t)
 	machine, err := ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1, Users: auth.AllButRoot().String()}, time.Now(), time.Hour)
 	if err != nil {
 		t.Fatal(err)

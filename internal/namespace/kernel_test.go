@@ -345,7 +345,7 @@ func deviceInSticky(w *world, s step) bool {
 
 // TestKernel compares with the kernel's file system.
 func TestKernel(t *testing.T) {
-	suite.Need(t, suite.Root) // for chroot and file-system uids
+	suite.Need(t, suite.Namespaces, suite.Xattrs) // for chroot and file-system uids
 	for _, seed := range suite.Seeds(t, 1, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { testKernel(t, seed, 4_000) })
 	}

@@ -100,7 +100,7 @@ func (t *trial) try(ctx context.Context, b bug) (found bool, output []byte, err 
 	}
 	run := func(bug string) ([]byte, error) {
 		cmd := exec.CommandContext(ctx, binary, "-test.failfast", "-test.timeout=20m", "-test.run=^"+test+"$")
-		cmd.Dir, cmd.Env = filepath.Join(t.root, pkg), append(os.Environ(), bugVariable+"="+bug)
+		cmd.Dir, cmd.Env = filepath.Join(t.root, pkg), append(os.Environ(), bugVariable+"="+bug, "RAPID_SEED=1")
 		return cmd.CombinedOutput()
 	}
 	if !t.passes[b.Test] {

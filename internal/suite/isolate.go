@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"testing"
 )
 
 // absent is a directory that does not exist, and that not even root can create.
@@ -31,4 +32,19 @@ func mustSet(name, value string) {
 	if err := os.Setenv(name, value); err != nil {
 		panic(err)
 	}
+}
+
+// SocketDir is t.TempDir without the test's name, because a socket's path has at most 107 bytes.
+func SocketDir(t testing.TB) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "dfs")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	return dir
 }

@@ -85,7 +85,7 @@ func versionOf(text string) int {
 // CanUnshare reports whether this process may create namespaces and mount. Root in a container
 // often may not.
 var CanUnshare = sync.OnceValue(func() bool {
-	cmd := exec.Command("/bin/sh", "-c", "")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET}
+	cmd := exec.Command("mount", "-t", "proc", "proc", "/proc")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS}
 	return os.Geteuid() == 0 && cmd.Run() == nil
 })

@@ -26,9 +26,10 @@ type history struct {
 
 // A record is the last run of one label.
 type record struct {
-	At     time.Time
-	Commit string
-	Unmet  string `json:",omitempty"` // why it was skipped, wholly or in part
+	At      time.Time
+	Commit  string
+	Unmet   string `json:",omitempty"` // the needs for which it was skipped, wholly or in part
+	Skipped bool   `json:",omitempty"` // wholly, for any reason
 	// FailedSeeds are the seeds that have failed and have not passed since. A pass with another
 	// seed says nothing about them.
 	FailedSeeds []uint64 `json:",omitempty"`
@@ -60,7 +61,7 @@ func (h *history) add(r *result, now time.Time) error {
 		if slices.Contains(r.failed, t) && !slices.Contains(seeds, r.seed) {
 			seeds = append(seeds, r.seed)
 		}
-		h.last[label] = record{now, h.commit, strings.Join(unmet, " and "), seeds}
+		h.last[label] = record{now, h.commit, strings.Join(unmet, " and "), r.skipped[t.name] != "", seeds}
 	}
 	text, err := json.MarshalIndent(h.last, "", " ")
 	if err != nil {
@@ -104,6 +105,8 @@ func (h *history) print(out io.Writer, jobs []job) {
 				}
 			case last.Unmet != "":
 				problems = append(problems, label+" "+last.Unmet)
+			case last.Skipped: // it does not run in this mode
+				all--
 			case last.Commit == h.commit:
 				current++
 			default:

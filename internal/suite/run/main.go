@@ -45,6 +45,7 @@ func main() {
 	} else {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 		defer stop()
+		syscall.Umask(0o022) // tests compare modes, and act as other users
 		err = run(ctx, parseOptions(os.Args[1:]), os.Stdout)
 	}
 	if err != nil {
@@ -60,7 +61,7 @@ func parseOptions(args []string) options {
 	flags.TextVar(o.mayLack, "may-lack", all, "an unmet need is a failure, unless it matches this `regexp`")
 	flags.IntVar(&o.processes, "jobs", 0, "how many processes run at once; 0: it depends on the cores")
 	flags.Uint64Var(&o.seed, "seed", 0, "the seed of all tests; 0: their fixed seeds, and new ones in the soak tier")
-	flags.DurationVar(&o.duration, "for", -1, "keep starting tests for this long, instead of running each once")
+	flags.DurationVar(&o.duration, "for", -1, "repeat the tests for this long; only the soak tier may end before each has run")
 	flags.BoolVar(&o.eachJob, "v", false, "print the times of each process")
 	_ = flags.Parse(args) // it exits after an error
 	o.tier = strings.Join(flags.Args(), " ")
@@ -90,7 +91,7 @@ func run(ctx context.Context, o options, out io.Writer) error {
 		past.sort(jobs)
 		defer past.print(out, jobs)
 	}
-	if o.duration == 0 {
+	if soak && o.duration == 0 {
 		return nil
 	}
 	e, err := newExecutor(ctx, dir, jobs)
@@ -138,8 +139,12 @@ func (o options) plan(ctx context.Context) (jobs []job, err error) {
 
 // schedule yields the jobs with their seeds: once, or in rounds until the duration has passed.
 func (o options) schedule(jobs []job) iter.Seq[job] {
+	least := len(jobs)
+	if o.tier == "soak" && o.duration >= 0 { // its history shows what is left
+		least = 0
+	}
 	return func(yield func(job) bool) {
-		for i, began := 0, time.Now(); o.duration < 0 && i < len(jobs) || time.Since(began) < o.duration; i++ {
+		for i, began := 0, time.Now(); i < least || time.Since(began) < o.duration; i++ {
 			j := jobs[i%len(jobs)]
 			if j.seed = o.seed; j.seed == 0 && j.soak {
 				j.seed = 1 + rand.Uint64N(1e9)

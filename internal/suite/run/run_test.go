@@ -90,17 +90,19 @@ func TestEachTestIsInOneShard(t *testing.T) {
 
 func TestSchedule(t *testing.T) {
 	for _, c := range []struct {
+		tier           string
 		duration, took time.Duration
 		processes, ran int
 	}{
-		{-1, 3 * time.Minute, 1, 3},
-		{-1, 2 * time.Minute, 2, 3},
-		{0, 0, 2, 0},
-		{150 * time.Second, 3 * time.Minute, 2, 6}, // nothing starts after the end
+		{"soak", -1, 3 * time.Minute, 1, 3},
+		{"soak", -1, 2 * time.Minute, 2, 3},
+		{"soak", 0, 0, 2, 0},
+		{"check", time.Second, 2 * time.Minute, 2, 3},
+		{"soak", 150 * time.Second, 3 * time.Minute, 2, 6}, // nothing starts after the end
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			began, seeds := time.Now(), make(chan uint64, 100)
-			jobs := options{duration: c.duration}.schedule(slices.Repeat([]job{{mode: mode{soak: true}}}, 3))
+			jobs := options{tier: c.tier, duration: c.duration}.schedule(slices.Repeat([]job{{mode: mode{soak: true}}}, 3))
 			must(t, inParallel(t.Context(), c.processes, jobs, func(_ context.Context, j job) error {
 				time.Sleep(time.Minute)
 				if seeds <- j.seed; j.seed == 0 {
@@ -131,6 +133,7 @@ func TestHistory(t *testing.T) {
 		{job: 1, seed: 1, next: "TestA", prints: "1 have passed at c2, and 0 at another"},
 		{job: 0, seed: 8, next: "TestC", prints: "make soak ONLY='soak p TestA$' SEED=7"},
 		{job: 0, seed: 7, next: "TestC", prints: "1 have passed at c4, and 1 at another"},
+		{job: 2, skipped: map[string]string{"TestC": suite.SoakReason}, next: "TestB", prints: "Of 2 selected tests of the soak tier, 0 have"},
 	} {
 		h, r := &history{file: file, commit: fmt.Sprint("c", i)}, &result{job: jobs[step.job], skipped: step.skipped}
 		if r.seed = step.seed; step.fails {
