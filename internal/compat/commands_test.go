@@ -103,7 +103,6 @@ func TestCommands(t *testing.T) {
 	suite.NoRace(t)
 	suite.Long(t)
 	suite.Need(t, suite.Root) // the kept answers are those that root gets
-	t.Parallel()
 	for name, was := range kept(t, ".commands") {
 		t.Run(name, func(t *testing.T) {
 			onlyCopy(t, name)

@@ -128,9 +128,11 @@ func undated(tree facts) facts {
 
 // TestStored opens the clusters of earlier releases, which were killed under load. All data must be
 // intact and writable, and must persist, also after two more masters join.
+//
+// It must not run in parallel with a test that starts programs. A child holds copies of all file
+// locks until it calls exec, so a server could find its own directory in use.
 func TestStored(t *testing.T) {
 	suite.Long(t)
-	t.Parallel() // they wait for disks most of the time
 	for _, r := range releases(t) {
 		t.Run(r.name, func(t *testing.T) {
 			onlyCopy(t, r.name)
@@ -334,7 +336,6 @@ func (o *opened) checkEnded(now facts) {
 // the release's, byte for byte.
 func TestStoredLog(t *testing.T) {
 	suite.Long(t)
-	t.Parallel()
 	for _, r := range releases(t) {
 		t.Run(r.name, func(t *testing.T) {
 			onlyCopy(t, r.name)
