@@ -78,7 +78,8 @@ func (f *Fleet) CompleteFrom(id dfs.ServerID, birth dfs.Index) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	reg := f.registrations[id]
-	return reg != nil && (!reg.MayLackWrites || birth > reg.Since)
+	server, _ := f.state.Lookup(id, time.Now())
+	return reg != nil && (!reg.MayLackWrites || birth > reg.Since && server.FailedDisks == 0)
 }
 
 // KnowsStaleDisks reports whether a chunkserver process knows which of its disks have missed

@@ -77,6 +77,7 @@ func (ds *Defects) Judge(from Reporter, id dfs.ChunkID, r *chunks.Record, facts 
 		}
 		return d
 	}
+	from.Complete = from.Complete || ds.Fleet.CompleteFrom(from.Server, r.Birth)
 	switch fresh, unsynced := ds.Fleet.Leases.Used(id); {
 	case fresh:
 		return 0

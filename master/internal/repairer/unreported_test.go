@@ -5,6 +5,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
+	"dfs/master/internal/replicatest"
 )
 
 func (f *fixture) mayReduceAsking() bool {
@@ -69,5 +70,22 @@ func TestJudge(t *testing.T) {
 		} {
 			expect(f, name, f.r.Defects.Judge(c.from, c.id, &c.rec, c.facts), c.want)
 		}
+	})
+}
+
+// A replica that counted as missing made its unwritten chunk born, and no primary could then create
+// it.
+func TestRebootCannotHaveLostALaterChunk(t *testing.T) {
+	with(t, "unborn leased: rebooted whole", func(f *fixture) {
+		absent := func() Defect {
+			return f.r.Defects.Judge(Reporter{Server: 1, Since: 1}, f.id, f.record(), ReplicaFacts{})
+		}
+		expect(f, "a chunk from before the reboot", absent(), DefectMissing)
+		f.addChunk([]string{"unborn"}, f.staying, f.staying)
+		f.applyToChunk("leased")
+		expect(f, "a later chunk", absent(), 0)
+		f.Server(1).Set(func(p *replicatest.Profile) { p.Disk.Failed = true })
+		f.Server(1).Heartbeat()
+		expect(f, "after a disk has failed", absent(), DefectMissing)
 	})
 }
