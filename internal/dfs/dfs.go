@@ -289,6 +289,9 @@ const LevelProvisioners = 19
 // LevelPolicies is the apply level that added storage policies, classes and erasure coding.
 const LevelPolicies = 20
 
+// LevelLosses is the apply level from which the masters record enough to report every loss of data.
+const LevelLosses = 21
+
 // MaxMemberName is the length of a member's longest name, in bytes. With a role it has to fit into
 // a label of a DNS name.
 const MaxMemberName = 48

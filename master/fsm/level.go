@@ -74,8 +74,10 @@ const (
 	LevelProvisioners = dfs.LevelProvisioners
 	// LevelPolicies added storage policies, classes and erasure coding.
 	LevelPolicies = dfs.LevelPolicies
+	// LevelLosses records enough to report every loss of data.
+	LevelLosses = dfs.LevelLosses
 	// Level is the highest apply level that this version supports.
-	Level = 20
+	Level = 21
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
