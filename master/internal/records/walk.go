@@ -112,8 +112,7 @@ func ReadRecords(v *fsm.View, ids []dfs.ChunkID, each func(dfs.ChunkID, *chunks.
 }
 
 // Maintain calls do for every chunk in the scope that wants selects, with bounded parallelism, and
-// returns the number of successes and failures. An error of the walk itself is only logged, because
-// another walk will follow.
+// returns the number of successes and failures. An error of the walk itself counts as one failure.
 func (st *Store) Maintain(
 	ctx context.Context, in Scope, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states fleet.States) bool,
 	do func(ctx context.Context, id dfs.ChunkID) error,
@@ -142,6 +141,7 @@ func (st *Store) Maintain(
 		page = page[:0]
 	})
 	if err != nil && ctx.Err() == nil {
+		failures.Add(1)
 		st.log.Warn("cannot scan chunk records", "error", err)
 	}
 	return successes.Load(), failures.Load()

@@ -211,7 +211,7 @@ func (r *Repairer) Release(ctx context.Context, server dfs.ServerID, change Chan
 		return err
 	})
 	if failed > 0 {
-		err = dfserr.Errorf(dfserr.ErrUnavailable, "%d chunks of chunkserver %s could not be reconfigured", failed, server)
+		err = dfserr.Errorf(dfserr.ErrUnavailable, "some chunks of chunkserver %s could not be read or reconfigured", server)
 	}
 	return kept.Load(), errors.Join(err, ctx.Err())
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/dfserr"
 	"dfs/master/internal/replicatest"
 )
 
@@ -133,5 +134,12 @@ func TestReleaseReadsTheRecordAgain(t *testing.T) {
 		gone, err := f.r.releaseChunk(f.ctx, f.id, 1, Begin, "test")
 		expect(f, "it has succeeded", err == nil, gone)
 		return gone
+	})
+}
+
+func TestReleaseFailsWithoutTheRecords(t *testing.T) {
+	with(t, "!View: dead", func(f *fixture) {
+		_, err := f.r.Release(f.ctx, 1, Plan)
+		f.expectError(err, dfserr.ErrUnavailable)
 	})
 }
