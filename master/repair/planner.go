@@ -151,6 +151,12 @@ func (p *Planner) SetLimits(limits Limits) {
 // Running returns the number of copies in progress.
 func (p *Planner) Running() int { return len(p.running) }
 
+// IsRunning reports whether a copy of the chunk is in progress, and has not timed out.
+func (p *Planner) IsRunning(id dfs.ChunkID) bool {
+	_, ok := p.running[id]
+	return ok
+}
+
 // Queued returns the number of queued tasks.
 func (p *Planner) Queued() int { return len(p.byChunk) }
 

@@ -209,3 +209,14 @@ func TestGrowsWithout(t *testing.T) {
 		return f.r.GrowsWithout(f.record(), 1)
 	})
 }
+
+func TestTimedOutCopyEnds(t *testing.T) {
+	with(t, "whole whole", func(f *fixture) {
+		c := f.command()
+		f.r.mu.Lock()
+		f.r.planner.Next(time.Now().Add(time.Hour))
+		f.r.mu.Unlock()
+		f.r.pollCopies()
+		expect(f, "the copy is running", f.r.Copying(f.id, c.Target), false)
+	})
+}

@@ -158,10 +158,13 @@ func (ds *Defects) stateOfLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks.
 	return d.worst()
 }
 
-// wholeReplicas counts the whole replicas on servers that are alive.
+// wholeReplicas counts the whole replicas on servers that are alive and have reported.
 func (ds *Defects) wholeReplicas(id dfs.ChunkID, r *chunks.Record) (n int) {
+	ds.mu.Lock() // see Reported
+	defer ds.mu.Unlock()
 	for _, s := range r.Replicas {
-		n += btoi(ds.Fleet.Alive(s) && ds.StateOf(id, s, r) == 0)
+		server, _ := ds.Fleet.Lookup(s)
+		n += btoi(server.Reported && ds.Fleet.Alive(s) && ds.stateOfLocked(id, s, r) == 0)
 	}
 	return n
 }

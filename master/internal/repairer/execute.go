@@ -104,12 +104,17 @@ func (r *Repairer) SumsUp(why string) bool {
 // ReplicaCopied call may be lost.
 const copyPollInterval = 10 * time.Second
 
-// pollCopies polls the targets of the copies that are due for it.
+// pollCopies polls the targets of the copies that are due for it, and ends those that have timed
+// out.
 func (r *Repairer) pollCopies() {
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, c := range r.inFlight {
+		if !r.planner.IsRunning(id) {
+			r.endCopyLocked(id, c.target, true)
+			continue
+		}
 		if now.Before(c.pollAt) || id.IsStripe() { // a rebuild answers its caller
 			continue
 		}
@@ -241,6 +246,9 @@ func (r *Repairer) trim(ctx context.Context, c repair.Command) error {
 	}
 	if rec.Version != c.Version {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "reconfigure chunk %s", c.Chunk)
+	}
+	if len(c.Replicas) < len(rec.Replicas) && !r.Defects.MayReduceTo(c.Chunk, &rec, c.Replicas) {
+		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: a surplus replica is now better than those that would stay", c.Chunk)
 	}
 	_, err = r.configs.Reconfigure(ctx, c.Chunk, rec, c.Replicas, reasonRepair+c.Reason)
 	return err

@@ -29,6 +29,8 @@ func TestKeepsStray(t *testing.T) {
 		"whole whole half stray":         true,
 		"whole whole half stray+corrupt": false,
 
+		"unreported+gone unreported+gone unreported+gone stray": true,
+
 		"coded: whole whole whole stray":      false,
 		"coded: whole whole missing stray":    true,
 		"coded: whole whole unreported stray": true,

@@ -98,8 +98,7 @@ func (r *Repairer) stripeIsLost(rec *chunks.Record) bool {
 
 // confirmed reports whether every member is alive, has reported, and has no defect.
 func (ds *Defects) confirmed(id dfs.ChunkID, rec *chunks.Record) bool {
-	good, _ := ds.Count(id, rec, ds.Fleet.States())
-	return good == len(rec.Replicas) && ds.wholeReplicas(id, rec) == good
+	return ds.wholeReplicas(id, rec) == len(rec.Replicas)
 }
 
 // ConfirmFragments asks servers of a stripe for their fragments, and records any defect. It takes

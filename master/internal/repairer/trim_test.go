@@ -79,3 +79,10 @@ func TestFailedStepIsRetriedAfterADelay(t *testing.T) {
 		expect(f, "tasks after the delay", f.queued(), 1)
 	})
 }
+
+func TestTrimKeepsTheLastIntactReplica(t *testing.T) {
+	with(t, "single: whole leaving", func(f *fixture) {
+		f.Hook("Activate", replicatest.After(func() { f.r.Defects.Update(f.id, 1, DefectCorrupt, 0) }))
+		expect(f, "members", f.trim(), "1 2, failed")
+	})
+}
