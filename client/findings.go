@@ -13,7 +13,7 @@ type Finding struct {
 	Inode      InodeID
 	Chunk      ChunkID
 	Index      int64    // of the chunk in the file
-	Problem    string   // "missing", "under-replicated", "corrupt", OpenForWrite, GivenUp or Storage
+	Problem    string   // "missing", "under-replicated", "corrupt", OpenForWrite, GivenUp, Storage or Misplaced
 	Live, Want int      // replicas; a coded chunk that can lose n more fragments counts as having n+1
 	Length     int64    // of the file, bytes
 	Left       *Remains // set for a chunk with no good replica, if the leader reports it
@@ -27,6 +27,8 @@ type Finding struct {
 	Class     string // the class of chunkservers on which the chunk belongs
 	// CodedChunks and OutsideClass count the chunks of a file with the problem Storage.
 	CodedChunks, OutsideClass int64
+
+	Margin *Margin // set for the problem Misplaced
 }
 
 // Remains describes what is left of a chunk that has no good replica, or too few good fragments.
@@ -93,6 +95,9 @@ type FsckTotals struct {
 	MissingCodedChunks int64 `json:"missing_coded_chunks"` // the coded ones among MissingChunks
 	OutsideClass       int64 `json:"outside_class"`        // chunks with a replica or fragment outside their class
 	OutsideClassBytes  int64 `json:"outside_class_bytes"`
+
+	Misplaced      int64 `json:"misplaced"`       // chunks with the problem Misplaced
+	MisplacedCoded int64 `json:"misplaced_coded"` // the coded ones among them
 }
 
 func findingOf(f *dfsv1.FsckReply_Finding) Finding {
@@ -102,6 +107,7 @@ func findingOf(f *dfsv1.FsckReply_Finding) Finding {
 		Snapshot: Index(f.GetSnapshot()), Ownerless: f.GetOwnerless(), StateLost: f.GetStateLost(),
 		Code: Code{Data: int(f.GetDataFragments()), Parity: int(f.GetParityFragments())}, Fragments: int(f.GetFragments()),
 		Class: dfs.ClassName(f.GetClass()), CodedChunks: f.GetCodedChunks(), OutsideClass: f.GetOutsideClass(),
+		Margin: marginOf(f.GetMargin()),
 	}
 	if len(f.GetLeft()) > 0 {
 		found.Left = &Remains{Revertible: f.GetRevertible()}
@@ -122,5 +128,6 @@ func totalsOf(t *dfsv1.FsckReply_Totals) *FsckTotals {
 		CodedChunks: t.GetCodedChunks(), CodedBytes: t.GetCodedBytes(), CodedFiles: t.GetCodedFiles(), Fragments: t.GetFragments(),
 		MissingFragments: t.GetMissingFragments(), DegradedChunks: t.GetDegradedChunks(), MissingCodedChunks: t.GetMissingCodedChunks(),
 		OutsideClass: t.GetOutsideClass(), OutsideClassBytes: t.GetOutsideClassBytes(),
+		Misplaced: t.GetMisplaced(), MisplacedCoded: t.GetMisplacedCoded(),
 	}
 }

@@ -18,6 +18,10 @@ const OpenForWrite = "open"
 // GivenUp is the problem of the findings that FsckOptions.ListGivenUp adds.
 const GivenUp = "given-up"
 
+// Misplaced is the Problem of a chunk that lacks nothing, but has too many replicas or fragments on
+// one machine or in one rack.
+const Misplaced = "misplaced"
+
 // Storage is the Problem of the findings that FsckOptions.ListStorage adds.
 const Storage = "storage"
 
@@ -41,6 +45,8 @@ type FsckOptions struct {
 	// ListStorage adds a Finding with the problem Storage, and without a chunk, for each file that
 	// has an erasure-coded chunk, or a chunk outside its class.
 	ListStorage bool
+	// ListMisplaced adds a Finding for each chunk with the problem Misplaced.
+	ListMisplaced bool
 	// Progress, if not nil, is called between two pages with the totals so far and the cursor of
 	// the next page. A leader of an earlier release checks the tree as one page.
 	Progress func(sofar *FsckTotals, cursor string)
@@ -58,7 +64,7 @@ func (a Admin) Fsck(ctx context.Context, path string, o FsckOptions, each func(F
 	}
 	req := &dfsv1.FsckRequest{
 		Caller: a.c.caller, Ref: r, PageSize: math.MaxInt32, ListOpen: o.ListOpen, IncludeSnapshots: o.IncludeSnapshots, ListGivenUp: o.ListGivenUp,
-		ListStorage: o.ListStorage,
+		ListStorage: o.ListStorage, ListMisplaced: o.ListMisplaced,
 	}
 	if o.PageSize > 0 {
 		req.PageSize = uint32(min(o.PageSize, math.MaxInt32))

@@ -126,6 +126,7 @@ type PolicyStatus struct {
 	SavedBytes           int64 // how much less the fragments take than the replicas would
 	Reasons              []PolicyReason
 	NextIdle             time.Duration // the time until the first file with the reason "not-idle" is idle
+	Margin               *Margin       // of the code on the present chunkservers; may be nil
 }
 
 // Has reports whether any file has a reason of a kind.
@@ -177,6 +178,7 @@ func policyStatusesOf(list []*dfsv1.PolicyStatus) (out []PolicyStatus) {
 			Path: string(m.GetPath()), Policy: dirPolicyOf(m.GetInfo()), Counting: m.GetCounting(), Age: time.Duration(m.GetAgeMs()) * time.Millisecond,
 			Files: m.GetFiles(), Bytes: m.GetBytes(), DoneFiles: m.GetDoneFiles(), DoneBytes: m.GetDoneBytes(),
 			CodedBytes: m.GetCodedBytes(), SavedBytes: m.GetSavedBytes(), NextIdle: time.Duration(m.GetNextIdleMs()) * time.Millisecond,
+			Margin: marginOf(m.GetMargin()),
 		}
 		for _, r := range m.GetReasons() {
 			s.Reasons = append(s.Reasons, PolicyReason{

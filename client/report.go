@@ -82,6 +82,9 @@ type ClusterReport struct {
 	Classes  []ClassReport // the default class first, and the others by name; nil if the leader's release has no classes
 	Coding   CodingReport
 	Policies PolicyReport
+
+	Margin        *Margin // the least of all chunks; nil if the leader has counted none, or does not report it
+	SharedMachine int64   // chunks with too many replicas or fragments on one of several machines
 }
 
 // BackupReport describes the state of the metadata backups.
@@ -118,6 +121,7 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 	out.Snapshots = snapshotReportOf(r.GetSnapshots())
 	out.ExpiryRulesStopped, out.StoppedExpiryRules = r.GetExpiry().GetStopped(), expiryRulesOf(r.GetExpiry().GetExamples())
 	out.Classes, out.Coding, out.Policies = classReportsOf(r.GetClasses()), codingReportOf(r.GetCoding()), policyReportOf(r.GetPolicies())
+	out.Margin, out.SharedMachine = marginOf(r.GetMargin()), r.GetSharedMachine()
 	out.Load, out.Moves = clusterLoadOf(r.GetLoad()), movesOf(r.GetMoves())
 	for _, d := range r.GetUsedByDay() {
 		out.UsedByDay = append(out.UsedByDay, DayUsed{At: time.Unix(0, d.GetAtNs()), Used: d.GetUsedBytes()})

@@ -160,6 +160,13 @@ groups:
         annotations:
           summary: "{{ $value }} chunks cannot move to their class of chunkservers."
           description: "Run 'dfs admin health' to see which class lacks chunkservers or space. The data is safe where it is."
+      - alert: DfsDefaultClassTooSmall
+        expr: max(dfs_master_health_finding{finding="default-class"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "All data without a policy moves to the {{ $value }} chunkservers without a class."
+          description: "Give them a class, or keep at least three chunkservers in the class default."
       - alert: DfsChunksUnderReplicated
         expr: max(dfs_master_health_finding{finding="under-replicated"}) > 0
         for: 30m
@@ -181,6 +188,13 @@ groups:
         annotations:
           summary: "{{ $value }} chunks have all their replicas, or too many of their fragments, in one rack."
           description: "Check that the other racks have live chunkservers with free space."
+      - alert: DfsChunksOnOneMachine
+        expr: max(dfs_master_health_finding{finding="one-machine"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} chunks have too many replicas or fragments on one machine."
+          description: "Check that the other machines have live chunkservers with free space. 'dfs admin fsck /' lists the files."
       - alert: DfsChunksCorrupt
         expr: max(dfs_master_health_finding{finding="corrupt"}) > 0
         for: 5m

@@ -76,6 +76,8 @@ type Config struct {
 	disk            func(i int) vfs.FS // nil: vfstest.NewMem; in-memory only
 	firstMasterOnly bool               // only the first master is started
 	observer        fsm.Observer       // of all masters; may be nil
+
+	route func(rpc.Network) rpc.Network // wraps the in-memory network of each host; may be nil
 }
 
 // Cluster is a cluster inside this process.
@@ -176,6 +178,9 @@ func (c *Cluster) makeDisk(i int) (vfs.FS, error) {
 func (c *Cluster) network(host string) rpc.Network {
 	if c.cfg.Real {
 		return rpc.TCP()
+	}
+	if c.cfg.route != nil {
+		return c.cfg.route(c.Net.Host(host))
 	}
 	return c.Net.Host(host)
 }

@@ -116,7 +116,7 @@ func (w *codedCluster) must(err error) {
 // serverAt returns the chunkserver with an address, or -1.
 func (w *codedCluster) serverAt(addr string) int {
 	for i := range w.cl.Chunkservers() {
-		if strings.HasPrefix(addr, ChunkserverHost(i)+":") {
+		if strings.HasPrefix(listenerOf(addr), ChunkserverHost(i)+":") {
 			return i
 		}
 	}

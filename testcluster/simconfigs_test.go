@@ -34,6 +34,7 @@ var simRuns = []namedRun[simConfig]{
 	{"racks and certificates", 295, simConfig{
 		layout: layout{servers: 6, racks: 3}, threeMasters: true, certificates: true, idleChunks: true, policies: true,
 	}},
+	{"machines in uneven racks", 65, simConfig{layout: layout{servers: 8, machines: 4, racks: 3}, partialScans: true, policies: true}},
 	{"no policies", 42, simConfig{layout: layout{servers: 4}, partialScans: true, snapshots: true}},
 	{"old pieces", 2012, simConfig{layout: layout{servers: 4}, oldPieces: true, snapshots: true, policies: true}},
 	{"wide codes", 3049, simConfig{layout: layout{servers: 7}, threeMasters: true, idleChunks: true, snapshots: true, policies: true}},
@@ -54,6 +55,7 @@ func drawSimConfig(seed uint64) simConfig {
 	}
 	if c.policies {
 		layouts := []layout{c.layout, c.layout, c.layout, {servers: 7}, {servers: 6, racks: 3}, {servers: 7, ssds: 3}}
+		layouts = append(layouts, layout{servers: 7, machines: 3}, layout{servers: 8, machines: 4, racks: 3})
 		c.layout = layouts[rand.New(rand.NewPCG(seed, 9900)).IntN(len(layouts))]
 	}
 	return c

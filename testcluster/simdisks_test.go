@@ -1,6 +1,7 @@
 package testcluster
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -21,14 +22,16 @@ import (
 // watchedServer is what the invariants know of a chunkserver's disks, which they read as
 // docs/format describes them. It outlives the server's processes. invariants.mu guards it.
 type watchedServer struct {
-	server dfs.ServerID // 0 until the disks are formatted
-	rack   string
-	disks  []store.Disk // as of the last start
+	server  dfs.ServerID // 0 until the disks are formatted
+	rack    string
+	machine string
+	disks   []store.Disk // as of the last start
 
 	lostAt   dfs.Index // of the last command before the server has last lost data
 	logs     map[dfs.ChunkID]*watchedLog
-	unsynced map[diskFile]bool    // the logs that were installed since the last sync of their directory
-	needed   map[dfs.ChunkID]bool // the listed logs that the server is known to have stored
+	unsynced map[diskFile]bool           // the logs that were installed since the last sync of their directory
+	needed   map[dfs.ChunkID]bool        // the listed logs that the server is known to have stored
+	former   map[dfs.ChunkID]*formerCopy // those that are no longer listed
 }
 
 // watchedLog is what has happened to the files of one replica or fragment.
@@ -50,6 +53,7 @@ func (v *invariants) watchServer(i int, c *chunkserver.Config) {
 		s.forgetLogs(0)
 		v.servers[i] = s
 	}
+	s.machine, _, _ = strings.Cut(cmp.Or(c.Advertise, c.Listen), ":")
 	s.rack, s.disks = c.Rack, slices.Clone(c.Disks)
 	for n, d := range s.disks {
 		watched := vfstest.NewInject(d.FS)
@@ -92,6 +96,7 @@ func (v *invariants) beforeOp(s *watchedServer, d store.Disk, op vfstest.Op) {
 			l.unread = false
 		case op.Kind == vfstest.OpRename && suffix == "copy":
 			l.unread = true
+			delete(s.former, id)  // it may be another fragment now
 			if s.lacks(id, nil) { // otherwise this may be a duplicated call, whose twin has ended
 				s.unsynced[file] = true
 			}
@@ -107,6 +112,10 @@ func (v *invariants) checkRemoval(s *watchedServer, id dfs.ChunkID, from diskFil
 	if s.needed[id] && s.lacks(id, &from) {
 		delete(s.needed, id)
 		v.violated(id, "server %s deletes a listed log from %s", s.id(), from.name)
+	}
+	if s.former[id] != nil && s.lacks(id, &from) {
+		v.checkSurvival(s, id)
+		delete(s.former, id)
 	}
 }
 
@@ -127,6 +136,7 @@ func (s *watchedServer) log(id dfs.ChunkID) *watchedLog {
 
 func (s *watchedServer) forgetLogs(at dfs.Index) {
 	s.lostAt, s.logs, s.unsynced, s.needed = at, map[dfs.ChunkID]*watchedLog{}, map[diskFile]bool{}, map[dfs.ChunkID]bool{}
+	s.former = map[dfs.ChunkID]*formerCopy{}
 }
 
 // durableSince reports whether the server has synced a log since the commit of a version, and its

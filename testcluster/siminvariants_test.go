@@ -95,6 +95,7 @@ func (v *invariants) commit(index dfs.Index, changes []fsm.ChunkChange) {
 	v.index, v.restored = index, false
 	for _, c := range changes {
 		for _, s := range v.servers {
+			s.trackFormer(c)
 			if c.After == nil || !slices.Contains(c.After.Replicas, s.id()) {
 				delete(s.needed, c.ID)
 			}

@@ -1,6 +1,7 @@
 package testcluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -19,20 +20,40 @@ import (
 // simMinCoded lets the simulations code small chunks, which cost less CPU time and can be tails.
 const simMinCoded = 32 * dfs.KiB
 
-// layout gives the chunkservers their classes and racks.
+// layout gives the chunkservers their classes, machines and racks.
 type layout struct {
 	servers int
 	ssds    int // the first servers are of the class "ssd", and the others of the default class
 	racks   int // 0: one
+	// machines is 0 if each server has its own. The servers take turns among the machines, and
+	// those among the racks.
+	machines int
 }
 
 func (y layout) configure(i int, c *chunkserver.Config) {
 	if i < y.ssds {
 		c.Class = "ssd"
 	}
+	if y.machines > 0 {
+		c.Advertise = machineAddr(i%y.machines, i)
+		i %= y.machines
+	}
 	if y.racks > 0 {
 		c.Rack = fmt.Sprint("rack-", i%y.racks)
 	}
+}
+
+// domains returns the number of racks, or else that of shared machines, or 0.
+func (y layout) domains() int { return cmp.Or(y.racks, y.machines) }
+
+// domainOf returns the servers that fail together with server i, in a layout with machines.
+func (y layout) domainOf(i int) (servers []int) {
+	for other := range y.servers {
+		if other%y.machines%y.domains() == i%y.machines%y.domains() {
+			servers = append(servers, other)
+		}
+	}
+	return servers
 }
 
 // drawPolicy returns a policy whose code fits its class. It has no code if coded is false.
@@ -44,9 +65,15 @@ func (y layout) drawPolicy(rng *rand.Rand, coded bool, after ...time.Duration) c
 	if y.ssds >= 3 && rng.IntN(4) == 0 {
 		p.IdleClass, servers = "ssd", y.ssds
 	}
+	if y.machines > 0 {
+		servers -= len(y.domainOf(y.domains() - 1)) // so that repair can do without the smallest domain
+	}
 	if coded {
 		fragments := max(3, servers-rng.IntN(3))
 		p.Code.Parity = 1 + rng.IntN(min(3, fragments/2)) // more would save no space
+		if n := y.domains(); n > 0 {                      // the stripe must survive one of them
+			p.Code.Parity = max(p.Code.Parity, (fragments+n-1)/n)
+		}
 		p.Code.Data = fragments - p.Code.Parity
 		p.LessRedundancy = p.Code.Parity < 2 || y.racks > 0
 	}
@@ -66,6 +93,22 @@ func awaitPolicies(ctx context.Context, admin *client.Client, within time.Durati
 		}
 		if time.Now().After(deadline) {
 			return fmt.Errorf("%v later a policy is not carried out: %+v", within, trees[busy])
+		}
+	}
+}
+
+// slowestRepair is a value of the setting repair_rate that allows almost no copy.
+const slowestRepair = "1"
+
+// awaitSpread waits until no chunk lacks a copy or is misplaced.
+func awaitSpread(ctx context.Context, admin *client.Client) error {
+	for deadline := time.Now().Add(10 * time.Minute); ; time.Sleep(time.Second) {
+		r, err := admin.Admin().ClusterReport(ctx)
+		if err != nil || r.RepairsScanned && r.UnderReplicated+r.OneRack+r.SharedMachine+r.RepairsRunning == 0 {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("the chunks are not spread: %+v", r)
 		}
 	}
 }

@@ -132,6 +132,45 @@ func (p *simPolicies) liveAlone(ctx context.Context, s *sim, admin *client.Clien
 	time.Sleep(simAlone)
 	close(stop)
 	wg.Wait()
+	if p.layout.machines > 0 {
+		p.outages(ctx, s, admin)
+	}
+}
+
+// outages stops a machine or a rack until repair has replaced its copies. Soon after its return,
+// when repair has become too slow to copy anything back, another one fails. Calls still fail too.
+func (p *simPolicies) outages(ctx context.Context, s *sim, admin *client.Client) {
+	defer s.recoverFailed()
+	rng, n := s.rng(9950), p.layout.domains()
+	first := 1 + rng.IntN(n-1) // the largest one would leave too few servers for repair
+	second := (first + 1 + rng.IntN(n-1)) % n
+	each := func(domain int, do func(context.Context, int) error) {
+		for _, i := range p.layout.domainOf(domain) {
+			s.must(do(ctx, i))
+		}
+	}
+	s.must(awaitPolicies(ctx, admin, 10*time.Minute))
+	s.must(awaitSpread(ctx, admin))
+	s.count("long outage")
+	each(first, s.cl.KillChunkserver)
+	time.Sleep(time.Duration(12+rng.IntN(20)) * time.Second)
+	s.must(admin.Admin().SetSettings(ctx, map[string]string{"repair_rate": slowestRepair}))
+	each(first, s.cl.StartChunkserver)
+	time.Sleep(time.Duration(rng.IntN(5000)) * time.Millisecond)
+	coded := map[string]bool{} // former replicas are kept too, but only a revert would use them
+	_, err := admin.Admin().Fsck(ctx, "/idle", client.FsckOptions{ListStorage: true}, func(f client.Finding) error {
+		coded[f.Path] = f.Problem == client.Storage && f.CodedChunks*dfs.MinChunkSize >= f.Length
+		return nil
+	})
+	s.must(err)
+	each(second, s.cl.KillChunkserver)
+	s.must(admin.Admin().SetSettings(ctx, map[string]string{"repair_rate": "0"}))
+	for _, f := range slices.Concat(p.files[:]...) {
+		if coded[f.path] {
+			f.read(ctx, s, admin)
+		}
+	}
+	each(second, s.cl.StartChunkserver)
 }
 
 // administer changes or removes a policy, or drains a chunkserver for a while.

@@ -103,6 +103,7 @@ func simulate(t *testing.T, seed uint64, config simConfig) {
 		Chunkservers: config.layout.servers,
 		Certificates: config.certificates,
 		Faults:       s.fate,
+		route:        routeToMachines,
 		Master: func(c *master.Config) {
 			c.DeadAfter, c.GarbageGrace = 10*time.Second, 5*time.Second
 			c.PartialScans, c.MinCodedBytes = config.partialScans, simMinCoded

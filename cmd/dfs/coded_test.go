@@ -124,6 +124,8 @@ func TestClassesAreVisible(t *testing.T) {
 		r.expectAll(
 			typed{"admin servers", 0, "Heartbeat Class"},
 			typed{"admin servers --json", 0, `"class":"ssd"`},
+			typed{"admin health --ignore no-backup", 0, "every chunk survives the loss of 2 chunkservers or 2 machines"},
+			typed{"admin health --ignore no-backup --json", 0, `"survives":{"chunkservers":2,"machines":2,`},
 			typed{"admin report", 0, "ssd: 3 of 3 datanodes live"},
 			typed{"admin health --ignore no-backup", 0, "OK"},
 		)

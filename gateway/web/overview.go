@@ -112,6 +112,9 @@ func consequences(s *snapshot) string {
 		return "The data on this page is " + span(s.Age()) + " old."
 	}
 	more := v.Summary() + "."
+	if v.Survives != "" {
+		more += " " + wording.Capital(v.Survives) + "."
+	}
 	switch {
 	case v.Status > health.Warning || r.SafeMode || !r.RepairsCounted:
 	case r.RepairsScanned || v.Live == v.All && !slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return s.FailedDisks > 0 }):

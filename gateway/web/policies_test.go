@@ -48,3 +48,9 @@ func TestPagesOfCodedFile(t *testing.T) {
 		s.ann.get(dir+"/f").is(http.StatusOK, "1 of 3 fragments, and 2 are needed")
 	})
 }
+
+func TestOverviewSaysWhatChunksSurvive(t *testing.T) {
+	m := busyCluster(4)
+	m.report.Margin = &client.Margin{Chunkservers: 2, Machines: 1}
+	browseAs(t, monitored(m), nil, 1000).get("/").is(http.StatusOK, "Every chunk survives the loss of 2 chunkservers or 1 machine, but not of a rack")
+}

@@ -38,6 +38,9 @@ type Membership struct {
 	// ReplacedClass is the class of the chunkserver that the member has just replaced. Save does
 	// not store it.
 	ReplacedClass string
+	// Classes are those of the other chunkservers when this one joined, if each had a class. Save
+	// does not store them.
+	Classes []string
 
 	mu      sync.Mutex
 	learned []string // guarded by mu; addresses in addition to Masters

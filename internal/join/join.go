@@ -72,6 +72,7 @@ func (k *Key) join(ctx context.Context, network rpc.Network, masters []string, t
 	}
 	m := &Membership{
 		Masters: masters, Deployment: dfs.Deployment(reply.GetDeployment()), Holder: holder,
+		Classes:   reply.GetClasses(),
 		Authority: reply.GetAuthority(), ReplacedClass: reply.GetClass(), ClockBehind: time.Until(time.Unix(0, reply.GetTimeNs())),
 	}
 	m.Masters = (&Membership{Masters: reply.GetMasters()}).Known(masters)

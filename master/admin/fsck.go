@@ -58,6 +58,7 @@ func (a *Service) checkPage(ctx context.Context, r *dfsv1.FsckRequest, at *dfsv1
 	p := &fsckPage{
 		view: v, caller: fsm.CallerOf(r.GetCaller()), replicas: a.cfg.Replicas, states: map[dfs.ServerID]cluster.Server{},
 		size: maxFsckPage, at: at, listGivenUp: r.GetListGivenUp(), listStorage: r.GetListStorage(), totals: &dfsv1.FsckReply_Totals{},
+		listMisplaced: r.GetListMisplaced(),
 	}
 	if r.GetListOpen() {
 		p.writers = a.cfg.Writers

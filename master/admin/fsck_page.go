@@ -35,7 +35,7 @@ type fsckPage struct {
 	at       *dfsv1.FsckCursor     // where the page begins
 	writers  func(dfs.InodeID) int // nil unless open files are to be listed
 
-	listGivenUp, listStorage bool
+	listGivenUp, listStorage, listMisplaced bool
 
 	entries []listing.WalkEntry
 	files   []checkedFile  // in the order of the walk
@@ -75,6 +75,8 @@ type checkedChunk struct {
 	fragments int      // the good ones
 	class     string
 	outside   bool // a replica or a fragment is on a server of another class
+
+	misplaced *dfsv1.Margin // nil unless a machine or a rack has too many of its members
 }
 
 // finding is a problem whose path has not been built yet.
@@ -269,6 +271,7 @@ func (p *fsckPage) describe(c *checkedChunk, r *chunks.Record) {
 // countMembers counts the good and the corrupt replicas or fragments of a chunk.
 func (p *fsckPage) countMembers(c *checkedChunk, r *chunks.Record) {
 	c.outside = p.replicas.Repairer.IsOutside(r, p.states)
+	c.misplaced = p.misplaced(c.id, r)
 	if r.Coded == nil {
 		c.live, c.corrupt = p.replicas.Repairer.Defects.Count(c.id, r, p.states)
 		return
@@ -333,6 +336,7 @@ func (p *fsckPage) judge(c *checkedChunk, minReplicas int) error {
 		}
 	}
 	if problem == "" {
+		p.countMisplaced(c)
 		return nil
 	}
 	found := p.report(c, problem)

@@ -47,6 +47,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 		Leader: a.Addr, RepairsRunning: int64(st.Running), RepairsScanned: st.Exact, RepairsCounted: st.Counted, Waiting: st.Waiting,
 		MinReplicas: uint32(a.cfg.Replicas.Settings().MinReplicas), MetadataBytes: a.DB.Bytes(), MetadataFreeBytes: a.Space.Free(),
 		ManualSafeMode: a.cfg.Replicas.Settings().ManualSafeMode(),
+		Margin:         a.cfg.Replicas.Fleet.MarginProto(st.Margin), SharedMachine: st.SharedMachine,
 	}
 	if full := a.CheckSpace(); full != nil {
 		reply.Refuses = full.Error()

@@ -149,6 +149,7 @@ type State struct {
 type server struct {
 	id          dfs.ServerID
 	addr        string
+	machine     string
 	local       bool
 	rack        string
 	class       string
@@ -198,7 +199,7 @@ func (s *State) Known(id dfs.ServerID, addr, rack, class string) {
 	if s.servers[id] != nil {
 		return
 	}
-	s.servers[id] = &server{id: id, addr: addr, rack: rack, class: class, counted: true, heardAt: s.startedAt}
+	s.servers[id] = &server{id: id, addr: addr, machine: machineOf(addr), rack: rack, class: class, counted: true, heardAt: s.startedAt}
 	s.known++
 	s.touch(s.servers[id])
 }
@@ -260,6 +261,7 @@ func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
 	s.lastStream++
 	sv.reported = sv.reported && sv.incarnation == h.Incarnation
 	sv.addr, sv.local, sv.rack, sv.class, sv.software, sv.incarnation = h.Addr, h.Local, h.Rack, h.Class, h.Software, h.Incarnation
+	sv.machine = machineOf(h.Addr)
 	sv.registered, sv.goneAt, sv.dead = true, time.Time{}, false
 	sv.stream = s.lastStream
 	sv.heardAt, sv.beat = now, b

@@ -42,6 +42,7 @@ func (l Liveness) String() string {
 type Server struct {
 	ID          dfs.ServerID
 	Addr        string
+	Machine     string // derived from Addr
 	Rack        string
 	Class       string // empty for the default class
 	Software    string
@@ -104,7 +105,7 @@ func (s Server) Fill() float64 { return float64(s.Used) / float64(max(1, s.Used+
 // view returns a snapshot of a server.
 func (s *State) view(sv *server, now time.Time) Server {
 	v := Server{
-		ID: sv.id, Addr: sv.addr, Rack: sv.rack, Class: sv.class, Software: sv.software, Incarnation: sv.incarnation,
+		ID: sv.id, Addr: sv.addr, Machine: sv.machine, Rack: sv.rack, Class: sv.class, Software: sv.software, Incarnation: sv.incarnation,
 		State: s.liveness(sv, now), HasStream: sv.stream != 0, Reported: sv.reported, Draining: sv.draining,
 		HeardAt: sv.heardAt, Disks: sv.beat.Disks, Chunks: sv.beat.Chunks,
 		WriteRate: sv.beat.WriteRate, CertificateEnds: sv.beat.CertificateEnds,

@@ -110,6 +110,9 @@ func (s *Service) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.JoinRe
 	if err == nil {
 		reply.Masters, reply.Deployment = s.MasterAddrs(), string(s.deployment)
 	}
+	if ring := s.replicas.Fleet.Ring(); err == nil && role == auth.Chunkserver && !ring.HasClass("") {
+		reply.Classes = ring.ClassNames()
+	}
 	if err == nil && role == auth.Master { // a master issues certificates when it leads
 		reply.Authority, err = s.authority.CA.Marshal()
 	}

@@ -12,7 +12,8 @@
 //  1. Replicas are on distinct servers that can reach one another. No server is draining, full,
 //     short of the requested free space, late, excluded or of weight zero.
 //  2. There are as many replicas as requested.
-//  3. Replicas span at least two racks, if two racks have eligible servers.
+//  3. Replicas share machines no more than they must (Ring.PerMachine), and span at least two
+//     racks, if two racks have eligible servers.
 //  4. The servers are of the requested class.
 //  5. No server is slow.
 //  6. No server exceeds BoundFactor times its share of its class's load (consistent hashing with
@@ -20,7 +21,8 @@
 //  7. On request, the first replica is on the writer's own server or in its rack.
 //  8. No server is busy with writes, or else it has waited longest for a new chunk (busy.go).
 //
-// Choose breaks a later rule to satisfy an earlier one. Choice reports this for rules 2, 3 and 6.
+// Choose breaks a later rule to satisfy an earlier one. Choice reports this for rules 2 and 6, and
+// for racks.
 //
 // When a server joins or leaves, only the replicas that consistent hashing reassigns move. A
 // server's number of virtual nodes depends on its weight and on the ring's unit, never on the

@@ -347,22 +347,10 @@ func TestHasTarget(t *testing.T) {
 			}
 		}
 		choice := p.Choose(Request{Chunk: 1, Replicas: 1, Existing: holders})
-		if got, want := p.HasTarget(holders, false, 0), choice.Short == 0; got != want {
+		if got, want := p.HasTarget(holders, 0), choice.Short == 0; got != want {
 			t.Fatalf("room %v, but chosen: %+v", got, choice)
 		}
-		if p.ring.Racks() > 1 && p.racks(holders) == 1 && p.HasTarget(holders, true, 0) != (choice.Short == 0 && !choice.OneRack) {
-			t.Fatalf("room in another rack %v, but chosen: %+v", p.HasTarget(holders, true, 0), choice)
-		}
 	})
-}
-
-func (p *Placer) racks(ids []dfs.ServerID) int {
-	seen := map[string]bool{}
-	for _, id := range ids {
-		rack, _ := p.ring.Rack(id)
-		seen[rack] = true
-	}
-	return len(seen)
 }
 
 // TestIncrementalRing checks that a ring changed step by step equals one built at once.

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"math/bits"
 	"slices"
 
@@ -11,7 +12,7 @@ import (
 const BoundFactor = 1.25
 
 // Placer chooses servers by ring position and load. It has no lock, so calls must not overlap.
-// Changing one server costs O(log n). The ring needs a rebuild only if servers, racks or classes
+// Changing one server costs O(log n). The ring needs a rebuild only if servers, sites or classes
 // change, or weights change noticeably.
 type Placer struct {
 	opts  Options
@@ -39,7 +40,7 @@ func (p *Placer) Update(nodes []Node) (rebuilt bool) {
 	sorted := sortedNodes(nodes)
 	counts, unit := pointCounts(sorted, p.opts)
 	same := unit == p.ring.unit && slices.Equal(counts, p.ring.counts) &&
-		slices.EqualFunc(sorted, p.ring.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Rack == b.Rack && a.Class == b.Class })
+		slices.EqualFunc(sorted, p.ring.nodes, func(a, b Node) bool { return a.ID == b.ID && a.site() == b.site() && a.Class == b.Class })
 	ring := p.ring
 	if !same {
 		ring = ring.with(sorted, p.opts)
@@ -60,7 +61,8 @@ func (p *Placer) UseRing(ring *Ring, node func(dfs.ServerID) Node) {
 
 // replace installs a ring and the nodes that match it, and counts the change.
 func (p *Placer) replace(ring *Ring, sorted []Node) {
-	sameGroups := slices.Equal(ring.rack, p.ring.rack) && slices.Equal(ring.class, p.ring.class) && slices.Equal(ring.classes, p.ring.classes)
+	sameGroups := slices.Equal(ring.machine, p.ring.machine) && slices.Equal(ring.rack, p.ring.rack) &&
+		slices.Equal(ring.class, p.ring.class) && slices.Equal(ring.classes, p.ring.classes)
 	p.ring = ring
 	if !sameGroups || !slices.EqualFunc(sorted, p.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Rack == b.Rack && a.Open() == b.Open() }) {
 		p.changes++
@@ -72,7 +74,7 @@ func (p *Placer) replace(ring *Ring, sorted []Node) {
 }
 
 // Set replaces the state of one server, and reports whether the ring still matches it. The ring
-// does not if it lacks the server, which Set then ignores, or if the server has another rack or
+// does not if it lacks the server, which Set then ignores, or if the server has another site or
 // class, or needs another number of virtual nodes. The placer keeps working with the old ring.
 func (p *Placer) Set(n Node) (matches bool) {
 	i, ok := p.ring.index(n.ID)
@@ -89,7 +91,7 @@ func (p *Placer) Set(n Node) (matches bool) {
 	p.nodes[i] = n
 	p.count(i, 1)
 	p.open.set(i, &n)
-	return n.Rack == p.ring.racks[p.ring.rack[i]] && n.Class == p.ring.nodes[i].Class && pointCount(n.Weight, p.ring.unit) == p.ring.counts[i]
+	return n.site() == p.ring.nodes[i].site() && n.Class == p.ring.nodes[i].Class && pointCount(n.Weight, p.ring.unit) == p.ring.counts[i]
 }
 
 // adopt installs nodes that match the ring and recomputes the sums.
@@ -117,6 +119,14 @@ func (n *Node) Open() bool { return n.Weight > 0 && !n.Full && !n.Draining }
 // Fits reports whether the node has free space for a replica of the given size.
 func (n *Node) Fits(bytes int64) bool { return n.FreeBytes == 0 || n.FreeBytes >= bytes }
 
+// FillWith returns the node's fill once it has stored more bytes.
+func (n *Node) FillWith(bytes int64) float64 {
+	if n.SpaceBytes == 0 {
+		return n.Fill
+	}
+	return n.Fill + float64(bytes)/float64(n.SpaceBytes)
+}
+
 // gainedSpace reports whether a replica that did not fit before may fit now. It ignores gains
 // within one power of two.
 func (n *Node) gainedSpace(before *Node) bool {
@@ -133,15 +143,8 @@ func (p *Placer) Changes() uint64 { return p.changes }
 func (p *Placer) MemberChanges() uint64 { return p.memberChanges }
 
 // HasTarget reports whether a server other than the holders can take a replica of the given size.
-// With otherRack, the server must be in a rack without a holder.
-func (p *Placer) HasTarget(holders []dfs.ServerID, otherRack bool, bytes int64) bool {
-	var taken []int // racks
-	for _, id := range holders {
-		if i, ok := p.ring.index(id); ok && otherRack {
-			taken = append(taken, p.ring.rack[i])
-		}
-	}
-	return p.open.any(search{racks: taken, kinds: allKinds, bytes: bytes, class: anyClass}, func(i int) bool {
+func (p *Placer) HasTarget(holders []dfs.ServerID, bytes int64) bool {
+	return p.open.any(search{kinds: allKinds, bytes: bytes, class: anyClass}, func(i int) bool {
 		return p.nodes[i].Fits(bytes) && !slices.Contains(holders, p.nodes[i].ID)
 	})
 }
@@ -187,7 +190,7 @@ type Request struct {
 	// Near is the chunkserver on the writer's host, or 0. As far as the rules allow, the first
 	// replica goes to that server, or else to one in its rack.
 	Near dfs.ServerID
-	// Existing are the replicas that stay. They are not chosen again, and count for the rack rule.
+	// Existing are the replicas that stay. They are not chosen again, and count in their domains.
 	Existing []dfs.ServerID
 	// Exclude lists further servers that must not be chosen.
 	Exclude []dfs.ServerID
@@ -202,10 +205,13 @@ type Request struct {
 	// PerRack, unless it is 0, is the most servers that one rack may have, with those in Existing.
 	// It replaces the rule to span two racks, and is never relaxed.
 	PerRack int
+	// PerMachine is the same for machines. With 0 the limit is that of Ring.ReplicaSpread, which is
+	// relaxed if there are too few servers otherwise, except with OnlyClass.
+	PerMachine int
 	// Class is the class that the servers should have. With OnlyClass, no others are chosen.
 	Class     string
 	OnlyClass bool
-	// MaxFill, unless it is 0, is the highest Node.Fill that a server may have.
+	// MaxFill, unless it is 0, is the highest Node.Fill that a server may have with NeedBytes more.
 	MaxFill float64
 }
 
@@ -230,18 +236,24 @@ func (p *Placer) Choose(req Request) Choice {
 	if c.class = p.ring.classIndex(req.Class); c.class == anyClass && req.OnlyClass {
 		return c.choice()
 	}
+	copies := len(req.Existing) + req.Replicas
+	c.perMachine = cmp.Or(req.PerMachine, p.ring.ReplicaSpread(req.Class, copies).PerMachine)
 	for _, id := range req.Existing {
 		if i, ok := p.ring.index(id); ok {
-			c.addRack(i)
+			c.add(i)
 		}
 	}
 	for len(c.picked) < req.Replicas {
 		i := c.next()
+		for i < 0 && req.PerMachine == 0 && !req.OnlyClass && 0 < c.perMachine && c.perMachine < copies {
+			c.perMachine++
+			i = c.next()
+		}
 		if i < 0 {
 			break
 		}
 		c.picked = append(c.picked, i)
-		c.addRack(i)
+		c.add(i)
 	}
 	if c.replaced {
 		c.restoreRingOrder()
@@ -263,18 +275,19 @@ type chooser struct {
 	fullRacks []int // those that have reached the limit
 	overBound int
 	replaced  bool // a less busy node has replaced another
+
+	perMachine int   // 0: no limit
+	machines   []int // with a limit: the machine of each replica so far
 }
 
-// addRack records that node i holds a replica.
-func (c *chooser) addRack(i int) {
+// add records that node i holds a replica.
+func (c *chooser) add(i int) {
+	if c.perMachine > 0 {
+		c.machines = append(c.machines, c.p.ring.machine[i])
+	}
 	if c.req.PerRack > 0 {
-		rack, n := c.p.ring.rack[i], 1
-		for _, other := range c.racks {
-			if other == rack {
-				n++
-			}
-		}
-		if c.racks = append(c.racks, rack); n == c.req.PerRack {
+		rack := c.p.ring.rack[i]
+		if c.racks = append(c.racks, rack); occurrences(c.racks, rack) == c.req.PerRack {
 			c.fullRacks = append(c.fullRacks, rack)
 		}
 	}
@@ -285,6 +298,15 @@ func (c *chooser) addRack(i int) {
 	default:
 		c.oneRack = -2
 	}
+}
+
+func occurrences(list []int, x int) (n int) {
+	for _, other := range list {
+		if other == x {
+			n++
+		}
+	}
+	return n
 }
 
 // next returns the node for the next replica, or -1.
@@ -387,13 +409,16 @@ func (c *chooser) leastLoaded(s search) int {
 	return least
 }
 
-// allowed reports whether rule 1 permits node i.
+// allowed reports whether rule 1 and the limit for machines permit node i.
 func (c *chooser) allowed(i int) bool {
 	n := &c.p.nodes[i]
+	if c.perMachine > 0 && occurrences(c.machines, c.p.ring.machine[i]) >= c.perMachine {
+		return false
+	}
 	if len(n.Unreachable) > 0 && !c.req.IgnorePartitions && slices.ContainsFunc(n.Unreachable, c.holds) {
 		return false
 	}
-	return n.Open() && (!n.Late || c.req.AllowLate) && n.Fits(c.req.NeedBytes) && (c.req.MaxFill == 0 || n.Fill <= c.req.MaxFill) &&
+	return n.Open() && (!n.Late || c.req.AllowLate) && n.Fits(c.req.NeedBytes) && (c.req.MaxFill == 0 || n.FillWith(c.req.NeedBytes) <= c.req.MaxFill) &&
 		!slices.Contains(c.picked, i) && !slices.Contains(c.req.Existing, n.ID) && !slices.Contains(c.req.Exclude, n.ID)
 }
 

@@ -16,8 +16,8 @@ type Node struct {
 	// Weight is the capacity, in bytes or any unit that all nodes share. A server whose weight is
 	// not positive gets no replicas.
 	Weight int64
-	// Rack is the failure domain. The empty string is a rack like any other.
-	Rack string
+	// Machine and Rack are the failure domains (see Site).
+	Machine, Rack string
 	// Class is the name by which requests select the server. The empty string is a class like any
 	// other.
 	Class string
@@ -31,6 +31,8 @@ type Node struct {
 	FreeBytes int64
 	// Fill is the used fraction of the server's space for data, from 0 to 1.
 	Fill float64
+	// SpaceBytes is that space, or 0 if it is unknown.
+	SpaceBytes int64
 	// Unreachable lists the servers that this one is partitioned from. It must not share a chunk
 	// with them.
 	Unreachable []dfs.ServerID
@@ -61,7 +63,7 @@ const (
 
 // Ring is an immutable consistent-hash ring. It is safe for concurrent use.
 type Ring struct {
-	nodes   []Node   // ascending by ID; only ID, Weight, Rack and Class are used
+	nodes   []Node   // ascending by ID; only ID, Weight, Machine, Rack and Class are used
 	counts  []int    // counts[i] is the number of virtual nodes of nodes[i]
 	rack    []int    // rack[i] is the index in racks of nodes[i]'s rack
 	racks   []string // ascending
@@ -70,6 +72,10 @@ type Ring struct {
 	hashes  []uint64 // positions of the virtual nodes, ascending
 	owner   []int32  // owner[i] is the index in nodes of the server at hashes[i]
 	unit    int64
+
+	machine    []int // like rack and racks
+	machines   []string
+	perMachine []replicaLimits // for a class without servers, and then for each of classes
 
 	byID   map[dfs.ServerID]int // index in nodes
 	points [][]uint64           // points[i] has the positions of nodes[i]'s virtual nodes, ascending
@@ -104,6 +110,8 @@ func (r *Ring) with(nodes []Node, opts Options) *Ring {
 	n.counts, n.unit = pointCounts(nodes, opts)
 	n.racks, n.rack = nameTable(nodes, func(n *Node) string { return n.Rack })
 	n.classes, n.class = nameTable(nodes, func(n *Node) string { return n.Class })
+	n.machines, n.machine = nameTable(nodes, func(n *Node) string { return n.Machine })
+	n.limitReplicas()
 	total := 0
 	kept := make([]int32, len(r.nodes)) // index in n of each node of r; -1 if it is gone or its number of points changed
 	for i := range kept {
@@ -201,7 +209,7 @@ func pointCount(weight, unit int64) int {
 	return int(min(maxPoints, max(1, float64(weight)*pointsPerUnit/float64(unit))))
 }
 
-// nameTable returns the distinct racks or classes, ascending, and the index of each node's.
+// nameTable returns the distinct machines, racks or classes, ascending, and the index of each node's.
 func nameTable(nodes []Node, name func(*Node) string) (names []string, of []int) {
 	for i := range nodes {
 		names = append(names, name(&nodes[i]))
@@ -236,6 +244,9 @@ func (r *Ring) Rack(id dfs.ServerID) (string, bool) {
 // Classes returns the number of distinct classes.
 func (r *Ring) Classes() int { return len(r.classes) }
 
+// ClassNames returns the distinct classes, ascending.
+func (r *Ring) ClassNames() []string { return slices.Clone(r.classes) }
+
 // HasClass reports whether any server is of a class.
 func (r *Ring) HasClass(class string) bool { return r.classIndex(class) != anyClass }
 
@@ -256,11 +267,7 @@ func (r *Ring) PerRack(class string, code dfs.Code) int {
 		return 0
 	}
 	for limit := max(1, code.Parity/(min(dfs.DefaultReplication, len(servers))-1)); limit < code.Fragments(); limit++ {
-		room := 0
-		for _, n := range servers {
-			room += min(n, limit)
-		}
-		if room >= code.Fragments() {
+		if Room(servers, limit) >= code.Fragments() {
 			return limit
 		}
 	}

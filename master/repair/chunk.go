@@ -71,8 +71,8 @@ type Chunk struct {
 	// Data is the number of data fragments if this is a stripe, and otherwise 0. Members are then
 	// the servers of its fragments, in order, and Want is their number.
 	Data int
-	// PerRack is the most fragments of a stripe that one rack should have; 0 means any number.
-	PerRack int
+	// PerMachine and PerRack are the chunk's placement.Spread. Only a stripe has PerRack.
+	PerMachine, PerRack int
 
 	// Class is the class of servers on which the chunk belongs.
 	Class string
@@ -132,18 +132,21 @@ type Assessment struct {
 	Missing, Corrupt bool
 	// OneRack means that there are enough replicas but all in one rack, although other racks exist.
 	// For a stripe it means that a rack has too many fragments.
-	OneRack  bool
-	Findings []Finding
+	OneRack bool
+	// SharedMachine means that a machine has too many replicas or fragments.
+	SharedMachine bool
+	Findings      []Finding
 }
 
 // Totals sums up assessments. The zero value is ready for use.
 type Totals struct {
-	Chunks, Under, Over, Missing, Corrupt, OneRack int64
+	Chunks, Under, Over, Missing, Corrupt, OneRack, SharedMachine int64
 }
 
 // Add counts one assessment.
 func (t *Totals) Add(a Assessment) {
 	t.Chunks++
+	t.SharedMachine += int64(btoi(a.SharedMachine))
 	for _, c := range []struct {
 		is bool
 		n  *int64

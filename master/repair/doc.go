@@ -10,9 +10,9 @@
 // that version.
 //
 // The classes, most urgent first, are: configurations with a replica known to be bad; chunks that
-// lack replicas, fewest good ones first; chunks on draining servers; chunks in one rack; moves to
-// emptier servers, including the reuse of strays; moves into the chunk's class of servers;
-// configurations with surplus replicas; deletions.
+// lack replicas, fewest good ones first; chunks on draining servers; chunks that crowd a machine
+// or a rack; moves to emptier servers, including the reuse of strays; moves into the chunk's class
+// of servers; configurations with surplus replicas; deletions.
 //
 // A Sketch is a dry run. It shows whether the other servers have space for the replicas of a server
 // to be drained (Replace), and which moves make the servers equally full (Rebalance).

@@ -298,7 +298,7 @@ func (m *model) checkConverged() {
 		if len(v.Members) != c.want || len(v.Strays) > 0 {
 			m.t.Fatalf("not tidy: %+v", v)
 		}
-		if c.want > 1 && len(racks) > 1 && m.planner.racks(good) < 2 {
+		if c.want > 1 && len(racks) > 1 && placement.Survives(m.planner.placer.Ring().Sites(good), 1).Racks == 0 {
 			m.t.Fatalf("one rack of %d: %+v", len(racks), v)
 		}
 	}

@@ -62,7 +62,8 @@ type Planner struct {
 
 	tokens   float64 // token bucket: bytes that may start now; may be negative
 	tokensAt time.Time
-	pace     Pace // of relocations
+	pace     Pace // of relocations, and of moves out of crowded domains
+	arrived  map[dfs.ServerID]arrival
 }
 
 // running is a copy in progress.
@@ -137,6 +138,7 @@ func New(placer *placement.Placer, limits Limits) *Planner {
 		incoming: make(map[dfs.ServerID]int64),
 		failed:   make(map[dfs.ChunkID]failure),
 		pace:     Pace{},
+		arrived:  make(map[dfs.ServerID]arrival),
 	}
 }
 
@@ -226,10 +228,10 @@ func (p *Planner) Observe(c Chunk) Assessment {
 
 // hasTarget reports whether any server, busy or not, can take the task's copy.
 func (p *Planner) hasTarget(t *task) bool {
-	if t.class == classMove || t.class == classRelocate || t.chunk.Data > 0 {
+	if t.class == classMove || t.class == classSpread || t.class == classRelocate || t.chunk.Data > 0 {
 		return p.target(t, nil) != 0
 	}
-	return p.placer.HasTarget(t.chunk.all(), t.class == classOneRack, t.chunk.spaceNeeded())
+	return p.placer.HasTarget(t.chunk.all(), t.chunk.spaceNeeded())
 }
 
 // withoutTarget returns the task, if any, that is still possible when no server can take another
@@ -248,18 +250,8 @@ func (p *Planner) withoutTarget(t *task, a *Assessment) *task {
 		t.class, t.replicas = classDropBad, t.chunk.without(failed)
 		return t
 	}
-	if t.class != classOneRack {
-		a.Findings = append(a.Findings, Finding{t.chunk.ID, NoTarget, t.reason})
-		return nil
-	}
-	if p.relocates(t) {
-		return t
-	}
-	if len(t.strays) == 0 {
-		return nil
-	}
-	t.class = classDelete // the chunk stays in one rack, and is otherwise healthy
-	return t
+	a.Findings = append(a.Findings, Finding{t.chunk.ID, NoTarget, t.reason})
+	return nil
 }
 
 // Forget drops the task of a chunk that was deleted or is healthy. A copy in progress continues.
@@ -324,6 +316,9 @@ func (p *Planner) Done(chunk dfs.ChunkID, target dfs.ServerID, failedCopy bool, 
 		return
 	}
 	p.end(chunk, r)
+	if r.class == classRelocate && !failedCopy {
+		p.arrived[target] = arrival{p.arrived[target].bytes + r.size, now}
+	}
 	if failedCopy {
 		p.fail(chunk, r, now)
 	} else if _, ok := p.failed[chunk]; ok {
@@ -468,17 +463,20 @@ func (p *Planner) step(t *task, now time.Time) (commands []Command, keep bool) {
 // stepCopy is step for a task that needs a copy.
 func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep bool) {
 	parts := p.limits.parts(t.traffic())
-	if p.hasFailed(t) || p.used+parts > partsPerCopy*p.limits.Copies || (p.limits.BytesPerSecond > 0 && p.tokens <= 0) {
+	if p.hasFailed(t) || p.used+parts > partsPerCopy*p.limits.Copies || (p.limits.BytesPerSecond > 0 && p.tokens <= 0 && !t.relists()) {
 		return nil, true
 	}
 	source, ok := p.source(t, parts)
-	paced := t.class == classRelocate
+	paced := t.class == classRelocate || t.class == classSpread && !t.relists()
 	if !ok || paced && !p.pace.Allows(now, source) {
 		return nil, true
 	}
 	var busy []dfs.ServerID
 	if paced {
 		busy = p.pace.spent(now)
+	}
+	if t.class == classRelocate {
+		busy = append(busy, p.aboutToFill(&t.chunk, now)...)
 	}
 	for id := range p.perNode {
 		n, _ := p.placer.Node(id)
@@ -492,6 +490,9 @@ func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep boo
 	}
 	p.begin(t.chunk.ID, running{source, target, t.class, p.limits.deadline(now, t.chunk.Size), parts, t.chunk.Size})
 	p.tokens -= float64(t.traffic() - t.chunk.Size)
+	if t.relists() {
+		p.tokens += float64(t.chunk.Size)
+	}
 	if paced {
 		p.pace.Record(now, t.chunk.Size, source, target)
 	}
@@ -547,12 +548,18 @@ func (p *Planner) freeTarget(t *task, busy []dfs.ServerID) dfs.ServerID {
 	return p.targetInTurn(t, busy)
 }
 
-// targetInTurn is target, but returns 0 rather than leave the chunk's class only because its
-// servers are busy. A chunk with one good replica left does not wait for them.
+// targetInTurn is target, but returns 0 rather than leave the chunk's class or crowd a domain only
+// because better servers are busy. A chunk with one good replica left does not wait for them.
 func (p *Planner) targetInTurn(t *task, busy []dfs.ServerID, avoid ...dfs.ServerID) dfs.ServerID {
 	target := p.target(t, slices.Concat(busy, avoid))
 	if p.outside(&t.chunk, target) && !t.last() && !p.outside(&t.chunk, p.target(t, avoid)) {
 		return 0
+	}
+	if c := &t.chunk; target != 0 && c.Data == 0 && t.class < classSpread && !t.last() {
+		stay := c.servers(Good, Away)
+		if e := p.added(c, stay, target); e != (placement.Excess{}) && p.added(c, stay, p.target(t, avoid)).Less(e) {
+			return 0
+		}
 	}
 	return target
 }
@@ -570,6 +577,9 @@ func (p *Planner) target(t *task, busy []dfs.ServerID) dfs.ServerID {
 	if t.class == classRelocate {
 		return p.relocationTarget(c, t.fragment, slices.Concat(busy, t.badStrays()))
 	}
+	if t.class == classSpread {
+		return p.spreadTarget(t, busy)
+	}
 	if c.Data > 0 {
 		return p.fragmentTarget(t, busy)
 	}
@@ -577,9 +587,6 @@ func (p *Planner) target(t *task, busy []dfs.ServerID) dfs.ServerID {
 	exclude := slices.Concat(c.servers(Draining, Dead, Corrupt, Failed), busy)
 	lacking := max(1, t.want()-len(stay))
 	choice := p.placer.Choose(placement.Request{Chunk: c.ID, Class: c.Class, Replicas: lacking, Existing: stay, Exclude: exclude, NeedBytes: c.spaceNeeded()})
-	if t.class == classOneRack && choice.OneRack {
-		return 0
-	}
 	for _, s := range t.strays {
 		n, ok := p.placer.Node(s.Server)
 		if !ok || !c.mayGoTo(&n) || n.Slow && len(choice.Replicas) > 0 || slices.Contains(exclude, s.Server) {
@@ -588,7 +595,7 @@ func (p *Planner) target(t *task, busy []dfs.ServerID) dfs.ServerID {
 		if t.class != classCopy && p.outside(c, s.Server) { // only a repair is urgent enough to be worth a later relocation
 			continue
 		}
-		if lacking > 1 || choice.OneRack || p.racks(append(slices.Clip(stay), s.Server)) > 1 || p.racks(append(slices.Clip(stay), choice.Replicas...)) < 2 {
+		if len(choice.Replicas) == 0 || !p.added(c, stay, choice.Replicas[0]).Less(p.added(c, stay, s.Server)) {
 			return s.Server
 		}
 	}
@@ -596,17 +603,6 @@ func (p *Planner) target(t *task, busy []dfs.ServerID) dfs.ServerID {
 		return 0
 	}
 	return choice.Replicas[0]
-}
-
-// racks returns the number of racks that the servers span, ignoring servers unknown to the placer.
-func (p *Planner) racks(ids []dfs.ServerID) int {
-	var seen []string
-	for _, id := range ids {
-		if rack, ok := p.placer.Ring().Rack(id); ok && !slices.Contains(seen, rack) {
-			seen = append(seen, rack)
-		}
-	}
-	return len(seen)
 }
 
 // describe summarizes the health of a chunk's replicas, for reasons and findings.

@@ -45,10 +45,12 @@ func (s *Sketch) Rebalance(c *Chunk) (Move, bool) {
 	if from == nil {
 		return Move{}, false
 	}
-	rest := slices.DeleteFunc(slices.Clone(good), func(id dfs.ServerID) bool { return id == from.Server })
+	rest := s.sites(slices.DeleteFunc(slices.Clone(good), func(id dfs.ServerID) bool { return id == from.Server }))
+	spread := c.leastSpread(s.sites(good))
+	spread.PerMachine = c.PerMachine
 	for i := range s.spaces {
 		sp := &s.spaces[i]
-		if sp.Class != from.Class || sp.fill() >= mean || !sp.fits(c.Size) || slices.Contains(good, sp.Server) || !s.keepsRacks(c, rest, sp, min(2, s.racks(good))) {
+		if sp.Class != from.Class || sp.fill() >= mean || !sp.fits(c.Size) || slices.Contains(good, sp.Server) || !spread.Admits(rest, sp.site()) {
 			continue
 		}
 		if to == nil || sp.fill() < to.fill() {

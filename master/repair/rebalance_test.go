@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"dfs/internal/dfs"
+	"dfs/master/placement"
 )
 
 // TestRebalance checks for random clusters that the moves terminate, make no server fuller than the
@@ -77,3 +78,6 @@ func TestRebalance(t *testing.T) {
 		t.Error("nothing was ever moved")
 	}
 }
+
+// racks returns the number of racks that the servers span.
+func (s *Sketch) racks(ids []dfs.ServerID) int { return 1 + placement.Survives(s.sites(ids), 1).Racks }

@@ -2,8 +2,10 @@ package repair
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
+	"time"
 
 	"dfs/internal/dfs"
 	"dfs/master/placement"
@@ -25,7 +27,7 @@ const (
 	NoServers
 	// TooFewServers means that each server of the class is a member, or takes no replicas.
 	TooFewServers
-	// TooFewRacks means that a move would lower the chunk's spread over racks.
+	// TooFewRacks means that a move would lower the chunk's spread over machines or racks.
 	TooFewRacks
 	// ClassFull means that the servers of the class have too little free space.
 	ClassFull
@@ -124,8 +126,8 @@ func (p *Planner) relocatable(c *Chunk, exclude []dfs.ServerID) int {
 	return -1
 }
 
-// relocationTarget returns a server of the chunk's class that can replace a member, or 0. Replicas
-// that span two racks keep doing so, and no rack gets more fragments than it may have.
+// relocationTarget returns a server of the chunk's class that can replace a member, or 0. The chunk
+// keeps its leastSpread, and no machine gets more copies than it may have.
 func (p *Planner) relocationTarget(c *Chunk, member int, exclude []dfs.ServerID) dfs.ServerID {
 	all := c.all()
 	stay := slices.Delete(slices.Clone(all), member, member+1)
@@ -135,12 +137,33 @@ func (p *Planner) relocationTarget(c *Chunk, member int, exclude []dfs.ServerID)
 	}
 	if c.Data > 0 {
 		req.PerRack = cmp.Or(c.PerRack, p.mostInOneRack(all))
+		req.PerMachine = cmp.Or(c.PerMachine, len(all))
 	}
 	target := cmp.Or(p.placer.Choose(req).Replicas...)
-	if p.racks(append(stay, target)) < min(2, p.racks(all)) {
+	if !p.mayMove(c, stay, target) {
 		return 0
 	}
 	return target
+}
+
+// arrival sums the relocations to a server that its heartbeats may not show yet.
+type arrival struct {
+	bytes  int64
+	lastAt time.Time
+}
+
+// UsageDelay is the time after a move until heartbeats show the new disk usage.
+const UsageDelay = 10 * time.Second
+
+// aboutToFill returns the servers that a relocation of the chunk might fill beyond relocateFill,
+// with the copies that are running or have just ended. Some of those count twice, so a server
+// pauses early, and continues after UsageDelay.
+func (p *Planner) aboutToFill(c *Chunk, now time.Time) []dfs.ServerID {
+	maps.DeleteFunc(p.arrived, func(_ dfs.ServerID, a arrival) bool { return now.Sub(a.lastAt) >= UsageDelay })
+	return slices.DeleteFunc(slices.AppendSeq(slices.Collect(maps.Keys(p.arrived)), maps.Keys(p.incoming)), func(id dfs.ServerID) bool {
+		n, _ := p.placer.Node(id)
+		return n.FillWith(c.spaceNeeded()+p.incoming[id]+p.arrived[id].bytes) <= relocateFill
+	})
 }
 
 // mostInOneRack returns the greatest number of the servers that share a rack.

@@ -130,3 +130,24 @@ func TestSketchesKeepToClasses(t *testing.T) {
 		t.Errorf("a drain goes to %v", s.targets)
 	}
 }
+
+// Relocations went on until a heartbeat showed that their target was beyond its limit.
+func TestRelocationsDoNotOvershoot(t *testing.T) {
+	p, now, moved := classPlanner("/a hdd/a"), time.Unix(1, 0), 0
+	p.placer.Set(placement.Node{ID: 2, Weight: 1, Class: "hdd", Rack: "a", Fill: 0.915, SpaceBytes: 100 * dfs.MiB})
+	for id := range dfs.ChunkID(10) {
+		p.Observe(Chunk{ID: id + 1, Want: 1, Size: dfs.MiB, Class: "hdd", Members: goodMembers(1)})
+	}
+	for range 10 {
+		for _, c := range p.Next(now) {
+			p.Done(c.Chunk, c.Target, false, now)
+			moved++
+		}
+	}
+	if moved != 3 {
+		t.Errorf("%d chunks have moved, but three fit", moved)
+	}
+	if len(p.Next(now.Add(UsageDelay))) == 0 {
+		t.Error("nothing moves although later heartbeats show free space")
+	}
+}

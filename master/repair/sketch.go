@@ -5,11 +5,13 @@ import (
 	"slices"
 
 	"dfs/internal/dfs"
+	"dfs/master/placement"
 )
 
 // Space is a chunkserver as a Sketch sees it. Sizes are bytes.
 type Space struct {
 	Server     dfs.ServerID
+	Machine    string
 	Rack       string
 	Class      string
 	Used, Free int64
@@ -36,6 +38,8 @@ const (
 	LackNothing Lack = iota
 	// LackSpace means that there are enough servers, but they have too little free space.
 	LackSpace
+	// LackMachines means that the loss of one machine would destroy a chunk that now survives it.
+	LackMachines
 	// LackRacks means that replicas that now span several racks would all be in one.
 	LackRacks
 	// LackServers means that there are fewer servers than a chunk's wanted replicas.
@@ -83,13 +87,9 @@ func (s *Sketch) Fill() (fullest, emptiest int) {
 // Replace places the replicas that a chunk will lack once its draining ones are gone.
 func (s *Sketch) Replace(c *Chunk) {
 	stay, all := c.servers(Good, Away), c.servers(Good, Draining, Away)
-	spread := s.racks(all) > 1
+	spread := c.leastSpread(s.sites(all))
 	for lacking := max(1, c.Want) - len(stay); lacking > 0; lacking-- {
-		racks := 0
-		if spread && lacking == 1 && len(stay) > 0 {
-			racks = 2
-		}
-		to, lack := s.emptiest(c, all, stay, racks)
+		to, lack := s.emptiest(c, all, s.sites(stay), spread)
 		if lack > s.Lack || lack == s.Lack && lack != LackNothing && c.Want > s.Want {
 			s.Lack, s.Chunk, s.Want = lack, c.ID, max(1, c.Want)
 		}
@@ -110,17 +110,19 @@ func (s *Sketch) put(to *Space, size int64) {
 }
 
 // emptiest returns the emptiest server other than the holders that can take a replica, or nil and
-// the reason. The server and those in stay must span the given number of racks. It prefers the
-// chunk's class.
-func (s *Sketch) emptiest(c *Chunk, holders, stay []dfs.ServerID, racks int) (best *Space, lack Lack) {
+// the reason. The server and those in stay must keep the spread. It prefers the chunk's class.
+func (s *Sketch) emptiest(c *Chunk, holders []dfs.ServerID, stay []placement.Site, spread placement.Spread) (best *Space, lack Lack) {
 	lack = LackServers
 	for i := range s.spaces {
 		sp := &s.spaces[i]
 		if !sp.Open || slices.Contains(holders, sp.Server) {
 			continue
 		}
-		if !s.keepsRacks(c, stay, sp, racks) {
+		if excess := spread.Added(stay, sp.site()); excess.Racks > 0 {
 			lack = min(lack, LackRacks)
+			continue
+		} else if excess.Machines > 0 {
+			lack = min(lack, LackMachines)
 			continue
 		}
 		if !sp.fits(c.Size) {
@@ -137,29 +139,14 @@ func (s *Sketch) emptiest(c *Chunk, holders, stay []dfs.ServerID, racks int) (be
 	return best, lack
 }
 
-// keepsRacks reports whether a server and those in stay span the given number of racks. For a
-// stripe it reports instead whether the server's rack may have another fragment.
-func (s *Sketch) keepsRacks(c *Chunk, stay []dfs.ServerID, to *Space, racks int) bool {
-	if c.Data == 0 {
-		return racks == 0 || s.racks(append(slices.Clip(stay), to.Server)) >= racks
-	}
-	if c.PerRack == 0 {
-		return true
-	}
-	n := 0
+// sites returns the sites of the servers.
+func (s *Sketch) sites(ids []dfs.ServerID) (sites []placement.Site) {
 	for i := range s.spaces {
-		n += btoi(s.spaces[i].Rack == to.Rack && slices.Contains(stay, s.spaces[i].Server))
-	}
-	return n < c.PerRack
-}
-
-// racks returns the number of racks that the servers span.
-func (s *Sketch) racks(ids []dfs.ServerID) int {
-	var seen []string
-	for i := range s.spaces {
-		if sp := &s.spaces[i]; slices.Contains(ids, sp.Server) && !slices.Contains(seen, sp.Rack) {
-			seen = append(seen, sp.Rack)
+		if sp := &s.spaces[i]; slices.Contains(ids, sp.Server) {
+			sites = append(sites, sp.site())
 		}
 	}
-	return len(seen)
+	return sites
 }
+
+func (s *Space) site() placement.Site { return placement.Site{Machine: s.Machine, Rack: s.Rack} }

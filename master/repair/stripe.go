@@ -29,7 +29,6 @@ func (p *Planner) assessStripe(c Chunk) (*task, Assessment) {
 		a.Findings = append(a.Findings, Finding{c.ID, problem, fmt.Sprintf("%s, %d needed, %d fragments elsewhere", t.reason, c.Data, len(usable))})
 	}
 	draining := slices.IndexFunc(c.Members, func(m Replica) bool { return m.Health == Draining })
-	crowded := slices.IndexFunc(c.Members, func(m Replica) bool { return !p.rackHasRoom(&c, m.Server, m.Server) })
 	for _, t.fragment = range p.lostFragments(&c, len(usable) > 0) {
 		if t.class = classCopy; p.target(t, nil) != 0 {
 			return t, a
@@ -45,10 +44,9 @@ func (p *Planner) assessStripe(c Chunk) (*task, Assessment) {
 		t.class, t.fragment = classDrain, draining
 	case a.Under:
 		return nil, a
-	case crowded >= 0:
-		a.OneRack, t.class, t.fragment = true, classOneRack, crowded
+	case p.spreads(t, &a):
 	case p.relocates(t):
-	case len(usable) > 0:
+	case p.surplusStrays(t):
 		t.class = classDelete
 	default:
 		return nil, a
@@ -78,27 +76,14 @@ func (p *Planner) lostFragments(c *Chunk, hasStrays bool) (lost []int) {
 	return lost
 }
 
-// rackHasRoom reports whether a server's rack may have one more fragment of a stripe, once the
-// server from has given up its own.
-func (p *Planner) rackHasRoom(c *Chunk, server, from dfs.ServerID) bool {
-	rack, known := p.placer.Ring().Rack(server)
-	n := 0
-	for _, id := range c.others(from) {
-		if other, ok := p.placer.Ring().Rack(id); ok && other == rack {
-			n++
-		}
-	}
-	return c.PerRack == 0 || !known || n < c.PerRack
-}
-
 // others returns the members of a stripe that are expected to stay, apart from one.
 func (c *Chunk) others(except dfs.ServerID) []dfs.ServerID {
 	return slices.DeleteFunc(c.servers(Good, Away, Corrupt), func(id dfs.ServerID) bool { return id == except })
 }
 
 // fragmentTarget is target for a stripe. It prefers a server with a stray, which may be the very
-// fragment, and then the fragment's own server. It exceeds the limit for a rack only if a fragment
-// is lost or being drained, and no server within the limit can take it, busy or not.
+// fragment, and then the fragment's own server. Each failure changes the order of the strays. A
+// drain waits rather than break the stripe's leastSpread.
 func (p *Planner) fragmentTarget(t *task, busy []dfs.ServerID) dfs.ServerID {
 	c := &t.chunk
 	listed := c.Members[t.fragment]
@@ -106,8 +91,10 @@ func (p *Planner) fragmentTarget(t *task, busy []dfs.ServerID) dfs.ServerID {
 		n, ok := p.placer.Node(id)
 		return ok && c.mayGoTo(&n) && !slices.Contains(busy, id)
 	}
-	for _, s := range t.strays {
-		if t.class == classCopy && free(s.Server) && (p.rackHasRoom(c, s.Server, listed.Server) || !c.reconstructible()) {
+	stay := c.others(listed.Server)
+	for i := range t.strays {
+		s := t.strays[(i+p.failed[c.ID].consecutive)%len(t.strays)]
+		if t.class == classCopy && free(s.Server) && (p.added(c, stay, s.Server) == placement.Excess{} || !c.reconstructible()) {
 			return s.Server
 		}
 	}
@@ -117,16 +104,10 @@ func (p *Planner) fragmentTarget(t *task, busy []dfs.ServerID) dfs.ServerID {
 	if t.class == classCopy && free(listed.Server) {
 		return listed.Server
 	}
-	choose := func(perRack int, busy []dfs.ServerID) dfs.ServerID {
-		choice := p.placer.Choose(placement.Request{
-			Chunk: c.ID, Class: c.Class, Replicas: 1, Existing: c.others(listed.Server), Exclude: slices.Concat(c.all(), busy), NeedBytes: c.spaceNeeded(), PerRack: perRack,
-		})
-		return cmp.Or(choice.Replicas...)
-	}
-	if target := choose(c.PerRack, busy); target != 0 || t.class == classOneRack || choose(c.PerRack, nil) != 0 {
+	if target := p.placeFragment(t, busy); t.class == classCopy || p.mayMove(c, stay, target) {
 		return target
 	}
-	return choose(0, busy)
+	return 0
 }
 
 // fragmentSource returns the server against whose limit a rebuild counts, and false if that is

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"dfs/internal/dfs"
+	"dfs/master/placement"
 )
 
 // class orders tasks by urgency.
@@ -15,7 +16,7 @@ const (
 	classDropBad  class = iota // drop corrupt replicas from the configuration, or add strays if no member is good
 	classCopy                  // the chunk lacks replicas
 	classDrain                 // the chunk will lack replicas once draining servers are gone
-	classOneRack               // the replicas are all in one rack
+	classSpread                // a machine or a rack has too many replicas
 	classMove                  // move a replica to an emptier server
 	classRelocate              // move a replica into its chunk's class of servers
 	classTrim                  // drop surplus replicas from the configuration
@@ -32,7 +33,8 @@ type task struct {
 	chunk    Chunk          // Members and Strays are private copies
 	replicas []dfs.ServerID // classDropBad, classTrim: the new configuration
 	strays   []Stray        // for classDelete, the strays to delete; for copies, those that may rejoin
-	fragment int            // for a stripe or a relocation: the index of the member to replace
+	fragment int            // for a stripe, classSpread or classRelocate: the index of the member to replace
+	reuse    dfs.ServerID   // classSpread: the server whose stray is to replace it, or 0
 	reason   string
 }
 
@@ -41,18 +43,19 @@ func (t *task) want() int { return max(1, t.chunk.Want) }
 
 // copies reports whether the task is to make another replica.
 func (t *task) copies() bool {
-	return t.class == classCopy || t.class == classDrain || t.class == classOneRack || t.class == classMove || t.class == classRelocate
+	return t.class == classCopy || t.class == classDrain || t.class == classSpread || t.class == classMove || t.class == classRelocate
 }
 
 // last reports whether the chunk should have more replicas and has at most one good one.
 func (t *task) last() bool { return t.good <= 1 && t.good < t.want() }
 
-// compareTasks orders tasks by class, then those without a recent failure first, then by fewest
-// good replicas, most wanted replicas and chunk id.
+// compareTasks orders tasks by class, then those without a recent failure first, then those that
+// copy nothing, then by fewest good replicas, most wanted replicas and chunk id.
 func compareTasks(a, b *task) int {
 	return cmp.Or(
 		cmp.Compare(a.class, b.class),
 		cmp.Compare(btoi(a.failed), btoi(b.failed)),
+		cmp.Compare(btoi(b.relists()), btoi(a.relists())),
 		cmp.Compare(a.good, b.good),
 		cmp.Compare(b.want(), a.want()),
 		cmp.Compare(a.chunk.ID, b.chunk.ID),
@@ -116,13 +119,16 @@ func (p *Planner) assess(c Chunk) (*task, Assessment) {
 		a.Over = len(good) > want
 		t.class = classTrim
 		t.replicas = p.trimmed(&c, want)
-	case len(good) >= want && want > 1 && p.racks(good) == 1 && p.placer.Ring().Racks() > 1:
-		a.OneRack = true
-		t.class = classOneRack
+		// A member that is away may be the copy that spreads the chunk, on a server that has not
+		// reported yet. The next step would only add it again.
+		if len(away) > 0 && p.placer.Ring().Judge(t.replicas, 1, p.spread(&c)).Misplaced() {
+			return nil, a
+		}
+	case len(good) >= want && p.spreads(t, &a):
 	case len(good) >= want && p.relocates(t):
-	case len(good) >= want && len(usable) > 0:
+	case len(good) >= want && p.surplusStrays(t):
 		t.class = classDelete
-		for _, s := range usable {
+		for _, s := range t.strays {
 			if !s.Bad && p.ReusesStray(&t.chunk, s.Server) {
 				t.class, t.chunk.Target = classMove, s.Server
 				break
@@ -192,8 +198,8 @@ func (c *Chunk) without(drop []dfs.ServerID) []dfs.ServerID {
 }
 
 // trimmed reduces a configuration with at least want good replicas to exactly want. It preserves
-// rack diversity, drops the servers of other classes first and then the fullest, and keeps the
-// primary among equally full ones.
+// the spread over racks and machines, drops the servers of other classes first and then the fullest,
+// and keeps the primary among equally full ones.
 func (p *Planner) trimmed(c *Chunk, want int) []dfs.ServerID {
 	good := c.servers(Good)
 	for len(good) > want {
@@ -216,10 +222,12 @@ func (p *Planner) trimmed(c *Chunk, want int) []dfs.ServerID {
 
 // betterToRemove reports whether removing good[i] is better than removing good[j].
 func (p *Planner) betterToRemove(c *Chunk, good []dfs.ServerID, i, j int) bool {
-	racksWithout := func(i int) int { return min(2, p.racks(slices.Delete(slices.Clone(good), i, i+1))) }
+	without := func(i int) []placement.Site { return p.placer.Ring().Sites(slices.Delete(slices.Clone(good), i, i+1)) }
+	racksWithout := func(i int) int { return min(1, placement.Survives(without(i), 1).Racks) }
 	isPrimary := func(i int) int { return btoi(good[i] == c.Members[0].Server) }
 	return cmp.Or(
 		cmp.Compare(racksWithout(j), racksWithout(i)),
+		cmp.Compare(p.spread(c).Excess(without(i)).Machines, p.spread(c).Excess(without(j)).Machines),
 		cmp.Compare(btoi(p.outside(c, good[j])), btoi(p.outside(c, good[i]))),
 		cmp.Compare(p.fill(good[j]), p.fill(good[i])),
 		cmp.Compare(isPrimary(i), isPrimary(j)),
@@ -244,8 +252,8 @@ func (p *Planner) ReusesStray(c *Chunk, id dfs.ServerID) bool {
 	}
 	good := c.servers(Good)
 	return slices.ContainsFunc(good, func(full dfs.ServerID) bool {
-		after := append(slices.DeleteFunc(slices.Clone(good), func(g dfs.ServerID) bool { return g == full }), id)
-		return p.fill(full) > n.Fill+2*Tolerance && p.racks(after) >= min(2, p.racks(good))
+		stay := slices.DeleteFunc(slices.Clone(good), func(g dfs.ServerID) bool { return g == full })
+		return p.fill(full) > n.Fill+2*Tolerance && p.mayMove(c, stay, id) && p.added(c, stay, id).Machines == 0
 	})
 }
 

@@ -36,20 +36,29 @@ func (rs *Replicas) Place(class string, replication uint32, near uint64, chunkSi
 		c.Live, c.Known, need)
 }
 
-// Created tells repair of a new chunk if that has too few replicas or too many, or has one outside
-// its class. policies says whether the cluster may have storage policies.
+// Created tells repair of a new chunk, which may have too few replicas or too many, or have them in
+// the wrong places. policies says whether the cluster may have storage policies.
 func (rs *Replicas) Created(c *dfsv1.ChunkConfig, policies bool) {
 	if len(c.GetReplicas()) < int(c.GetReplication()) {
 		rs.Repairer.ScanAll()
 		return
 	}
+	id := dfs.ChunkID(c.GetChunk())
+	rs.Repairer.Placed(id, membersOf(c))
 	if !policies && !rs.Fleet.HasClasses() {
 		return
 	}
-	id := dfs.ChunkID(c.GetChunk())
 	if r, err := rs.Records.Chunk(id); err == nil && (len(r.Replicas) > int(max(1, r.Replication)) || rs.Fleet.Outside(r.Class, r.Replicas)) {
 		rs.Repairer.Changed(id)
 	}
+}
+
+func membersOf(c *dfsv1.ChunkConfig) []dfs.ServerID {
+	members := make([]dfs.ServerID, len(c.GetReplicas()))
+	for i, r := range c.GetReplicas() {
+		members[i] = dfs.ServerID(r.GetServer())
+	}
+	return members
 }
 
 // MayGrow returns ErrNoSpace if a chunk has too few replicas to be written and full servers prevent
@@ -59,16 +68,12 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 	if have >= need {
 		return nil
 	}
-	members := make([]dfs.ServerID, have)
-	for i, r := range c.GetReplicas() {
-		members[i] = dfs.ServerID(r.GetServer())
-	}
 	measured := rs.Repairer.MeasuredSize(dfs.ChunkID(c.GetChunk()), dfs.Version(c.GetVersion()))
 	freeBytes := max(measured, dfs.MinChunkSize)
 	if rs.Repairer.HadNoSpace(dfs.ChunkID(c.GetChunk())) {
 		freeBytes = 2 * max(measured, c.GetChunkSize()) // a copy failed with less: a log exceeds its chunk, and may raise the reserve
 	}
-	if others := rs.Fleet.Others(members, freeBytes, need-have); others.Full > 0 && have+others.Live-others.Full < need {
+	if others := rs.Fleet.Others(membersOf(c), freeBytes, need-have); others.Full > 0 && have+others.Live-others.Full < need {
 		return dfserr.Errorf(dfserr.ErrNoSpace,
 			"write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full or have failed disks",
 			dfs.ChunkID(c.GetChunk()), have, need, others.Full, others.Live)

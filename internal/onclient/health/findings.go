@@ -36,9 +36,11 @@ const (
 	clusterFillingUp
 	classFillingUp
 	outsideClass
+	smallDefaultClass
 	underReplicated
 	notRebuilt
 	inOneRack
+	onOneMachine
 	chunksCorrupt
 
 	manualSafeMode
@@ -146,6 +148,11 @@ func Findings() []Finding {
 			"{{ $value }} chunks cannot move to their class of chunkservers.",
 			"Run 'dfs admin health' to see which class lacks chunkservers or space. The data is safe where it is.",
 		},
+		smallDefaultClass: {
+			"default-class", Warning, "DfsDefaultClassTooSmall", "15m",
+			"All data without a policy moves to the {{ $value }} chunkservers without a class.",
+			"Give them a class, or keep at least three chunkservers in the class default.",
+		},
 		underReplicated: {
 			"under-replicated", Warning, "DfsChunksUnderReplicated", "30m",
 			"{{ $value }} chunks are under-replicated.",
@@ -160,6 +167,11 @@ func Findings() []Finding {
 			"one-rack", Warning, "DfsChunksInOneRack", "1h",
 			"{{ $value }} chunks have all their replicas, or too many of their fragments, in one rack.",
 			"Check that the other racks have live chunkservers with free space.",
+		},
+		onOneMachine: {
+			"one-machine", Warning, "DfsChunksOnOneMachine", "1h",
+			"{{ $value }} chunks have too many replicas or fragments on one machine.",
+			"Check that the other machines have live chunkservers with free space. 'dfs admin fsck /' lists the files.",
 		},
 		chunksCorrupt: {
 			"corrupt", Warning, "DfsChunksCorrupt", "5m",

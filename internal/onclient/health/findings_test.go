@@ -58,6 +58,8 @@ func TestEveryFinding(t *testing.T) {
 		notRebuilt:          func(c *staged) { c.Coding.Degraded, c.RepairsScanned = 1, true },
 		policiesBlocked:     func(c *staged) { c.Policies.BlockedPolicies = 1 },
 		inOneRack:           func(c *staged) { c.OneRack = 1 },
+		onOneMachine:        func(c *staged) { c.SharedMachine = 1 },
+		smallDefaultClass:   func(c *staged) { c.Classes = []client.ClassReport{{Name: "default", Servers: 1}, {Name: "ssd"}} },
 		chunksCorrupt:       func(c *staged) { c.Corrupt = 1 },
 		manualSafeMode:      func(c *staged) { c.ManualSafeMode = true },
 		safeMode:            func(c *staged) { c.SafeMode = true },

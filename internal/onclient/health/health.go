@@ -71,6 +71,9 @@ type Verdict struct {
 	Uncounted bool
 	// Note is information that is not a problem.
 	Note string
+	// Survives puts Margin into words. Both are empty if it is unknown, or chunks are unreadable.
+	Margin   *client.Margin
+	Survives string
 }
 
 // add records a problem, after the others of the same status. extent must be positive. The one-line
@@ -149,6 +152,7 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	v.metadata(r)
 	v.replicas(r)
 	v.stripes(r)
+	v.domains(r)
 	if p, ok := Backups(r, now); ok {
 		v.insert(p)
 	}
@@ -221,7 +225,8 @@ func (v *Verdict) replicas(r *client.ClusterReport) {
 			what += ", or too many fragments"
 		}
 		v.add(inOneRack, r.OneRack, what, "",
-			Step{"The cluster moves replicas to other racks automatically. If the number does not fall, check that those racks have a live chunkserver with free space.", "dfs admin servers"})
+			Step{"The cluster moves replicas to other racks automatically. If the number does not fall, check that those racks have a live chunkserver with free space.", "dfs admin servers"},
+			listMisplaced())
 	}
 	if r.Corrupt > 0 {
 		v.add(chunksCorrupt, r.Corrupt, wording.Count(r.Corrupt, "chunk")+" with corrupt replicas", "",
@@ -285,6 +290,10 @@ func (v Verdict) String() string {
 	if v.Uncounted && v.Short+v.Missing == 0 {
 		counts = "short=U missing=U" // unknown, in the format of monitoring plugins
 	}
-	fmt.Fprintf(&b, "%s | chunkservers=%d %s full=%d%%;%d;%d", v.Summary(), v.Live, counts, v.Full, FullWarning, FullCritical)
+	b.WriteString(v.Summary())
+	if v.Survives != "" {
+		b.WriteString("; " + v.Survives)
+	}
+	fmt.Fprintf(&b, " | chunkservers=%d %s full=%d%%;%d;%d", v.Live, counts, v.Full, FullWarning, FullCritical)
 	return b.String()
 }

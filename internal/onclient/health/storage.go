@@ -55,7 +55,7 @@ func addToClass(class string) Step {
 	return step
 }
 
-// classes warns of each class that is filling up, or that cannot take its own data.
+// classes warns of each class that is filling up, is too small, or cannot take its own data.
 func (v *Verdict) classes(r *client.ClusterReport) {
 	for _, c := range r.Classes {
 		full := Full(c.Used, c.Free)
@@ -63,10 +63,14 @@ func (v *Verdict) classes(r *client.ClusterReport) {
 			v.add(classFillingUp, 1, fmt.Sprintf("the class %s is %d %% full", c.Name, full), "", addToClass(c.Name),
 				Step{"Or let the policies that use it move idle files to another class. Once it is full, its new data goes to other classes.", "dfs policy ls"})
 		}
+		if c.Name == client.DefaultClass && 0 < c.Servers && c.Servers < dfs.DefaultReplication && HasClasses(r) {
+			v.add(smallDefaultClass, int64(c.Servers), "all data without a policy moves to the "+wording.Count(c.Servers, "chunkserver")+" without a class", "",
+				Step{"Set 'class' in the chunkserver.toml of each, and restart it. Or keep at least three chunkservers in the class default.", "dfs admin servers"})
+		}
 		if c.StuckChunks == 0 {
 			continue
 		}
-		why := "has too few chunkservers or racks with free space"
+		why := "has too few chunkservers, machines or racks with free space"
 		if c.LiveServers == 0 {
 			why = "has no live chunkserver"
 		}

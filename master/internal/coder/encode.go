@@ -35,8 +35,8 @@ func (c *Coder) Encode(ctx context.Context, id dfs.ChunkID, length int64, goal G
 	if err := c.checkReplicas(ctx, id, &r); err != nil {
 		return err
 	}
-	perRack, _ := survey.perRack(r.Copies())
-	servers, full := c.placeStripe(id, goal, perRack, fragmentBytes(length, goal.Code))
+	spread := survey.layout(r.Copies()).Spread
+	servers, full := c.placeStripe(id, goal, spread, fragmentBytes(length, goal.Code))
 	if len(servers) < goal.Code.Fragments() {
 		return ServersAway
 	}
@@ -53,7 +53,7 @@ func (c *Coder) Encode(ctx context.Context, id dfs.ChunkID, length int64, goal G
 		return err
 	}
 	defer leave()
-	err = c.encode(ctx, id, &r, chunks.Layout{Servers: servers, Data: goal.Code.Data, PerRack: perRack, Class: goal.Class})
+	err = c.encode(ctx, id, &r, chunks.Layout{Servers: servers, Data: goal.Code.Data, PerRack: spread.PerRack, Class: goal.Class})
 	switch {
 	case errors.Is(err, dfserr.ErrNoSpace):
 		return NoSpace
@@ -81,8 +81,8 @@ func (c *Coder) checkReplicas(ctx context.Context, id dfs.ChunkID, r *chunks.Rec
 // placeStripe chooses a server for each fragment, or for as many as it can. People turn coding on
 // because their disks are full, so it takes full servers if it must, and then says so. Those decide
 // for themselves whether their reserve has room.
-func (c *Coder) placeStripe(id dfs.ChunkID, goal Goal, perRack int, size int64) (servers []dfs.ServerID, full bool) {
-	req := placement.Request{Chunk: id, Replicas: goal.Code.Fragments(), PerRack: perRack, NeedBytes: size, OnlyClass: true}
+func (c *Coder) placeStripe(id dfs.ChunkID, goal Goal, spread placement.Spread, size int64) (servers []dfs.ServerID, full bool) {
+	req := placement.Request{Chunk: id, Replicas: goal.Code.Fragments(), PerMachine: spread.PerMachine, PerRack: spread.PerRack, NeedBytes: size, OnlyClass: true}
 	servers = c.repairs.Choose(goal.Class, req)
 	if len(servers) == req.Replicas {
 		return servers, false

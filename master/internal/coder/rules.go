@@ -8,6 +8,7 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/internal/fleet"
+	"dfs/master/placement"
 )
 
 // This file decides whether a chunk may be coded.
@@ -17,7 +18,7 @@ type Goal struct {
 	Code  dfs.Code
 	Class string
 	// LessRedundancy allows a stripe that survives the loss of fewer servers or racks than the
-	// chunk's replicas.
+	// chunk's replicas. It must still survive one machine and one rack if they do.
 	LessRedundancy bool
 }
 
@@ -36,6 +37,8 @@ const (
 	ServersAway                         // too few of them are available at the moment
 	NoSpace                             // a server has no space for its fragment
 	OldRelease                          // a chunkserver does not support erasure coding
+	LostWithRack                        // the loss of one rack would destroy the stripe, but not the replicas
+	LostWithMachine                     // the same for a machine
 )
 
 var obstacleTexts = [...]string{
@@ -50,6 +53,13 @@ var obstacleTexts = [...]string{
 	ServersAway:     "some chunkservers are not available",
 	NoSpace:         "a chunkserver has no space for a fragment",
 	OldRelease:      "a chunkserver runs a release without erasure coding",
+	LostWithRack:    "the fragments would not survive the loss of one rack",
+	LostWithMachine: "the fragments would not survive the loss of one machine",
+}
+
+// OfDomains reports whether the obstacle lies in the machines or the racks.
+func (o Obstacle) OfDomains() bool {
+	return o == SpansFewerRacks || o == LostWithRack || o == LostWithMachine
 }
 
 func (o Obstacle) Error() string { return obstacleTexts[o] }
@@ -73,7 +83,7 @@ func (g Goal) Weakens(r *chunks.Record) bool {
 	return g.Code.Parity < r.Copies()-1 && !g.LessRedundancy
 }
 
-// Survey is what the chunkservers allow for a goal at one moment.
+// Survey is what the chunkservers allow for a goal at one moment. It belongs to one goroutine.
 type Survey struct {
 	goal     Goal
 	minBytes int64          // 0: the default
@@ -81,17 +91,29 @@ type Survey struct {
 	racks    map[string]int // the servers of the class in each rack, unless they are dead or draining
 	// otherRack means that another class has a server in a further rack, which replicas may use.
 	otherRack bool
+
+	sites    placement.Topology // the same servers as in racks
+	machines map[string]bool    // those that replicas may use, of any class
+	layouts  map[int]layout     // the results of layout
+}
+
+// layout is how a chunk's stripe would be spread, and what speaks against that.
+type layout struct {
+	placement.Spread
+	margin placement.Margin
+	fatal  Obstacle // LostWithRack, LostWithMachine or 0
 }
 
 // Survey examines the chunkservers. Its cost grows with their number, so a caller that checks many
 // chunks should reuse the result.
 func (c *Coder) Survey(goal Goal) Survey {
 	states := c.Fleet.States()
-	s := Survey{goal: goal, minBytes: c.MinCodedBytes, racks: map[string]int{}}
+	s := Survey{goal: goal, minBytes: c.MinCodedBytes, racks: map[string]int{}, sites: placement.Topology{}, machines: map[string]bool{}}
 	servers, live := 0, 0
 	for _, server := range states {
 		if Usable(&server) && server.Class == goal.Class {
 			s.racks[server.Rack]++
+			s.sites[placement.Site{Machine: server.Machine, Rack: server.Rack}]++
 			servers++
 			if fleet.AliveNow(server, time.Now()) {
 				live++
@@ -100,6 +122,9 @@ func (c *Coder) Survey(goal Goal) Survey {
 	}
 	for _, server := range states {
 		s.otherRack = s.otherRack || Usable(&server) && s.racks[server.Rack] == 0
+		if Usable(&server) {
+			s.machines[server.Machine] = true
+		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,6 +153,8 @@ func (s *Survey) Check(r *chunks.Record, length int64) Obstacle {
 		return Sparse
 	case len(r.Pins) > 0 && dfs.Index(r.Counted.Version) >= r.Pins[0]:
 		return Layered
+	case s.layout(r.Copies()).fatal != 0: // before those that consent or waiting would remove
+		return s.layout(r.Copies()).fatal
 	case s.goal.Weakens(r):
 		return SurvivesFewer
 	case s.obstacle != 0:
@@ -135,6 +162,39 @@ func (s *Survey) Check(r *chunks.Record, length int64) Obstacle {
 	}
 	_, o := s.perRack(r.Copies())
 	return o
+}
+
+// layout returns the best layout for a chunk with a number of replicas. It is empty if the class
+// has too few servers.
+func (s *Survey) layout(replicas int) layout {
+	l, known := s.layouts[replicas]
+	if known || s.obstacle == FewServers {
+		return l
+	}
+	lenient := *s
+	lenient.goal.LessRedundancy = true
+	l.PerRack, _ = lenient.perRack(replicas)
+	l.PerMachine = s.sites.PerMachine(s.goal.Code.Fragments(), l.PerRack)
+	switch l.margin = l.Guarantees(s.goal.Code); {
+	case l.margin.Racks == 0 && l.PerRack > 0:
+		l.fatal = LostWithRack
+	case l.margin.Machines == 0 && len(s.machines) > 1:
+		l.fatal = LostWithMachine
+	}
+	if s.layouts == nil {
+		s.layouts = map[int]layout{}
+	}
+	s.layouts[replicas] = l
+	return l
+}
+
+// Margin returns what the stripe of a chunk with a number of replicas would survive, or nil if the
+// class has too few servers.
+func (s *Survey) Margin(replicas int) *placement.Margin {
+	if s.obstacle == FewServers {
+		return nil
+	}
+	return new(s.layout(replicas).margin)
 }
 
 // perRack returns the most fragments that one rack may get, or 0 if there is only one rack.
@@ -152,7 +212,7 @@ func (s *Survey) perRack(replicas int) (int, Obstacle) {
 		return 0, 0
 	}
 	limit := s.goal.Code.Parity / survived
-	for s.capacity(limit) < s.goal.Code.Fragments() {
+	for placement.Room(s.racks, limit) < s.goal.Code.Fragments() {
 		if !s.goal.LessRedundancy {
 			return 0, SpansFewerRacks
 		}
@@ -161,12 +221,4 @@ func (s *Survey) perRack(replicas int) (int, Obstacle) {
 		}
 	}
 	return limit, 0
-}
-
-// capacity returns how many fragments of a stripe the racks can take if each gets at most limit.
-func (s *Survey) capacity(limit int) (n int) {
-	for _, servers := range s.racks {
-		n += min(servers, limit)
-	}
-	return n
 }

@@ -27,7 +27,7 @@ func TestSurvey(t *testing.T) {
 		"an old release has stopped": {steps{oldRelease, func(w *world) { w.stop(spareServer) }}, OldRelease},
 		"an old release is dead":     {steps{oldRelease, spareDies}, 0},
 		"an unknown release":         {steps{func(w *world) { w.newLeader(1, 2, 3, 4, 5, 6, 7, 8) }}, ServersAway},
-		"a rack of another class":    {steps{otherRack}, SpansFewerRacks},
+		"a rack of another class":    {steps{otherRack}, LostWithRack},
 		"that rack is dead":          {steps{otherRack, spareDies}, 0},
 	} {
 		run(t, name, func(w *world) {

@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/master/cluster"
 	"dfs/master/placement"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // This file has the fleet's placement of chunks.
@@ -67,7 +68,7 @@ func (g *Growth) At(t time.Time, more int64) int64 {
 // alive and will still have space once their recently placed chunks are written. If there are too
 // few, it accepts servers with space for a half, a quarter and so on of the chunk, because chunks
 // are seldom full. Finally it accepts servers whose heartbeat is slightly late. It takes servers of
-// other classes only if the given one lacks servers, space or a second rack.
+// other classes only if the given one lacks servers, space, machines or a second rack.
 func (f *Fleet) Place(chunk dfs.ChunkID, class string, n int, near dfs.ServerID, chunkSize int64) Choice {
 	req := placement.Request{Chunk: chunk, Class: class, Replicas: n, Near: near, NeedBytes: chunkSize}
 	c, ok := f.tryPlace(req, false)
@@ -151,19 +152,26 @@ func (p *placing) choose(req placement.Request, need int) placement.Choice {
 	return got
 }
 
-// HasClass reports whether any server is of a class.
-func (f *Fleet) HasClass(class string) bool {
+// Ring returns the present ring.
+func (f *Fleet) Ring() *placement.Ring {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.placing.placer.Ring().HasClass(class)
+	return f.placing.placer.Ring()
 }
 
-// HasClasses reports whether the servers are of several classes.
-func (f *Fleet) HasClasses() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.placing.placer.Ring().Classes() > 1
+// MarginProto converts a margin, which may be nil, for a reply.
+func (f *Fleet) MarginProto(m *placement.Margin) *dfsv1.Margin {
+	if m == nil {
+		return nil
+	}
+	return &dfsv1.Margin{Servers: uint32(m.Servers), Machines: uint32(m.Machines), Racks: uint32(m.Racks), OneRack: f.Ring().Racks() < 2}
 }
+
+// HasClass reports whether any server is of a class.
+func (f *Fleet) HasClass(class string) bool { return f.Ring().HasClass(class) }
+
+// HasClasses reports whether the servers are of several classes.
+func (f *Fleet) HasClasses() bool { return f.Ring().Classes() > 1 }
 
 // Outside reports whether data of a class is out of place on one of the servers.
 func (f *Fleet) Outside(class string, servers []dfs.ServerID) bool {
@@ -258,6 +266,7 @@ func (f *Fleet) nodeLocked(id dfs.ServerID) placement.Node {
 	return placement.Node{
 		ID: id, Weight: s.weight, Rack: s.Rack, Class: s.Class, Load: s.Chunks + f.placing.recent[id], Full: !s.alive || !s.Ready(), Draining: s.Draining,
 		Slow: s.Slow(), FreeBytes: max(1, s.MaxDiskFree()), Fill: s.Fill(), Unreachable: f.Partitions.of(id),
+		Machine: s.Machine, SpaceBytes: s.Used + s.Free,
 	}
 }
 

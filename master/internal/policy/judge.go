@@ -122,8 +122,8 @@ func (j *judge) form(c *subject, busy reason) (reason, action) {
 	switch {
 	case j.tooWeak(r): // a higher replication takes effect at once, although setting it has made the file active
 		return j.decodeIfPossible(c)
-	case have == goal.Code && r.Coded != nil && j.obstacle(c) == coder.SpansFewerRacks: // the racks have changed
-		return spansFewerRacks, leave
+	case have == goal.Code && r.Coded != nil && j.obstacle(c).OfDomains(): // the machines or racks have changed
+		return obstacleReasons[j.obstacle(c)], leave
 	case have == goal.Code:
 		return done, leave
 	case busy != done:

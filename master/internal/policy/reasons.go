@@ -31,6 +31,8 @@ const (
 
 	survivesFewer
 	spansFewerRacks
+	lostWithRack
+	lostWithMachine
 	codeTooWide
 	noSpace
 	oldRelease
@@ -92,13 +94,21 @@ var wordings = [reasonCount]struct{ name, text, advice string }{
 		"code-racks", coder.SpansFewerRacks.Error(),
 		"Choose a narrower code, add racks to the class, or accept that with --less-redundancy.",
 	},
+	lostWithRack: {
+		"code-racks", coder.LostWithRack.Error(),
+		"No rack may get more fragments than the code has parity fragments. Choose another code, or add chunkservers in other racks to the class.",
+	},
+	lostWithMachine: {
+		"code-machines", coder.LostWithMachine.Error(),
+		"No machine may get more fragments than the code has parity fragments. Choose another code, or add chunkservers on other machines to the class.",
+	},
 	codeTooWide:     {"code-too-wide", coder.FewServers.Error(), "Choose a narrower code, or add chunkservers to the class."},
 	noSpace:         {"no-space", coder.NoSpace.Error(), "Remove files, or add a disk to the class."},
 	oldRelease:      {"old-release", coder.OldRelease.Error(), "Upgrade all chunkservers."},
 	tooFullToDecode: {"decode-space", "the class is 85 % full, and the chunk would first have to be replicated again", "Remove files, or add a disk to the class."},
 	classEmpty:      {"class-empty", "the class has no chunkserver", "Start a chunkserver with that class, or change the policy."},
 	classSmall:      {"class-small", "the class has too few chunkservers for all replicas or fragments", "Add chunkservers to the class."},
-	classInOneRack:  {"class-racks", "moving the data would spread it over too few racks", "Add a chunkserver in another rack to the class."},
+	classInOneRack:  {"class-racks", "moving the data would spread it over too few racks or machines", "Add a chunkserver in another rack, or on another machine, to the class."},
 	classFull:       {"class-full", "the class is full", "Remove files, or add a disk to the class."},
 }
 
@@ -106,6 +116,7 @@ var obstacleReasons = map[coder.Obstacle]reason{
 	coder.Small: small, coder.NoSaving: noSaving, coder.Sparse: sparse, coder.Layered: layered, coder.Unsettled: repairing,
 	coder.SurvivesFewer: survivesFewer, coder.SpansFewerRacks: spansFewerRacks, coder.FewServers: codeTooWide,
 	coder.ServersAway: serversAway, coder.NoSpace: noSpace, coder.OldRelease: oldRelease,
+	coder.LostWithRack: lostWithRack, coder.LostWithMachine: lostWithMachine,
 }
 
 var standingReasons = map[repair.Standing]reason{

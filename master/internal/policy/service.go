@@ -195,8 +195,8 @@ func (s *Service) refuse(p fsm.Policy) string {
 	case o == coder.SurvivesFewer:
 		return fmt.Sprintf("the code %s survives the loss of %s, but %d replicas survive that of %d. %s",
 			code, wording.Count(code.Parity, "chunkserver"), typical.Replication, typical.Replication-1, wordings[survivesFewer].advice)
-	case o == coder.SpansFewerRacks:
-		return fmt.Sprintf("with the code %s, %v. %s", code, o, wordings[spansFewerRacks].advice)
+	case o.OfDomains():
+		return fmt.Sprintf("with the code %s, %v. %s", code, o, wordings[obstacleReasons[o]].advice)
 	case o == coder.NoSaving:
 		return fmt.Sprintf("the code %s saves less than a fifth of the space of %s, so nothing would be coded. Choose a code with more data fragments, or a higher replication",
 			code, wording.Count(int(typical.Replication), "replica"))

@@ -50,7 +50,12 @@ func (s *Service) PolicyStatus(ctx context.Context, r *dfsv1.PolicyStatusRequest
 	reply := &dfsv1.PolicyStatusReply{Next: next}
 	for _, t := range trees {
 		c, complete := s.walker.latest(t.top, t.policy)
-		reply.Trees = append(reply.Trees, statusOf(t.path, t.info, c, complete))
+		st := statusOf(t.path, t.info, c, complete)
+		if t.policy.Code() != (dfs.Code{}) {
+			survey := s.replicas.Coder.Survey(goalOf(t.policy))
+			st.Margin = s.replicas.Fleet.MarginProto(survey.Margin(int(cmp.Or(t.policy.GetReplication(), dfs.DefaultReplication))))
+		}
+		reply.Trees = append(reply.Trees, st)
 	}
 	return reply, nil
 }

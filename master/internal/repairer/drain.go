@@ -103,7 +103,8 @@ func (mv *Mover) spaces() []repair.Space {
 			s.Free = 0 // it gets nothing any more
 		}
 		list = append(list, repair.Space{
-			Server: s.ID, Rack: s.Rack, Class: s.Class, Used: s.Used, Free: s.Free, Open: fleet.AliveNow(s, now) && s.Ready() && !s.Draining,
+			Server: s.ID, Machine: s.Machine, Rack: s.Rack, Class: s.Class, Used: s.Used, Free: s.Free,
+			Open: fleet.AliveNow(s, now) && s.Ready() && !s.Draining,
 		})
 	}
 	return list
@@ -167,6 +168,9 @@ func (mv *Mover) refuseDrain(plan *repair.Sketch, id dfs.ServerID) string {
 			others, need)
 	case plan.Lack == repair.LackRacks:
 		return "replicas that span two racks would end up in one. Start another chunkserver in a second rack first"
+	case plan.Lack == repair.LackMachines:
+		return fmt.Sprintf("%s would no longer survive the loss of one machine. Start another chunkserver on this one's machine, or on a new one, first",
+			mv.fileOf(plan.Chunk))
 	case plan.Lack == repair.LackSpace:
 		return "the other chunkservers do not have enough free space for its replicas. Add a chunkserver or a disk, or remove files"
 	}

@@ -31,7 +31,7 @@ const (
 	// up.
 	moveTimeout = 15 * time.Minute
 	// usageReportDelay is the time after the last move until heartbeats show the new disk usage.
-	usageReportDelay = 10 * time.Second
+	usageReportDelay = repair.UsageDelay
 )
 
 // balance is the state of a rebalancing run. Its fields are guarded by Repairer.mu.

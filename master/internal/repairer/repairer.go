@@ -77,6 +77,10 @@ type Repairer struct {
 	missingJob  job           // runs dropMissing
 	corruptJob  job           // runs repairCorruptChunks
 
+	// settled has the chunks without a problem that were scanned or created since the last full
+	// scan began.
+	settled leastMargin
+
 	mu            sync.Mutex
 	planner       *repair.Planner                // guarded by mu
 	placer        *placement.Placer              // guarded by mu; used by the planner
@@ -90,6 +94,8 @@ type Repairer struct {
 	inFlight      map[dfs.ChunkID]copyOrder      // guarded by mu; copies in progress
 	converting    map[dfs.ChunkID][]dfs.ServerID // guarded by mu; for each conversion in progress, the servers whose logs it spares
 	rackLimits    map[stripeShape]int            // guarded by mu; results of Ring.PerRack for the placer's ring
+	machineLimits map[machineShape]int           // guarded by mu; likewise of Ring.PerMachine
+	margin        *placement.Margin              // guarded by mu; from the last finished scan
 	steps         map[step]bool                  // guarded by mu; other commands in progress; true if planned again meanwhile
 	changes       uint64                         // guarded by mu; incremented by every event that may change the totals
 	scanned       uint64                         // guarded by mu; changes at the start of the last finished scan
@@ -137,6 +143,7 @@ func New(e *replicaenv.Env) *Repairer {
 		inFlight:      map[dfs.ChunkID]copyOrder{},
 		converting:    map[dfs.ChunkID][]dfs.ServerID{},
 		rackLimits:    map[stripeShape]int{},
+		machineLimits: map[machineShape]int{},
 		steps:         map[step]bool{},
 		changes:       1,
 	}
@@ -166,8 +173,7 @@ func (r *Repairer) updatePlacerLocked() {
 	before, ring := r.placer.Changes(), r.placer.Ring()
 	r.Fleet.UpdateRepairPlacer(r.placer, r.freed)
 	if now := r.placer.Ring(); now != ring {
-		r.coverage.fullWanted = r.coverage.fullWanted || now.Reclassifies(ring) || len(r.rackLimits) > 0 && now.Racks() > ring.Racks()
-		clear(r.rackLimits)
+		r.coverage.fullWanted = r.renewSpreadsLocked(now) || r.coverage.fullWanted || now.Reclassifies(ring) || now.Regroups(ring)
 	}
 	if r.placer.Changes() != before {
 		r.changes++
@@ -321,7 +327,7 @@ func (r *Repairer) GrowsWithout(rec *chunks.Record, full dfs.ServerID) bool {
 		n, ok := r.placer.Node(s)
 		withSpace += btoi(ok && s != full && n.Fits(dfs.MinChunkSize))
 	}
-	return withSpace >= dfs.MinReplicas(int(max(1, rec.Replication)), r.Settings().MinReplicas) || r.placer.HasTarget(rec.Replicas, false, size)
+	return withSpace >= dfs.MinReplicas(int(max(1, rec.Replication)), r.Settings().MinReplicas) || r.placer.HasTarget(rec.Replicas, size)
 }
 
 // chunkLocked describes a chunk to the planner.
@@ -332,8 +338,10 @@ func (r *Repairer) chunkLocked(id dfs.ChunkID, rec *chunks.Record, size int64, s
 	}
 	_, converting := r.converting[id]
 	c.Unsteady = converting || !rec.Born || rec.Encoding != 0
+	spread := r.spreadLocked(rec)
+	c.PerMachine = spread.PerMachine
 	if f := rec.Fragments; f != nil {
-		c.Data, c.PerRack = f.Data, r.perRackLocked(rec)
+		c.Data, c.PerRack = f.Data, spread.PerRack
 	}
 	for _, s := range rec.Replicas {
 		r.forgetStrayLocked(id, s)
@@ -438,6 +446,7 @@ type Status struct {
 	repair.Totals
 	Waiting int64 // chunks without a good replica because servers are away
 	Stripes Stripes
+	Margin  *placement.Margin  // the least of all chunks, or nil if there is none; shared
 	Outside map[string]Outside // by the class to which the chunks belong; shared
 	Running int                // copies in progress
 	Exact   bool               // the totals come from a scan that began after the last change
@@ -453,6 +462,6 @@ func (r *Repairer) Status() Status {
 	}
 	return Status{
 		Totals: r.totals, Waiting: r.findings[repair.Waiting], Stripes: r.stripes, Outside: r.outside,
-		Running: r.planner.Running(), Exact: r.scanned == r.changes, Counted: true,
+		Running: r.planner.Running(), Exact: r.scanned == r.changes, Counted: true, Margin: r.settled.with(r.margin),
 	}
 }

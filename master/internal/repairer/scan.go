@@ -13,6 +13,7 @@ import (
 	"dfs/master/fsm"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/records"
+	"dfs/master/placement"
 	"dfs/master/repair"
 )
 
@@ -251,12 +252,12 @@ type scanResult struct {
 	left     chunksLeft
 	outside  map[string]Outside
 	stripes  Stripes
+	margin   *placement.Margin // the least of the chunks with a problem
 
 	toActivate, gone, corrupt int // chunks that need each of the jobs
 
-	severalRacks bool
-	inherited    bool // the leader has not yet ruled out inherited unsynced data
-	unknown      bool // some chunk may have such data
+	inherited bool // the leader has not yet ruled out inherited unsynced data
+	unknown   bool // some chunk may have such data
 }
 
 // scan passes the chunks of a scope to the planner, updates the totals and starts the jobs that are
@@ -270,9 +271,11 @@ func (r *Repairer) scan(ctx context.Context, in records.Scope, troubled []dfs.Se
 	found.outside = map[string]Outside{}
 	r.mu.Lock()
 	r.updatePlacerLocked()
-	found.severalRacks = r.placer.Ring().Racks() > 1
 	began := r.changes
-	r.coverage.begin(in.All, found.severalRacks)
+	r.coverage.begin(in.All, r.placer.Ring().Racks() > 1)
+	if in.All {
+		r.settled.reset()
+	}
 	if !in.All { // a partial scan must not miss what changed after its scope was chosen
 		in.IDs = slices.Sorted(maps.Keys(r.coverage.watched))
 		in.Servers = slices.Compact(slices.Sorted(slices.Values(slices.Concat(in.Servers, r.troubledLocked(r.Fleet.States())))))
@@ -312,6 +315,7 @@ func (r *Repairer) scan(ctx context.Context, in records.Scope, troubled []dfs.Se
 	same := maps.Equal(r.findings, found.findings)
 	r.totals, r.findings, r.left, r.toCopy = found.totals, found.findings, found.left, found.bytes
 	r.outside, r.stripes = found.outside, found.stripes
+	r.margin = r.settled.with(found.margin)
 	r.planner.TakeDropped()
 	if r.strayN < maxStrays/2 {
 		for id := range r.strayOverflow {
@@ -366,18 +370,16 @@ func (r *Repairer) examineLocked(found *scanResult, v *fsm.View, id dfs.ChunkID,
 	activate := r.needsActivationLocked(id, rec, states)
 	found.toActivate += btoi(activate)
 	healthy, outside := r.healthyLocked(id, rec, states), r.outsideLocked(rec)
-	if healthy && !outside && (!found.severalRacks || r.spansRacksLocked(rec, states)) {
+	if placed := r.judgeLocked(rec); healthy && !outside && !placed.Misplaced() {
+		r.settled.add(placed.Margin)
 		found.totals.Chunks++
 		r.planner.Forget(id)
 		capped := len(rec.Replicas) < int(rec.SnapshotReplication()) // any new server raises the cap
 		return activate || rec.NeedsActivation || !rec.Born || capped
 	}
-	size := int64(1) << rec.ChunkSizeLog2
-	if !healthy || outside || rec.Fragments != nil {
-		size = bytesOf(v, rec)
-		found.gone += btoi(r.hasMissingLocked(id, rec))
-	}
-	c := r.chunkLocked(id, rec, size, states)
+	found.gone += btoi(r.hasMissingLocked(id, rec))
+	c := r.chunkLocked(id, rec, bytesOf(v, rec), states)
+	found.margin = lower(found.margin, r.marginLocked(&c))
 	a := r.planner.Observe(c)
 	found.bytes.count(&c, a, states)
 	found.totals.Add(a)
@@ -395,7 +397,7 @@ func (r *Repairer) examineLocked(found *scanResult, v *fsm.View, id dfs.ChunkID,
 	return true
 }
 
-// healthyLocked is a cheap check that a chunk needs no repair, apart from its racks and its class.
+// healthyLocked is a cheap check that a chunk needs no repair, apart from its domains and its class.
 func (r *Repairer) healthyLocked(id dfs.ChunkID, rec *chunks.Record, states fleet.States) bool {
 	if len(rec.Replicas) != Wanted(rec, states) || len(r.strays[id]) > 0 {
 		return false
@@ -409,14 +411,4 @@ func (r *Repairer) healthyLocked(id dfs.ChunkID, rec *chunks.Record, states flee
 		}
 	}
 	return true
-}
-
-// spansRacksLocked reports whether a chunk's replicas are in several racks. It is true for a single
-// replica, and for a stripe that keeps its limit for racks.
-func (r *Repairer) spansRacksLocked(rec *chunks.Record, states fleet.States) bool {
-	if rec.Fragments != nil {
-		return withinRacks(rec, r.perRackLocked(rec), states)
-	}
-	first := states[rec.Replicas[0]].Rack
-	return len(rec.Replicas) == 1 || slices.ContainsFunc(rec.Replicas[1:], func(s dfs.ServerID) bool { return states[s].Rack != first })
 }

@@ -34,6 +34,7 @@ func TestFullAndPartialScansCountTheSame(t *testing.T) {
 		"large: whole whole whole other+rackB":        "oneRack",
 		"large: away dead":                            "under waiting",
 		"large: dead":                                 "missing under",
+		"large stripe: whole whole rackB":             "oneRack",
 		"large stripe: whole whole dead":              "degraded under",
 		"large stripe: whole dead dead":               "degraded missing under unreadable",
 		"large stripe: whole whole rackB other+rackC": "oneRack",
@@ -116,7 +117,7 @@ func TestChangesThatNeedAFullScan(t *testing.T) {
 	for _, c := range []struct{ setup, servers, want string }{
 		{"large: whole whole whole", "whole whole whole rackB", "oneRack"},
 		{"large: whole whole whole", "ssd", "outside"},
-		{"large stripe: whole whole rackB", "whole whole whole rackC", "oneRack"},
+		{"large stripe: whole rackB rackC", "rackB", "oneRack"},
 	} {
 		with(t, c.setup, func(f *fixture) {
 			f.coder.err = dfserr.ErrNoSpace

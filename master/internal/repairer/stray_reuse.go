@@ -16,17 +16,17 @@ import (
 // stray whose chunk is also on a much fuller server is completed and rejoins the configuration, and
 // the surplus replica is then dropped from the fullest server.
 
-// KeepsStray reports whether a server's stray must stay, because its chunk lacks replicas or it is
-// to be reused. The former replicas of a coded chunk, and the former copies of its fragments, stay
-// while it lacks a fragment.
+// KeepsStray reports whether a server's stray must stay, because its chunk lacks replicas, or
+// needs it to survive a machine or a rack, or is to reuse it. The former replicas of a coded chunk,
+// and the former copies of its fragments, stay while it lacks a fragment.
 func (r *Repairer) KeepsStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.Record) bool {
 	switch {
 	case rec.Coded != nil:
-		return !r.stripeIsWhole(rec)
+		return !r.stripeIsWhole(rec) || r.guardsStripe(server, rec)
 	case rec.Fragments != nil:
-		return !r.Defects.confirmed(id, rec)
+		return !r.Defects.confirmed(id, rec) || r.guardsDomain(id, server, rec)
 	}
-	return r.Defects.wholeReplicas(id, rec) < Wanted(rec, r.Fleet.States()) || r.reusesStray(id, server, rec)
+	return r.Defects.wholeReplicas(id, rec) < Wanted(rec, r.Fleet.States()) || r.guardsDomain(id, server, rec) || r.reusesStray(id, server, rec)
 }
 
 // reusesStray reports whether a server's stray should be completed although the chunk has enough

@@ -172,7 +172,10 @@ func (r *Repairer) confirmSuspects(ctx context.Context, id dfs.ChunkID, rec *chu
 
 // rebuild executes a Copy command for a stripe.
 func (r *Repairer) rebuild(ctx context.Context, c repair.Command) {
-	err := r.coder.Rebuild(ctx, c.Chunk, c.Version, r.fragmentFor(ctx, c), c.Target)
+	fragment, err := r.fragmentFor(ctx, c)
+	if err == nil {
+		err = r.coder.Rebuild(ctx, c.Chunk, c.Version, fragment, c.Target)
+	}
 	// A new version is no fault of the servers, so the next attempt need not wait.
 	outdated := errors.Is(err, dfserr.ErrStaleVersion) || records.IsGone(err)
 	if err != nil && !outdated && ctx.Err() == nil {
@@ -193,21 +196,25 @@ func (r *Repairer) rebuild(ctx context.Context, c repair.Command) {
 }
 
 // fragmentFor returns the fragment that the target of a command should get. A target that has a
-// stray keeps that fragment if the stripe lacks it, which needs no other and destroys none.
-func (r *Repairer) fragmentFor(ctx context.Context, c repair.Command) int {
-	if !r.isStray(c.Chunk, c.Target) {
-		return c.Fragment
+// stray keeps that fragment if the stripe lacks it or has it in a crowded domain, which needs no
+// other and destroys none. It fails if the target does not say which fragment it has.
+func (r *Repairer) fragmentFor(ctx context.Context, c repair.Command) (int, error) {
+	rec, err := r.Records.Chunk(c.Chunk)
+	if err != nil || slices.Contains(rec.Replicas, c.Target) || !r.mayHaveStray(c.Chunk, c.Target) {
+		return c.Fragment, err
 	}
 	state, err := r.Calls.Stat(ctx, c.Target, c.Chunk)
-	rec, recErr := r.Records.Chunk(c.Chunk)
+	if records.IsGone(err) || errors.Is(err, dfserr.ErrDiskFailed) || errors.Is(err, dfserr.ErrCorrupt) || errors.Is(err, dfserr.ErrFormat) {
+		return c.Fragment, nil
+	}
 	index := int(state.GetFragment().GetIndex())
-	if err != nil || recErr != nil || state.GetFragment() == nil || index >= len(rec.Replicas) {
-		return c.Fragment
+	if err != nil || state.GetFragment() == nil || index >= len(rec.Replicas) {
+		return c.Fragment, err
 	}
-	if listed := rec.Replicas[index]; r.Fleet.Alive(listed) && r.Defects.Of(c.Chunk, listed) == 0 {
-		return c.Fragment
+	if listed := rec.Replicas[index]; r.Fleet.Alive(listed) && r.Defects.Of(c.Chunk, listed) == 0 && !r.improves(c.Chunk, &rec, index, c.Target) {
+		return c.Fragment, nil
 	}
-	return index
+	return index, nil
 }
 
 // stripeShape is what a limit for racks depends on, besides the ring.
@@ -234,17 +241,6 @@ func (r *Repairer) perRackLocked(rec *chunks.Record) int {
 		return best
 	}
 	return own
-}
-
-// withinRacks reports whether no rack has more than limit fragments of a stripe. 0 is no limit.
-func withinRacks(rec *chunks.Record, limit int, states fleet.States) bool {
-	return limit == 0 || !slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool {
-		n := 0
-		for _, other := range rec.Replicas {
-			n += btoi(states[other].Rack == states[s].Rack)
-		}
-		return n > limit
-	})
 }
 
 // ReadableWithout reports whether a chunk or a stripe has enough whole members on live servers

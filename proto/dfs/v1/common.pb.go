@@ -10,11 +10,12 @@
 package dfsv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1180,6 +1181,75 @@ func (x *ReplicaState) GetFragment() *FragmentHeader {
 	return nil
 }
 
+// Margin says how many more chunkservers, machines or racks may fail before some chunk is unreadable.
+type Margin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Servers       uint32                 `protobuf:"varint,1,opt,name=servers,proto3" json:"servers,omitempty"`
+	Machines      uint32                 `protobuf:"varint,2,opt,name=machines,proto3" json:"machines,omitempty"`
+	Racks         uint32                 `protobuf:"varint,3,opt,name=racks,proto3" json:"racks,omitempty"`
+	OneRack       bool                   `protobuf:"varint,4,opt,name=one_rack,json=oneRack,proto3" json:"one_rack,omitempty"` // The cluster has no other rack.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Margin) Reset() {
+	*x = Margin{}
+	mi := &file_dfs_v1_common_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Margin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Margin) ProtoMessage() {}
+
+func (x *Margin) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_common_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Margin.ProtoReflect.Descriptor instead.
+func (*Margin) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_common_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Margin) GetServers() uint32 {
+	if x != nil {
+		return x.Servers
+	}
+	return 0
+}
+
+func (x *Margin) GetMachines() uint32 {
+	if x != nil {
+		return x.Machines
+	}
+	return 0
+}
+
+func (x *Margin) GetRacks() uint32 {
+	if x != nil {
+		return x.Racks
+	}
+	return 0
+}
+
+func (x *Margin) GetOneRack() bool {
+	if x != nil {
+		return x.OneRack
+	}
+	return false
+}
+
 var File_dfs_v1_common_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_common_proto_rawDesc = "" +
@@ -1305,7 +1375,12 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x04pins\x18\x17 \x03(\x04R\x04pins\x12\x1d\n" +
 	"\n" +
 	"copy_bytes\x18\x1e \x01(\x03R\tcopyBytes\x122\n" +
-	"\bfragment\x18\x1f \x01(\v2\x16.dfs.v1.FragmentHeaderR\bfragmentB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
+	"\bfragment\x18\x1f \x01(\v2\x16.dfs.v1.FragmentHeaderR\bfragment\"o\n" +
+	"\x06Margin\x12\x18\n" +
+	"\aservers\x18\x01 \x01(\rR\aservers\x12\x1a\n" +
+	"\bmachines\x18\x02 \x01(\rR\bmachines\x12\x14\n" +
+	"\x05racks\x18\x03 \x01(\rR\x05racks\x12\x19\n" +
+	"\bone_rack\x18\x04 \x01(\bR\aoneRackB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
 	file_dfs_v1_common_proto_rawDescOnce sync.Once
@@ -1319,19 +1394,23 @@ func file_dfs_v1_common_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_common_proto_rawDescData
 }
 
-var file_dfs_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
-var file_dfs_v1_common_proto_goTypes = []any{
-	(*Caller)(nil),         // 0: dfs.v1.Caller
-	(*Capabilities)(nil),   // 1: dfs.v1.Capabilities
-	(*IDRange)(nil),        // 2: dfs.v1.IDRange
-	(*Ref)(nil),            // 3: dfs.v1.Ref
-	(*Attr)(nil),           // 4: dfs.v1.Attr
-	(*ServerAddr)(nil),     // 5: dfs.v1.ServerAddr
-	(*ChunkConfig)(nil),    // 6: dfs.v1.ChunkConfig
-	(*Stripe)(nil),         // 7: dfs.v1.Stripe
-	(*FragmentHeader)(nil), // 8: dfs.v1.FragmentHeader
-	(*ReplicaState)(nil),   // 9: dfs.v1.ReplicaState
-}
+var (
+	file_dfs_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+	file_dfs_v1_common_proto_goTypes  = []any{
+		(*Caller)(nil),         // 0: dfs.v1.Caller
+		(*Capabilities)(nil),   // 1: dfs.v1.Capabilities
+		(*IDRange)(nil),        // 2: dfs.v1.IDRange
+		(*Ref)(nil),            // 3: dfs.v1.Ref
+		(*Attr)(nil),           // 4: dfs.v1.Attr
+		(*ServerAddr)(nil),     // 5: dfs.v1.ServerAddr
+		(*ChunkConfig)(nil),    // 6: dfs.v1.ChunkConfig
+		(*Stripe)(nil),         // 7: dfs.v1.Stripe
+		(*FragmentHeader)(nil), // 8: dfs.v1.FragmentHeader
+		(*ReplicaState)(nil),   // 9: dfs.v1.ReplicaState
+		(*Margin)(nil),         // 10: dfs.v1.Margin
+	}
+)
+
 var file_dfs_v1_common_proto_depIdxs = []int32{
 	1, // 0: dfs.v1.Caller.capabilities:type_name -> dfs.v1.Capabilities
 	2, // 1: dfs.v1.Capabilities.users:type_name -> dfs.v1.IDRange
@@ -1359,7 +1438,7 @@ func file_dfs_v1_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_common_proto_rawDesc), len(file_dfs_v1_common_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -9,11 +9,12 @@
 package dfsv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -108,6 +109,7 @@ type JoinReply struct {
 	TimeNs      int64                  `protobuf:"varint,3,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // the master's clock, with which a new member can detect that its own is wrong
 	Rack        string                 `protobuf:"bytes,4,opt,name=rack,proto3" json:"rack,omitempty"`                    // the rack of the replaced chunkserver
 	Class       string                 `protobuf:"bytes,20,opt,name=class,proto3" json:"class,omitempty"`                 // its class
+	Classes     []string               `protobuf:"bytes,21,rep,name=classes,proto3" json:"classes,omitempty"`             // only for a chunkserver: the classes of the others, if each of them has one
 	Authority   []byte                 `protobuf:"bytes,6,opt,name=authority,proto3" json:"authority,omitempty"`          // only for a master: the key of the cluster's certificate authority, in PEM
 	Masters     []string               `protobuf:"bytes,7,rep,name=masters,proto3" json:"masters,omitempty"`              // addresses of all masters; empty if there is only one
 	Deployment  string                 `protobuf:"bytes,8,opt,name=deployment,proto3" json:"deployment,omitempty"`        // set if the cluster has been relocated
@@ -181,6 +183,13 @@ func (x *JoinReply) GetClass() string {
 		return x.Class
 	}
 	return ""
+}
+
+func (x *JoinReply) GetClasses() []string {
+	if x != nil {
+		return x.Classes
+	}
+	return nil
 }
 
 func (x *JoinReply) GetAuthority() []byte {
@@ -276,13 +285,14 @@ const file_dfs_v1_members_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"public_key\x18\x04 \x01(\fR\tpublicKey\x12\x18\n" +
-	"\areplace\x18\x05 \x01(\tR\areplace\"\xf2\x01\n" +
+	"\areplace\x18\x05 \x01(\tR\areplace\"\x8c\x02\n" +
 	"\tJoinReply\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x17\n" +
 	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\x12\x12\n" +
 	"\x04rack\x18\x04 \x01(\tR\x04rack\x12\x14\n" +
-	"\x05class\x18\x14 \x01(\tR\x05class\x12\x1c\n" +
+	"\x05class\x18\x14 \x01(\tR\x05class\x12\x18\n" +
+	"\aclasses\x18\x15 \x03(\tR\aclasses\x12\x1c\n" +
 	"\tauthority\x18\x06 \x01(\fR\tauthority\x12\x18\n" +
 	"\amasters\x18\a \x03(\tR\amasters\x12\x1e\n" +
 	"\n" +
@@ -309,12 +319,15 @@ func file_dfs_v1_members_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_members_proto_rawDescData
 }
 
-var file_dfs_v1_members_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
-var file_dfs_v1_members_proto_goTypes = []any{
-	(*JoinRequest)(nil),  // 0: dfs.v1.JoinRequest
-	(*JoinReply)(nil),    // 1: dfs.v1.JoinReply
-	(*RenewRequest)(nil), // 2: dfs.v1.RenewRequest
-}
+var (
+	file_dfs_v1_members_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+	file_dfs_v1_members_proto_goTypes  = []any{
+		(*JoinRequest)(nil),  // 0: dfs.v1.JoinRequest
+		(*JoinReply)(nil),    // 1: dfs.v1.JoinReply
+		(*RenewRequest)(nil), // 2: dfs.v1.RenewRequest
+	}
+)
+
 var file_dfs_v1_members_proto_depIdxs = []int32{
 	0, // 0: dfs.v1.Members.Join:input_type -> dfs.v1.JoinRequest
 	2, // 1: dfs.v1.Members.Renew:input_type -> dfs.v1.RenewRequest

@@ -10,11 +10,12 @@
 package dfsv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -808,6 +809,7 @@ type PolicyStatus struct {
 	SavedBytes    int64                  `protobuf:"varint,10,opt,name=saved_bytes,json=savedBytes,proto3" json:"saved_bytes,omitempty"` // how much less the fragments take than the replicas would
 	Reasons       []*PolicyReason        `protobuf:"bytes,11,rep,name=reasons,proto3" json:"reasons,omitempty"`
 	NextIdleMs    int64                  `protobuf:"varint,12,opt,name=next_idle_ms,json=nextIdleMs,proto3" json:"next_idle_ms,omitempty"` // the time until the first of the files with the reason "not-idle" is idle
+	Margin        *Margin                `protobuf:"bytes,13,opt,name=margin,proto3" json:"margin,omitempty"`                              // of a stripe on the present chunkservers; absent without a code, or with too few of them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -924,6 +926,13 @@ func (x *PolicyStatus) GetNextIdleMs() int64 {
 		return x.NextIdleMs
 	}
 	return 0
+}
+
+func (x *PolicyStatus) GetMargin() *Margin {
+	if x != nil {
+		return x.Margin
+	}
+	return nil
 }
 
 // PolicyReason counts the data that is not as its policy says for one reason. A file counts for each reason that one of
@@ -1383,7 +1392,7 @@ const file_dfs_v1_policy_proto_rawDesc = "" +
 	"\x05after\x18\x03 \x01(\x04R\x05after\"S\n" +
 	"\x11PolicyStatusReply\x12*\n" +
 	"\x05trees\x18\x01 \x03(\v2\x14.dfs.v1.PolicyStatusR\x05trees\x12\x12\n" +
-	"\x04next\x18\x02 \x01(\x04R\x04next\"\xfb\x02\n" +
+	"\x04next\x18\x02 \x01(\x04R\x04next\"\xa3\x03\n" +
 	"\fPolicyStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12&\n" +
 	"\x04info\x18\x02 \x01(\v2\x12.dfs.v1.PolicyInfoR\x04info\x12\x1a\n" +
@@ -1402,7 +1411,8 @@ const file_dfs_v1_policy_proto_rawDesc = "" +
 	"savedBytes\x12.\n" +
 	"\areasons\x18\v \x03(\v2\x14.dfs.v1.PolicyReasonR\areasons\x12 \n" +
 	"\fnext_idle_ms\x18\f \x01(\x03R\n" +
-	"nextIdleMs\"\xff\x01\n" +
+	"nextIdleMs\x12&\n" +
+	"\x06margin\x18\r \x01(\v2\x0e.dfs.v1.MarginR\x06margin\"\xff\x01\n" +
 	"\fPolicyReason\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x19.dfs.v1.PolicyReason.KindR\x04kind\x12\x12\n" +
@@ -1463,31 +1473,35 @@ func file_dfs_v1_policy_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_policy_proto_rawDescData
 }
 
-var file_dfs_v1_policy_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dfs_v1_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
-var file_dfs_v1_policy_proto_goTypes = []any{
-	(PolicyReason_Kind)(0),      // 0: dfs.v1.PolicyReason.Kind
-	(*StoragePolicy)(nil),       // 1: dfs.v1.StoragePolicy
-	(*PolicyMark)(nil),          // 2: dfs.v1.PolicyMark
-	(*PolicyCommand)(nil),       // 3: dfs.v1.PolicyCommand
-	(*ClassCommand)(nil),        // 4: dfs.v1.ClassCommand
-	(*PolicyInfo)(nil),          // 5: dfs.v1.PolicyInfo
-	(*SetPolicyRequest)(nil),    // 6: dfs.v1.SetPolicyRequest
-	(*SetPolicyReply)(nil),      // 7: dfs.v1.SetPolicyReply
-	(*GetPolicyRequest)(nil),    // 8: dfs.v1.GetPolicyRequest
-	(*GetPolicyReply)(nil),      // 9: dfs.v1.GetPolicyReply
-	(*ListPoliciesRequest)(nil), // 10: dfs.v1.ListPoliciesRequest
-	(*ListPoliciesReply)(nil),   // 11: dfs.v1.ListPoliciesReply
-	(*PolicyStatusRequest)(nil), // 12: dfs.v1.PolicyStatusRequest
-	(*PolicyStatusReply)(nil),   // 13: dfs.v1.PolicyStatusReply
-	(*PolicyStatus)(nil),        // 14: dfs.v1.PolicyStatus
-	(*PolicyReason)(nil),        // 15: dfs.v1.PolicyReason
-	(*PolicyReport)(nil),        // 16: dfs.v1.PolicyReport
-	(*ClassReport)(nil),         // 17: dfs.v1.ClassReport
-	(*CodingReport)(nil),        // 18: dfs.v1.CodingReport
-	(*Caller)(nil),              // 19: dfs.v1.Caller
-	(*Ref)(nil),                 // 20: dfs.v1.Ref
-}
+var (
+	file_dfs_v1_policy_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+	file_dfs_v1_policy_proto_msgTypes  = make([]protoimpl.MessageInfo, 18)
+	file_dfs_v1_policy_proto_goTypes   = []any{
+		PolicyReason_Kind(0),        // 0: dfs.v1.PolicyReason.Kind
+		(*StoragePolicy)(nil),       // 1: dfs.v1.StoragePolicy
+		(*PolicyMark)(nil),          // 2: dfs.v1.PolicyMark
+		(*PolicyCommand)(nil),       // 3: dfs.v1.PolicyCommand
+		(*ClassCommand)(nil),        // 4: dfs.v1.ClassCommand
+		(*PolicyInfo)(nil),          // 5: dfs.v1.PolicyInfo
+		(*SetPolicyRequest)(nil),    // 6: dfs.v1.SetPolicyRequest
+		(*SetPolicyReply)(nil),      // 7: dfs.v1.SetPolicyReply
+		(*GetPolicyRequest)(nil),    // 8: dfs.v1.GetPolicyRequest
+		(*GetPolicyReply)(nil),      // 9: dfs.v1.GetPolicyReply
+		(*ListPoliciesRequest)(nil), // 10: dfs.v1.ListPoliciesRequest
+		(*ListPoliciesReply)(nil),   // 11: dfs.v1.ListPoliciesReply
+		(*PolicyStatusRequest)(nil), // 12: dfs.v1.PolicyStatusRequest
+		(*PolicyStatusReply)(nil),   // 13: dfs.v1.PolicyStatusReply
+		(*PolicyStatus)(nil),        // 14: dfs.v1.PolicyStatus
+		(*PolicyReason)(nil),        // 15: dfs.v1.PolicyReason
+		(*PolicyReport)(nil),        // 16: dfs.v1.PolicyReport
+		(*ClassReport)(nil),         // 17: dfs.v1.ClassReport
+		(*CodingReport)(nil),        // 18: dfs.v1.CodingReport
+		(*Caller)(nil),              // 19: dfs.v1.Caller
+		(*Ref)(nil),                 // 20: dfs.v1.Ref
+		(*Margin)(nil),              // 21: dfs.v1.Margin
+	}
+)
+
 var file_dfs_v1_policy_proto_depIdxs = []int32{
 	1,  // 0: dfs.v1.PolicyCommand.policy:type_name -> dfs.v1.StoragePolicy
 	1,  // 1: dfs.v1.PolicyInfo.policy:type_name -> dfs.v1.StoragePolicy
@@ -1504,13 +1518,14 @@ var file_dfs_v1_policy_proto_depIdxs = []int32{
 	14, // 12: dfs.v1.PolicyStatusReply.trees:type_name -> dfs.v1.PolicyStatus
 	5,  // 13: dfs.v1.PolicyStatus.info:type_name -> dfs.v1.PolicyInfo
 	15, // 14: dfs.v1.PolicyStatus.reasons:type_name -> dfs.v1.PolicyReason
-	0,  // 15: dfs.v1.PolicyReason.kind:type_name -> dfs.v1.PolicyReason.Kind
-	14, // 16: dfs.v1.PolicyReport.blocked:type_name -> dfs.v1.PolicyStatus
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	21, // 15: dfs.v1.PolicyStatus.margin:type_name -> dfs.v1.Margin
+	0,  // 16: dfs.v1.PolicyReason.kind:type_name -> dfs.v1.PolicyReason.Kind
+	14, // 17: dfs.v1.PolicyReport.blocked:type_name -> dfs.v1.PolicyStatus
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_policy_proto_init() }

@@ -194,6 +194,8 @@ func fsckFindings(sh *shell.Shell, all []finding) {
 		switch f.Problem {
 		case client.OpenForWrite:
 			sh.Printf("%s %d bytes, OPENFORWRITE:\n", f.Path, f.Length)
+		case client.Misplaced:
+			sh.Printf("\n%s:  Replica placement policy is violated for %s. It survives the loss of %v.\n", f.Path, f.Chunk, f.Survives)
 		case client.Storage:
 			sh.Printf("%s %d bytes, %d block(s) erasure-coded, %d outside their class\n", f.Path, f.Length, f.CodedChunks, f.OutsideClass)
 		default:
@@ -277,7 +279,7 @@ func fsckFiles(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 }
 
 // finding is one problem that fsck found. Problem is "missing", "under-replicated", "corrupt",
-// "given-up", with -openforwrite "open", or with -storagepolicies "storage".
+// "given-up", "misplaced", with -openforwrite "open", or with -storagepolicies "storage".
 type finding struct {
 	Path    string `json:"path"`
 	Chunk   string `json:"chunk"`
@@ -300,6 +302,8 @@ type finding struct {
 	CodedChunks  int64  `json:"coded_chunks,omitempty"` // this and the next are for "storage"
 	OutsideClass int64  `json:"outside_class,omitempty"`
 
+	Survives *client.Margin `json:"survives,omitempty"` // for "misplaced"
+
 	code client.Code
 }
 
@@ -314,6 +318,7 @@ func findingOf(f client.Finding) finding {
 	found := finding{Path: f.Path, Chunk: f.Chunk.String(), Index: f.Index, Problem: f.Problem, Live: f.Live, Want: f.Want, Length: f.Length}
 	found.Snapshot, found.Ownerless, found.StateLost = f.Snapshot, f.Ownerless, f.StateLost
 	found.CodedChunks, found.OutsideClass = f.CodedChunks, f.OutsideClass
+	found.Survives = f.Margin
 	if f.Class != dfs.DefaultClass {
 		found.Class = f.Class
 	}

@@ -23,6 +23,7 @@ func checkTree(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 		Resume:           opts.resume,
 		ListOpen:         opts.openForWrite,
 		ListGivenUp:      true,
+		ListMisplaced:    true,
 		ListStorage:      opts.storage,
 		IncludeSnapshots: opts.snapshots,
 		Progress: func(sofar *client.FsckTotals, next string) {

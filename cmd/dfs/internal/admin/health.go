@@ -44,6 +44,9 @@ func runHealth(ctx context.Context, sh *shell.Shell, args []string) error {
 		if v.Uncounted {
 			line["uncounted"] = true
 		}
+		if v.Margin != nil {
+			line["survives"] = v.Margin
+		}
 		if v.Note != "" {
 			line["note"] = v.Note
 		}

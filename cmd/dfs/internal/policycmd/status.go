@@ -85,6 +85,9 @@ func printStatus(sh *shell.Shell, s *client.PolicyStatus) {
 	if s.CodedBytes > 0 {
 		sh.Printf("Coded: %s, which saves %s of disk space.\n", wording.Size(s.CodedBytes), wording.Size(s.SavedBytes))
 	}
+	if s.Margin != nil {
+		sh.Printf("On the present chunkservers, the code survives the loss of %v.\n", s.Margin)
+	}
 	all, age := wording.Count(s.Files, "file")+" with "+wording.Size(s.Bytes), s.Age.Truncate(time.Second)
 	switch {
 	case s.Counting:
@@ -125,5 +128,6 @@ func statusJSON(s *client.PolicyStatus) shell.Object {
 	return shell.Object{
 		"policy": policyJSON(s.Policy), "counting": s.Counting, "age_seconds": s.Age.Seconds(), "files": s.Files, "bytes": s.Bytes,
 		"done_files": s.DoneFiles, "done_bytes": s.DoneBytes, "coded_bytes": s.CodedBytes, "saved_bytes": s.SavedBytes, "reasons": reasons,
+		"survives": s.Margin,
 	}.WithPath("path", s.Path)
 }

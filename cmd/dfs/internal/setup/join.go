@@ -128,6 +128,7 @@ func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.T
 		return "", err
 	}
 	warnOfClockSkew(j.env, member)
+	warnOfDefaultClass(j.env, member, cmp.Or(j.class, member.ReplacedClass, settings.Class), name)
 	if err := member.Save(filepath.Join(settings.TLSDir, config.ChunkserverFile)); err != nil {
 		return "", fmt.Errorf("saving the certificate: %w", err)
 	}
@@ -158,6 +159,15 @@ func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.T
 		err = os.Remove(j.keyFile)
 	}
 	return j.InstallDirs.command("chunkserver"), err
+}
+
+// warnOfDefaultClass warns if a chunkserver is the only one without a class. file is its
+// configuration.
+func warnOfDefaultClass(env *cli.Env, m *join.Membership, class, file string) {
+	if class, _ = dfs.ParseClass(class); class == "" && len(m.Classes) > 0 {
+		cli.PrintWrapped(env.Err, "dfs: all other chunkservers have a class (%s), so all data without a policy will move to this one; "+
+			"to avoid that, set 'class' in %s before you start it\n", strings.Join(m.Classes, ", "), file)
+	}
 }
 
 // firstIdentity returns the first of a chunkserver's directories that has data, and its identity.

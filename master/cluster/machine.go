@@ -1,0 +1,19 @@
+package cluster
+
+import (
+	"net"
+	"strings"
+)
+
+// machineOf names the machine of a chunkserver: the host of its advertised address. The metadata
+// has that for servers of every release, also while they are down (docs/design/failure-domains.md).
+func machineOf(addr string) string {
+	host, _, err := net.SplitHostPort(strings.ToLower(addr))
+	switch {
+	case err != nil:
+		return addr
+	case host == "localhost" || host == "::1":
+		return "127.0.0.1"
+	}
+	return host
+}
