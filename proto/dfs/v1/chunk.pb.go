@@ -2377,6 +2377,7 @@ type FetchLogRequest struct {
 	Permit   []byte                 `protobuf:"bytes,5,opt,name=permit,proto3" json:"permit,omitempty"` // the permit from CopyReplicaRequest
 	// The caller's free space. The server refuses to send a longer log. 0 means unspecified.
 	RoomBytes     int64 `protobuf:"varint,6,opt,name=room_bytes,json=roomBytes,proto3" json:"room_bytes,omitempty"`
+	Salvage       bool  `protobuf:"varint,7,opt,name=salvage,proto3" json:"salvage,omitempty"` // as in CopyReplicaRequest; only with whole
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2451,6 +2452,13 @@ func (x *FetchLogRequest) GetRoomBytes() int64 {
 		return x.RoomBytes
 	}
 	return 0
+}
+
+func (x *FetchLogRequest) GetSalvage() bool {
+	if x != nil {
+		return x.Salvage
+	}
+	return false
 }
 
 type LogHeader struct {
@@ -2819,10 +2827,12 @@ func (x *ActivateReply) GetReplica() *ReplicaState {
 }
 
 type CopyReplicaRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Config        *ChunkConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"` // the configuration of the existing replicas
-	Source        uint64                 `protobuf:"varint,2,opt,name=source,proto3" json:"source,omitempty"`
-	Permit        []byte                 `protobuf:"bytes,3,opt,name=permit,proto3" json:"permit,omitempty"` // lets the receiver read the chunk at the source, which does not know the receiver yet
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Config *ChunkConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"` // the configuration of the existing replicas
+	Source uint64                 `protobuf:"varint,2,opt,name=source,proto3" json:"source,omitempty"`
+	Permit []byte                 `protobuf:"bytes,3,opt,name=permit,proto3" json:"permit,omitempty"` // lets the receiver read the chunk at the source, which does not know the receiver yet
+	// The source may be corrupt. It takes its bad blocks from the other replicas, and marks the rest of them as lost.
+	Salvage       bool `protobuf:"varint,4,opt,name=salvage,proto3" json:"salvage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2876,6 +2886,13 @@ func (x *CopyReplicaRequest) GetPermit() []byte {
 		return x.Permit
 	}
 	return nil
+}
+
+func (x *CopyReplicaRequest) GetSalvage() bool {
+	if x != nil {
+		return x.Salvage
+	}
+	return false
 }
 
 type CopyReplicaReply struct {
@@ -3468,6 +3485,8 @@ type DecodeChunkRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The coded configuration, with permits for the receiver. The replica gets its version and its pins.
 	Config        *ChunkConfig `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
+	MaxLostBytes  int64        `protobuf:"varint,2,opt,name=max_lost_bytes,json=maxLostBytes,proto3" json:"max_lost_bytes,omitempty"` // how many bytes the replica may mark as lost, because too few fragments have them
+	GivenUp       []uint64     `protobuf:"varint,3,rep,packed,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`           // servers that count as having no fragment
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3505,6 +3524,20 @@ func (*DecodeChunkRequest) Descriptor() ([]byte, []int) {
 func (x *DecodeChunkRequest) GetConfig() *ChunkConfig {
 	if x != nil {
 		return x.Config
+	}
+	return nil
+}
+
+func (x *DecodeChunkRequest) GetMaxLostBytes() int64 {
+	if x != nil {
+		return x.MaxLostBytes
+	}
+	return 0
+}
+
+func (x *DecodeChunkRequest) GetGivenUp() []uint64 {
+	if x != nil {
+		return x.GivenUp
 	}
 	return nil
 }
@@ -3872,7 +3905,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"activation\x12\x19\n" +
 	"\blast_seq\x18\x06 \x01(\x04R\alastSeq\")\n" +
 	"\fCatchUpReply\x12\x19\n" +
-	"\blast_seq\x18\x01 \x01(\x04R\alastSeq\"\xab\x01\n" +
+	"\blast_seq\x18\x01 \x01(\x04R\alastSeq\"\xc5\x01\n" +
 	"\x0fFetchLogRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1b\n" +
@@ -3880,7 +3913,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x05whole\x18\x04 \x01(\bR\x05whole\x12\x16\n" +
 	"\x06permit\x18\x05 \x01(\fR\x06permit\x12\x1d\n" +
 	"\n" +
-	"room_bytes\x18\x06 \x01(\x03R\troomBytes\"\xad\x01\n" +
+	"room_bytes\x18\x06 \x01(\x03R\troomBytes\x12\x18\n" +
+	"\asalvage\x18\a \x01(\bR\asalvage\"\xad\x01\n" +
 	"\tLogHeader\x12\x1d\n" +
 	"\n" +
 	"log_offset\x18\x01 \x01(\x03R\tlogOffset\x12\x10\n" +
@@ -3910,11 +3944,12 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12\x1c\n" +
 	"\trestarted\x18\x02 \x03(\x04R\trestarted\"?\n" +
 	"\rActivateReply\x12.\n" +
-	"\areplica\x18\x01 \x01(\v2\x14.dfs.v1.ReplicaStateR\areplica\"q\n" +
+	"\areplica\x18\x01 \x01(\v2\x14.dfs.v1.ReplicaStateR\areplica\"\x8b\x01\n" +
 	"\x12CopyReplicaRequest\x12+\n" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\x04R\x06source\x12\x16\n" +
-	"\x06permit\x18\x03 \x01(\fR\x06permit\"\x12\n" +
+	"\x06permit\x18\x03 \x01(\fR\x06permit\x12\x18\n" +
+	"\asalvage\x18\x04 \x01(\bR\asalvage\"\x12\n" +
 	"\x10CopyReplicaReply\"\xf8\x01\n" +
 	"\x15DeleteReplicasRequest\x128\n" +
 	"\x05items\x18\x01 \x03(\v2\".dfs.v1.DeleteReplicasRequest.ItemR\x05items\x12\x1d\n" +
@@ -3957,9 +3992,11 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12.\n" +
 	"\breplicas\x18\x04 \x03(\v2\x12.dfs.v1.ServerAddrR\breplicas\x120\n" +
 	"\tfragments\x18\x05 \x03(\v2\x12.dfs.v1.ServerAddrR\tfragments\"\x14\n" +
-	"\x12BuildFragmentReply\"A\n" +
+	"\x12BuildFragmentReply\"\x82\x01\n" +
 	"\x12DecodeChunkRequest\x12+\n" +
-	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\"\x12\n" +
+	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12$\n" +
+	"\x0emax_lost_bytes\x18\x02 \x01(\x03R\fmaxLostBytes\x12\x19\n" +
+	"\bgiven_up\x18\x03 \x03(\x04R\agivenUp\"\x12\n" +
 	"\x10DecodeChunkReply*W\n" +
 	"\fMutationKind\x12\x18\n" +
 	"\x14MUTATION_UNSPECIFIED\x10\x00\x12\t\n" +

@@ -10,12 +10,11 @@
 package dfsv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1023,11 +1022,13 @@ type ReplicaState struct {
 	Discarded   bool   `protobuf:"varint,11,opt,name=discarded,proto3" json:"discarded,omitempty"`                       // garbage: the chunk was deleted, and the replica stays until its space is needed
 	// Stale: the replica's disk has missed writes, and the replica has not been compared with the others since.
 	Old           bool            `protobuf:"varint,20,opt,name=old,proto3" json:"old,omitempty"`
-	Unusable      bool            `protobuf:"varint,21,opt,name=unusable,proto3" json:"unusable,omitempty"`                       // the replica is so corrupt that the server cannot determine its contents
-	DiskFailed    bool            `protobuf:"varint,22,opt,name=disk_failed,json=diskFailed,proto3" json:"disk_failed,omitempty"` // the replica is on a failed disk, so it does not count, whatever its state
-	Pins          []uint64        `protobuf:"varint,23,rep,packed,name=pins,proto3" json:"pins,omitempty"`                        // the pins in the replica's log, ascending
-	CopyBytes     int64           `protobuf:"varint,30,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"`    // estimated size of a whole copy, with the pinned states; 0 from release 0.4.0
-	Fragment      *FragmentHeader `protobuf:"bytes,31,opt,name=fragment,proto3" json:"fragment,omitempty"`                        // set if `chunk` is a stripe, unless the header cannot be read
+	Unusable      bool            `protobuf:"varint,21,opt,name=unusable,proto3" json:"unusable,omitempty"`                               // the replica is so corrupt that the server cannot determine its contents
+	DiskFailed    bool            `protobuf:"varint,22,opt,name=disk_failed,json=diskFailed,proto3" json:"disk_failed,omitempty"`         // the replica is on a failed disk, so it does not count, whatever its state
+	Pins          []uint64        `protobuf:"varint,23,rep,packed,name=pins,proto3" json:"pins,omitempty"`                                // the pins in the replica's log, ascending
+	CopyBytes     int64           `protobuf:"varint,30,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"`            // estimated size of a whole copy, with the pinned states; 0 from release 0.4.0
+	Fragment      *FragmentHeader `protobuf:"bytes,31,opt,name=fragment,proto3" json:"fragment,omitempty"`                                // set if `chunk` is a stripe, unless the header cannot be read
+	Irreparable   bool            `protobuf:"varint,32,opt,name=irreparable,proto3" json:"irreparable,omitempty"`                         // after mend: some block is corrupt in every replica
+	HasAllIntact  bool            `protobuf:"varint,33,opt,name=has_all_intact,json=hasAllIntact,proto3" json:"has_all_intact,omitempty"` // with irreparable: this replica has each block that is intact in any other
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1179,6 +1180,20 @@ func (x *ReplicaState) GetFragment() *FragmentHeader {
 		return x.Fragment
 	}
 	return nil
+}
+
+func (x *ReplicaState) GetIrreparable() bool {
+	if x != nil {
+		return x.Irreparable
+	}
+	return false
+}
+
+func (x *ReplicaState) GetHasAllIntact() bool {
+	if x != nil {
+		return x.HasAllIntact
+	}
+	return false
 }
 
 // Margin says how many more chunkservers, machines or racks may fail before some chunk is unreadable.
@@ -1352,7 +1367,7 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x06newest\x18\f \x01(\x04R\x06newest\"N\n" +
 	"\x0eFragmentHeader\x12&\n" +
 	"\x06stripe\x18\x01 \x01(\v2\x0e.dfs.v1.StripeR\x06stripe\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\rR\x05index\"\xf2\x03\n" +
+	"\x05index\x18\x02 \x01(\rR\x05index\"\xba\x04\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x16\n" +
 	"\x06server\x18\x02 \x01(\x04R\x06server\x12\x18\n" +
@@ -1375,7 +1390,9 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x04pins\x18\x17 \x03(\x04R\x04pins\x12\x1d\n" +
 	"\n" +
 	"copy_bytes\x18\x1e \x01(\x03R\tcopyBytes\x122\n" +
-	"\bfragment\x18\x1f \x01(\v2\x16.dfs.v1.FragmentHeaderR\bfragment\"o\n" +
+	"\bfragment\x18\x1f \x01(\v2\x16.dfs.v1.FragmentHeaderR\bfragment\x12 \n" +
+	"\virreparable\x18  \x01(\bR\virreparable\x12$\n" +
+	"\x0ehas_all_intact\x18! \x01(\bR\fhasAllIntact\"o\n" +
 	"\x06Margin\x12\x18\n" +
 	"\aservers\x18\x01 \x01(\rR\aservers\x12\x1a\n" +
 	"\bmachines\x18\x02 \x01(\rR\bmachines\x12\x14\n" +
@@ -1394,23 +1411,20 @@ func file_dfs_v1_common_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_common_proto_rawDescData
 }
 
-var (
-	file_dfs_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
-	file_dfs_v1_common_proto_goTypes  = []any{
-		(*Caller)(nil),         // 0: dfs.v1.Caller
-		(*Capabilities)(nil),   // 1: dfs.v1.Capabilities
-		(*IDRange)(nil),        // 2: dfs.v1.IDRange
-		(*Ref)(nil),            // 3: dfs.v1.Ref
-		(*Attr)(nil),           // 4: dfs.v1.Attr
-		(*ServerAddr)(nil),     // 5: dfs.v1.ServerAddr
-		(*ChunkConfig)(nil),    // 6: dfs.v1.ChunkConfig
-		(*Stripe)(nil),         // 7: dfs.v1.Stripe
-		(*FragmentHeader)(nil), // 8: dfs.v1.FragmentHeader
-		(*ReplicaState)(nil),   // 9: dfs.v1.ReplicaState
-		(*Margin)(nil),         // 10: dfs.v1.Margin
-	}
-)
-
+var file_dfs_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_dfs_v1_common_proto_goTypes = []any{
+	(*Caller)(nil),         // 0: dfs.v1.Caller
+	(*Capabilities)(nil),   // 1: dfs.v1.Capabilities
+	(*IDRange)(nil),        // 2: dfs.v1.IDRange
+	(*Ref)(nil),            // 3: dfs.v1.Ref
+	(*Attr)(nil),           // 4: dfs.v1.Attr
+	(*ServerAddr)(nil),     // 5: dfs.v1.ServerAddr
+	(*ChunkConfig)(nil),    // 6: dfs.v1.ChunkConfig
+	(*Stripe)(nil),         // 7: dfs.v1.Stripe
+	(*FragmentHeader)(nil), // 8: dfs.v1.FragmentHeader
+	(*ReplicaState)(nil),   // 9: dfs.v1.ReplicaState
+	(*Margin)(nil),         // 10: dfs.v1.Margin
+}
 var file_dfs_v1_common_proto_depIdxs = []int32{
 	1, // 0: dfs.v1.Caller.capabilities:type_name -> dfs.v1.Capabilities
 	2, // 1: dfs.v1.Capabilities.users:type_name -> dfs.v1.IDRange

@@ -9,12 +9,11 @@
 package dfsv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -319,15 +318,12 @@ func file_dfs_v1_members_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_members_proto_rawDescData
 }
 
-var (
-	file_dfs_v1_members_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
-	file_dfs_v1_members_proto_goTypes  = []any{
-		(*JoinRequest)(nil),  // 0: dfs.v1.JoinRequest
-		(*JoinReply)(nil),    // 1: dfs.v1.JoinReply
-		(*RenewRequest)(nil), // 2: dfs.v1.RenewRequest
-	}
-)
-
+var file_dfs_v1_members_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_dfs_v1_members_proto_goTypes = []any{
+	(*JoinRequest)(nil),  // 0: dfs.v1.JoinRequest
+	(*JoinReply)(nil),    // 1: dfs.v1.JoinReply
+	(*RenewRequest)(nil), // 2: dfs.v1.RenewRequest
+}
 var file_dfs_v1_members_proto_depIdxs = []int32{
 	0, // 0: dfs.v1.Members.Join:input_type -> dfs.v1.JoinRequest
 	2, // 1: dfs.v1.Members.Renew:input_type -> dfs.v1.RenewRequest
