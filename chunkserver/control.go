@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -27,9 +28,11 @@ func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv
 	}
 	defer s.chunks.release(c)
 	if req.GetVerify() {
-		if err := c.verify(ctx, req.GetMend() && !c.id.IsStripe()); err != nil {
-			return nil, err
-		}
+		err = c.verify(ctx, req.GetMend() && !c.id.IsStripe())
+	}
+	damage, irreparable := errors.AsType[store.IrreparableError](err)
+	if err != nil && !irreparable {
+		return nil, err
 	}
 	if req.GetExact() {
 		if err := c.makeExact(ctx, req); err != nil {
@@ -44,6 +47,7 @@ func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv
 		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "stat of chunk %s version %d: this replica has version %d",
 			c.id, req.GetVersion(), state.GetVersion())
 	}
+	state.Irreparable, state.HasAllIntact = irreparable, damage.HasAllIntact
 	switch asOf := dfs.Index(req.GetAsOf()); {
 	case c.id.IsStripe():
 		err = s.describeFragment(state, asOf)
@@ -82,7 +86,8 @@ func (c *chunk) makeExact(ctx context.Context, req *dfsv1.ChunkStatRequest) erro
 const maxVerifies = 2
 
 // verify checks the whole log and, if asked to, repairs it. It reports remaining corruption to the
-// master, as the scrubber does, and returns no error for it. ErrBusy: maxVerifies is reached.
+// master, as the scrubber does, and returns no error for it but store.IrreparableError. ErrBusy:
+// maxVerifies is reached.
 func (c *chunk) verify(ctx context.Context, repair bool) error {
 	select {
 	case c.srv.verifying <- struct{}{}:
@@ -95,6 +100,9 @@ func (c *chunk) verify(ctx context.Context, repair bool) error {
 		return err
 	}
 	err = rep.Verify(ctx, nil)
+	if state, _ := rep.State(); err == nil && repair && state.Corrupt { // its lost blocks have been overwritten
+		err = dfserr.Errorf(dfserr.ErrCorrupt, "%s", state.CorruptReason)
+	}
 	if !errors.Is(err, dfserr.ErrCorrupt) {
 		return err
 	}
@@ -104,6 +112,9 @@ func (c *chunk) verify(ctx context.Context, repair bool) error {
 			return nil
 		}
 		c.srv.log.Warn("cannot repair replica", "chunk", c.id, "error", repairErr)
+		if _, ok := errors.AsType[store.IrreparableError](repairErr); ok {
+			return c.reportIfCorrupt(repairErr)
+		}
 	}
 	_ = c.reportIfCorrupt(err) // Stat's reply shows the corruption
 	return nil
@@ -235,7 +246,7 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 	if err != nil {
 		return nil, err
 	}
-	source, permit := dfs.ServerID(req.GetSource()), req.GetPermit()
+	source, permit, salvage := dfs.ServerID(req.GetSource()), req.GetPermit(), req.GetSalvage()
 	if cfg.has(s.ID()) {
 		return nil, dfserr.Errorf(dfserr.ErrExist, "copy chunk %s version %d: this server already has a replica", cfg.chunk, cfg.version)
 	}
@@ -254,7 +265,7 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 	s.start(func() {
 		defer s.chunks.release(c)
 		defer s.copies.end(cfg.chunk)
-		seq, err := c.copyFrom(s.ctx, cfg, source, permit)
+		seq, err := c.copyFrom(s.ctx, cfg, source, permit, salvage)
 		if err != nil {
 			s.log.Warn("cannot copy replica", "chunk", cfg.chunk, "version", cfg.version, "source", source, "error", err)
 		}
@@ -267,7 +278,7 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 
 // copyFrom durably replaces any local replica with a copy of the source's. The copy serves no
 // requests until a primary prepares it.
-func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.ServerID, permit []byte) (dfs.Seq, error) {
+func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.ServerID, permit []byte, salvage bool) (dfs.Seq, error) {
 	// Each pinned state can make the replica larger by a chunk. The source reports the real size.
 	ctx, cancel := context.WithTimeout(ctx, c.srv.copyTimeout(cfg.chunkSize)*time.Duration(1+len(cfg.pins)))
 	defer cancel()
@@ -299,7 +310,7 @@ func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.Serve
 			return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "copy chunk %s version %d: the replica here has version %d", c.id, cfg.version, state.Version)
 		}
 	}
-	rep, err := c.fetch(ctx, pullRequest{source: source, version: cfg.version, whole: true, permit: permit, sized: sized})
+	rep, err := c.fetch(ctx, pullRequest{source: source, version: cfg.version, whole: true, permit: permit, salvage: salvage, sized: sized})
 	if err != nil {
 		return 0, err
 	}

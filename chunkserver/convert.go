@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"dfs/chunkserver/internal/fragments"
 	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -52,7 +53,7 @@ func (h *handlers) DecodeChunk(ctx context.Context, req *dfsv1.DecodeChunkReques
 	s, cfg := h.srv, req.GetConfig()
 	s.members.learn(cfg.GetReplicas())
 	err := s.replaceLog(ctx, dfs.ChunkID(cfg.GetChunk()), dfs.Version(cfg.GetVersion()), func(ctx context.Context) (*store.Draft, error) {
-		return s.fragments.Decode(ctx, cfg)
+		return s.fragments.Decode(ctx, cfg, fragments.Loss{MaxBytes: req.GetMaxLostBytes(), GivenUp: dfs.Recast[dfs.ServerID](req.GetGivenUp())})
 	})
 	return &dfsv1.DecodeChunkReply{}, err
 }
@@ -106,6 +107,9 @@ func (s *Server) replaceLog(ctx context.Context, id dfs.ChunkID, version dfs.Ver
 	}
 	if err == nil {
 		s.beats.forgetCorrupt(id)
+	}
+	if rep := c.replica(); err == nil && rep != nil && !id.IsStripe() {
+		_ = c.reportIfCorrupt(rep.CheckAsOf(0)) // the master has allowed the loss
 	}
 	return err
 }

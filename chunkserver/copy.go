@@ -23,6 +23,7 @@ type pullRequest struct {
 	whole   bool              // replace the whole log instead
 	last    dfs.Seq           // the source's last seq, if known
 	permit  []byte            // the master's permit for a server that is not yet in the configuration
+	salvage bool              // the source may be corrupt
 	sized   func(bytes int64) // if set, it gets the size that the source announces
 }
 
@@ -74,6 +75,7 @@ func (c *chunk) fetch(ctx context.Context, p pullRequest) (_ *store.Replica, err
 	defer cancel()
 	req := &dfsv1.FetchLogRequest{Chunk: uint64(id), Version: uint64(p.version), AfterSeq: uint64(p.keep), Whole: p.whole, Permit: p.permit}
 	if p.whole {
+		req.Salvage = p.salvage
 		req.RoomBytes = max(1, s.store().MaxCopySize(id))
 	}
 	stream, err := peer.FetchLog(ctx, req)
@@ -96,6 +98,9 @@ func (c *chunk) fetch(ctx context.Context, p pullRequest) (_ *store.Replica, err
 	}
 	if p.whole {
 		s.beats.forgetCorrupt(id)
+	}
+	if p.salvage {
+		_ = c.reportIfCorrupt(rep.CheckAsOf(0)) // lost blocks are no failure of this copy
 	}
 	return rep, nil
 }
@@ -165,6 +170,10 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 			rep, err = c.source(dfs.Version(req.GetVersion()))
 		}
 	}
+	var fetch store.Fetch
+	if err == nil && req.GetSalvage() {
+		rep, fetch, err = c.fetcher(stream.Context())
+	}
 	if err != nil {
 		return err
 	}
@@ -173,6 +182,9 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 		return c.reportIfCorrupt(err)
 	}
 	defer reader.Close()
+	if fetch != nil {
+		reader.Salvage(fetch)
+	}
 	size := reader.Size()
 	if free := req.GetRoomBytes(); free > 0 && size > free {
 		return dfserr.Errorf(dfserr.ErrNoSpace, "copy of chunk %s needs %d bytes, but the receiver has only %d free", c.id, size, free)

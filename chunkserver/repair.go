@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
@@ -14,9 +15,23 @@ import (
 // repair replaces the corrupt blocks of the local replica with good ones from other replicas. Reads
 // and writes continue meanwhile.
 func (c *chunk) repair(ctx context.Context) error {
-	v, err := c.readable(ctx, 0)
+	rep, fetch, err := c.fetcher(ctx)
+	if err == nil {
+		err = rep.Repair(ctx, fetch)
+	}
 	if err != nil {
 		return err
+	}
+	c.srv.log.Info("replica repaired", "chunk", c.id)
+	c.srv.beats.forgetCorrupt(c.id)
+	return nil
+}
+
+// fetcher returns the local replica, and a function that reads its corrupt blocks from the others.
+func (c *chunk) fetcher(ctx context.Context) (*store.Replica, store.Fetch, error) {
+	v, err := c.readable(ctx, 0)
+	if err != nil {
+		return nil, nil, err
 	}
 	// The store can repair only committed bytes, so first have it learn that the whole log is
 	// committed.
@@ -28,43 +43,43 @@ func (c *chunk) repair(ctx context.Context) error {
 		err = c.confirmCommit(ctx, v, upTo)
 	}
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	c.mu.Lock()
 	cfg := c.cfg
 	c.mu.Unlock()
 	if cfg == nil { // the role was revoked meanwhile
-		return dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)
+		return nil, nil, dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)
 	}
-	err = v.rep.Repair(ctx, func(asOf dfs.Index, off, n int64) ([]byte, error) {
+	silent := map[dfs.ServerID]error{}
+	return v.rep, func(asOf dfs.Index, off, n int64) ([]byte, error) {
 		// No version above the view's can have mutations while the view is valid. A read of the
 		// present is then the same, and does not depend on the primary.
 		if asOf > dfs.Index(cfg.version) && !cfg.ownerless {
 			asOf = 0
 		}
-		b, err := c.readFromPeers(ctx, cfg, asOf, off, n)
+		b, err := c.readFromPeers(ctx, cfg, silent, asOf, off, n)
 		// Under a later view, the peer may have committed mutations that this log will never get,
 		// and a new member may have the bytes that the others lack.
 		if !c.viewValid(v) {
 			err = dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)
 		}
 		return b, err
-	})
-	if err != nil {
-		return err
-	}
-	c.srv.log.Info("replica repaired", "chunk", c.id, "version", v.version)
-	c.srv.beats.forgetCorrupt(c.id)
-	return nil
+	}, nil
 }
 
 // readFromPeers returns n bytes at off, all within one block and as of an index, from the first
 // other replica that has them intact. If the chunk was truncated meanwhile, bytes beyond its end
-// are zero. It returns ErrStateLost if every other replica has answered that it lacks them.
-func (c *chunk) readFromPeers(ctx context.Context, cfg *chunkConfig, asOf dfs.Index, off, n int64) ([]byte, error) {
+// are zero. It returns ErrStateLost if every other replica has answered that it lacks them. It
+// skips the servers in silent, and adds those that do not answer.
+func (c *chunk) readFromPeers(ctx context.Context, cfg *chunkConfig, silent map[dfs.ServerID]error, asOf dfs.Index, off, n int64) ([]byte, error) {
 	failure := dfserr.Errorf(dfserr.ErrStateLost, "chunk %s: no other replica has %d bytes at %d intact", c.id, n, off)
 	for _, server := range cfg.replicas {
 		if server == c.srv.ID() {
+			continue
+		}
+		if err := silent[server]; err != nil {
+			failure = err
 			continue
 		}
 		req := &dfsv1.ReadRequest{Chunk: uint64(c.id), Version: uint64(cfg.version), AsOf: uint64(asOf), Offset: off, Length: n}
@@ -74,6 +89,9 @@ func (c *chunk) readFromPeers(ctx context.Context, cfg *chunkConfig, asOf dfs.In
 		}
 		if !errors.Is(err, dfserr.ErrCorrupt) && !errors.Is(err, dfserr.ErrStateLost) {
 			failure = err
+		}
+		if !rpc.Answers(err) {
+			silent[server] = err
 		}
 	}
 	return nil, failure

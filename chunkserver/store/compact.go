@@ -199,7 +199,7 @@ type Fetch func(asOf dfs.Index, off, n int64) ([]byte, error)
 
 // Repair is like Compact, but replaces corrupt blocks with the bytes that fetch reads from another
 // replica. It gives up the bytes that no replica has if only snapshots need them. Errors are those
-// of Compact and fetch. Repair also returns ErrCorrupt if the damage is
+// of Compact and fetch, and IrreparableError. Repair also returns ErrCorrupt if the damage is
 // outside the chunk's committed bytes, or in a record header of a log with a pinned state.
 func (r *Replica) Repair(ctx context.Context, fetch Fetch) error {
 	return r.rewrite(ctx, rewriteOptions{fetch: fetch})
@@ -235,7 +235,7 @@ func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
 		return err
 	}
 	defer src.close()
-	src.fetch = how.fetch
+	src.fetch, src.rewriting = how.fetch, true
 	d, loan, err := r.placeForRewrite(src.bytes(), how.otherDisk)
 	if err != nil {
 		return err
@@ -255,6 +255,9 @@ func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
 	}
 	if o.hasReleased(src.pins) { // the new log has their states, and a move has emptied the queue
 		o.compactIfReleased()
+	}
+	if src.lost && r.CheckAsOf(0) != nil && how.fetch != nil { // the check marks the new log as corrupt
+		return IrreparableError{HasAllIntact: true}
 	}
 	if how.fetch != nil && src.lostBytes > 0 {
 		r.s.logger.Error("snapshots have lost bytes that were corrupt on every replica; 'dfs fsck -includeSnapshots' names the files",
@@ -308,6 +311,9 @@ func (o *openLog) compactInto(ctx context.Context, b *builder, src *source) erro
 		if err := b.add(&rec, payload); err != nil {
 			return err
 		}
+	}
+	if src.newlyLost || src.lost && src.fetch != nil && !src.fetched {
+		return IrreparableError{HasAllIntact: !src.fetched}
 	}
 	for range catchUpRounds {
 		o.mu.RLock()

@@ -48,12 +48,17 @@ func (r *Replica) Image() (Image, error) {
 	}
 	x := o.x
 	sum := Summary{x.length, x.lastMutationVersion(), x.lastSeq, x.truncVersion, x.newest}
+	return Image{sum, sum.encodeState(x.writers), x.version, x.committed == x.lastSeq, x.extents.live < x.length}, nil
+}
+
+// encodeState returns Image.State.
+func (s Summary) encodeState(writers *writerTable) []byte {
 	var e encoder
-	for _, n := range sum.inState() {
+	for _, n := range s.inState() {
 		e.u64(n)
 	}
-	x.writers.encode(&e)
-	return Image{sum, e.b, x.version, x.committed == x.lastSeq, x.extents.live < x.length}, nil
+	writers.encode(&e)
+	return e.b
 }
 
 // inState returns the numbers with which Image.State begins. Newest is not among them, because a
@@ -82,11 +87,14 @@ func (s *Store) DraftFragment(ctx context.Context, id dfs.ChunkID, version dfs.V
 
 // DraftReplica begins a log that has the summary and the state of an Image, and the version and
 // the pins of a later configuration. It returns ErrCorrupt if the state does not belong to the
-// summary, and otherwise the errors of DraftFragment.
+// summary, and otherwise the errors of DraftFragment. Without a state the log knows no writers.
 func (s *Store) DraftReplica(ctx context.Context, id dfs.ChunkID, of Image, pins []dfs.Index) (*Draft, error) {
 	x, err := baseIndex(id, of.Summary, of.Version)
 	if err != nil {
 		return nil, err
+	}
+	if of.State == nil {
+		of.State = of.encodeState(x.writers)
 	}
 	d := decoder{b: of.State}
 	for _, n := range of.inState() {

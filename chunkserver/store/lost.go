@@ -3,22 +3,44 @@ package store
 import (
 	"errors"
 	"slices"
+	"strings"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
 
-// A corrupt log cannot be copied. If a piece that only snapshots need is corrupt on every replica,
-// the live chunk could therefore never be replicated again. Repair gives such a piece up: it stores
-// zeros with the complement of their checksum. Copies and compactions keep that mark, and a read of
-// the piece fails with ErrStateLost. The rest of the snapshots' states stays readable.
+// A lost piece stands for bytes that no replica has intact, so that the rest of the log can still
+// be copied. It consists of zeros with the complement of their checksum.
+//
+// If only snapshots need the piece, the log counts as intact, and their reads of it fail with
+// ErrStateLost. If the present needs it, it behaves like any other corrupt piece. Only a new log
+// gets that kind: Repair never puts one in the place of corrupt bytes, because a disk's read errors
+// may pass.
 
-// lostCRC returns the checksum of a lost piece of n bytes.
-func lostCRC(n int64) uint32 { return ^dfs.ZeroCRC(n) }
+// LostCRC returns the checksum that marks n zeros within a block as lost.
+func LostCRC(n int64) uint32 { return ^dfs.ZeroCRC(n) }
+
+// IrreparableError is the ErrCorrupt of a Repair that has found bytes that no replica has intact.
+type IrreparableError struct {
+	HasAllIntact bool // the log has every byte that another replica could supply
+}
+
+func (IrreparableError) Error() string { return "some bytes are corrupt in every replica" }
+func (IrreparableError) Unwrap() error { return dfserr.ErrCorrupt }
+
+// losses says what a source does about the bad pieces that the present needs, and what it has met.
+type losses struct {
+	rewriting bool // it passes on lost pieces, and those that fetch finds nowhere
+	salvaging bool // it passes on as lost whatever fetch does not supply
+
+	fetched   bool // fetch has supplied a piece
+	lost      bool // a piece was passed on as lost
+	newlyLost bool // such a piece is corrupt in the log, and not marked as lost
+}
 
 // isLost reports whether a piece with the stored checksum crc was given up.
 func isLost(piece []byte, crc uint32) bool {
-	return crc == lostCRC(int64(len(piece))) && allZero(piece)
+	return crc == LostCRC(int64(len(piece))) && allZero(piece)
 }
 
 // nextByPieces is nextOfLayer for a range with corrupt or lost pieces. A lost piece gets a record
@@ -33,7 +55,7 @@ func (s *source) nextByPieces(y *sourceLayer, span dfs.Range) (record, []byte, e
 		piece, err := s.readPiece(&y.layer, e, off, end)
 		if errors.Is(err, dfserr.ErrStateLost) {
 			if len(data) == 0 {
-				data, crcs = make([]byte, end-off), []uint32{lostCRC(end - off)}
+				data, crcs = make([]byte, end-off), []uint32{LostCRC(end - off)}
 				s.lostBytes += end - off
 			}
 			break
@@ -53,7 +75,7 @@ func (s *source) nextByPieces(y *sourceLayer, span dfs.Range) (record, []byte, e
 }
 
 // readPiece returns [off, end) of an extent of a layer, all within one piece. It returns
-// ErrStateLost only for bytes that the present does not need.
+// ErrStateLost for bytes that are to be passed on as lost.
 //
 // It fetches corrupt bytes as they were at the end of the layer. That also holds for the last
 // layer, because a snapshot may be taken and the chunk overwritten during the repair.
@@ -62,14 +84,35 @@ func (s *source) readPiece(y *layer, e extent, off, end int64) ([]byte, error) {
 	defer res.Release()
 	err := s.log.readRange([]extent{e}, off, end-off, &res)
 	data := slices.Clone(res.Data)
-	if dfserr.Sentinel(err) == dfserr.ErrCorrupt && s.fetch != nil {
+	marked := errors.Is(err, dfserr.ErrStateLost)
+	if !marked && dfserr.Sentinel(err) != dfserr.ErrCorrupt {
+		return data, err
+	}
+	if s.fetch != nil {
 		asOf := dfs.Index(y.last) + 1
-		data, err = s.fetch(asOf, off, end-off)
+		if data, err = s.fetch(asOf, off, end-off); err == nil {
+			s.fetched = true
+			return data, nil
+		}
 	}
-	if errors.Is(err, dfserr.ErrStateLost) && s.isPresent(&e, off, end) {
-		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: no replica has bytes %d to %d intact", s.log.head.chunk, off, end)
+	switch present, nowhere := s.isPresent(&e, off, end), errors.Is(err, dfserr.ErrStateLost); {
+	case !present && marked:
+		return nil, dfserr.ErrStateLost
+	case present && (s.salvaging || s.rewriting && nowhere):
+		s.lost, s.newlyLost = true, s.newlyLost || !marked
+		return nil, dfserr.ErrStateLost
+	case present:
+		return nil, asCorrupt(err)
 	}
-	return data, err
+	return nil, err
+}
+
+// asCorrupt turns the error of a lost piece into that of a corrupt one, and leaves others alone.
+func asCorrupt(err error) error {
+	if errors.Is(err, dfserr.ErrStateLost) {
+		return dfserr.Errorf(dfserr.ErrCorrupt, "%s", strings.TrimSuffix(err.Error(), ": "+dfserr.ErrStateLost.Error()))
+	}
+	return err
 }
 
 // isPresent reports whether the last state of the base has some of an extent's bytes in [off, end).
@@ -79,7 +122,8 @@ func (s *source) isPresent(e *extent, off, end int64) bool {
 }
 
 // CheckAsOf returns ErrStateLost if the log lacks the chunk's state in the snapshot with index
-// asOf, or a part of it. It reads only the pieces that have the checksum of a lost one.
+// asOf, or a part of it. It reads only the pieces that have the checksum of a lost one. For the
+// present, which is 0, it returns ErrCorrupt instead, and marks the replica.
 func (r *Replica) CheckAsOf(asOf dfs.Index) error {
 	o, err := r.acquire()
 	if err != nil {
@@ -91,15 +135,27 @@ func (r *Replica) CheckAsOf(asOf dfs.Index) error {
 		return err
 	}
 	defer o.releaseLog(at.log)
+	lostBlock := LostCRC(dfs.BlockSize)
 	for i, e := range at.extents {
-		if len(e.crcs) != 1 || e.crcs[0] != lostCRC(e.recEnd-e.recOff) { // a lost piece has a record of its own
-			continue
-		}
-		var res ReadResult
-		err := at.log.readRange(at.extents[i:i+1], e.off, e.end-e.off, &res)
-		if res.Release(); errors.Is(err, dfserr.ErrStateLost) {
+		for off := e.off; off < e.end; off = e.pieceEnd(off + 1) {
+			if n := e.pieceEnd(off+1) - e.pieceStart(off); e.crc(off) != lostBlock && (n == dfs.BlockSize || e.crc(off) != LostCRC(n)) {
+				continue
+			}
+			var res ReadResult
+			err := at.log.readRange(at.extents[i:i+1], off, 1, &res)
+			if res.Release(); !errors.Is(err, dfserr.ErrStateLost) {
+				continue
+			}
+			if asOf == 0 {
+				err = asCorrupt(err)
+				o.markCorruptIf(at.log, err)
+			}
 			return err
 		}
 	}
 	return nil
 }
+
+// Salvage lets a whole copy go on past corrupt bytes. It takes them from fetch, or else marks them
+// as lost. The caller must not have read from lr yet.
+func (lr *LogReader) Salvage(fetch Fetch) { lr.src.fetch, lr.src.salvaging = fetch, true }

@@ -67,6 +67,8 @@ type Chunk struct {
 	// Strays must have been reported before the record was read. Otherwise their absence from the
 	// configuration proves nothing.
 	Strays []Stray
+	// Leaving are the corrupt members whose servers are being drained.
+	Leaving []dfs.ServerID
 
 	// Data is the number of data fragments if this is a stripe, and otherwise 0. Members are then
 	// the servers of its fragments, in order, and Want is their number.
@@ -185,6 +187,9 @@ type Command struct {
 	// Replicas is the new configuration, primary first.
 	Replicas []dfs.ServerID
 	Reason   string // human-readable
+	// Salvage means that no member is good. A Copy is then from a corrupt one, and the caller commits
+	// the configuration that Salvaged returns.
+	Salvage bool
 }
 
 // String returns the command in one line.

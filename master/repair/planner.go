@@ -177,7 +177,7 @@ func (p *Planner) wants(c class, good int) bool {
 // Urgent reports whether any queued or running task is more urgent than rebalancing.
 func (p *Planner) Urgent() bool {
 	for _, q := range p.queues[:classMove] {
-		if len(q) > 0 {
+		if slices.ContainsFunc(q, func(t *task) bool { return !t.salvages }) { // a salvage may fail for good
 			return true
 		}
 	}
@@ -386,7 +386,8 @@ func (p *Planner) end(chunk dfs.ChunkID, r running) {
 // hasFailed reports whether the task is still backing off after a failure.
 func (p *Planner) hasFailed(t *task) bool {
 	f := p.failed[t.chunk.ID]
-	return f.waits && f.class == t.class && !(f.lastRetryDue && t.last())
+	alternates := t.chunk.Data > 0 && t.good == 0 && f.class == classDrain // see drainsFirst
+	return f.waits && (f.class == t.class || alternates) && !(f.lastRetryDue && t.last())
 }
 
 // fail records a failure, and evicts the oldest if there are too many.
@@ -452,7 +453,7 @@ func (p *Planner) step(t *task, now time.Time) (commands []Command, keep bool) {
 	switch t.class {
 	case classDropBad, classTrim:
 		return []Command{{
-			Kind: Reconfigure, Chunk: t.chunk.ID, Version: t.chunk.Version, Replicas: t.replicas, Reason: t.reason,
+			Kind: Reconfigure, Chunk: t.chunk.ID, Version: t.chunk.Version, Replicas: t.replicas, Reason: t.reason, Salvage: t.salvages,
 		}}, false
 	case classDelete:
 		return t.deletions(), false
@@ -498,6 +499,7 @@ func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep boo
 	}
 	return []Command{{
 		Kind: Copy, Chunk: t.chunk.ID, Version: t.chunk.Version, Source: source, Target: target, Size: t.chunk.Size, Fragment: t.fragment, Reason: t.reason,
+		Salvage: t.salvages,
 	}}, false
 }
 
@@ -514,12 +516,16 @@ func (p *Planner) source(t *task, parts int) (dfs.ServerID, bool) {
 	untried := func(of ...Health) []dfs.ServerID {
 		return slices.DeleteFunc(c.servers(of...), func(id dfs.ServerID) bool { return slices.Contains(tried, id) })
 	}
+	lastResort := Failed
+	if t.salvages {
+		lastResort = Corrupt
+	}
 	candidates := untried(Good, Draining)
 	if len(candidates) == 0 {
-		candidates = untried(Failed)
+		candidates = untried(lastResort)
 	}
 	if len(candidates) == 0 {
-		usable := c.servers(Good, Draining, Failed)
+		usable := c.servers(Good, Draining, lastResort)
 		if i := slices.IndexFunc(tried, func(id dfs.ServerID) bool { return slices.Contains(usable, id) }); i >= 0 {
 			candidates = []dfs.ServerID{tried[i]}
 		}
@@ -583,7 +589,7 @@ func (p *Planner) target(t *task, busy []dfs.ServerID) dfs.ServerID {
 	if c.Data > 0 {
 		return p.fragmentTarget(t, busy)
 	}
-	stay := c.servers(Good, Away)
+	stay := t.staying()
 	exclude := slices.Concat(c.servers(Draining, Dead, Corrupt, Failed), busy)
 	lacking := max(1, t.want()-len(stay))
 	choice := p.placer.Choose(placement.Request{Chunk: c.ID, Class: c.Class, Replicas: lacking, Existing: stay, Exclude: exclude, NeedBytes: c.spaceNeeded()})

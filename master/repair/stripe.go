@@ -10,8 +10,8 @@ import (
 )
 
 // This file plans for stripes. Their only step is a Copy that rebuilds one fragment on a target,
-// which then replaces that fragment's server. Repair never decodes a chunk, because that could fill
-// the cluster.
+// which then replaces that fragment's server. The planner never decodes a chunk, because that could
+// fill the cluster.
 
 // assessStripe is assess for a stripe. It counts the fragments that may still be lost, plus one, as
 // the good replicas, so that stripes and replicated chunks take their turns by the same measure.
@@ -29,6 +29,9 @@ func (p *Planner) assessStripe(c Chunk) (*task, Assessment) {
 		a.Findings = append(a.Findings, Finding{c.ID, problem, fmt.Sprintf("%s, %d needed, %d fragments elsewhere", t.reason, c.Data, len(usable))})
 	}
 	draining := slices.IndexFunc(c.Members, func(m Replica) bool { return m.Health == Draining })
+	if p.drainsFirst(t, draining) {
+		return t, a
+	}
 	for _, t.fragment = range p.lostFragments(&c, len(usable) > 0) {
 		if t.class = classCopy; p.target(t, nil) != 0 {
 			return t, a

@@ -35,6 +35,7 @@ type task struct {
 	strays   []Stray        // for classDelete, the strays to delete; for copies, those that may rejoin
 	fragment int            // for a stripe, classSpread or classRelocate: the index of the member to replace
 	reuse    dfs.ServerID   // classSpread: the server whose stray is to replace it, or 0
+	salvages bool           // all usable replicas are corrupt
 	reason   string
 }
 
@@ -94,7 +95,7 @@ func (p *Planner) assess(c Chunk) (*task, Assessment) {
 			return &task{class: classCopy, chunk: c, strays: usable, reason: describe(&c)}, a
 		}
 		if len(bad) == 0 || len(usable) == 0 {
-			return nil, a
+			return c.salvage(), a
 		}
 		// Strays on servers that have returned may hold the blocks that are corrupt in the members.
 		t := &task{class: classDropBad, chunk: c, replicas: c.all(), reason: describe(&c)}

@@ -14,13 +14,14 @@ import (
 )
 
 // GiveUp is an administrator's order to delete a chunk that only snapshots need, and of which no
-// replica can be read. awaited are the dead chunkservers that may still have one. With plan it
-// changes nothing. refusal explains why the chunk stays, and what to do. A chunk that has been
-// given up already is no error.
+// replica can be read in full or repaired. awaited are the dead chunkservers that may still have
+// one. With plan it deletes nothing. refusal explains why the chunk stays, and what to do. A chunk
+// that has been given up already is no error.
 func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awaited []Remnant, refusal string, err error) {
 	if rs.Fleet.SafeMode().On {
 		return nil, justStarted, nil
 	}
+	irreparable := rs.irreparable(ctx, id)
 	unlock, err := rs.Locks.Lock(ctx, id)
 	if err != nil {
 		return nil, "", err
@@ -50,7 +51,7 @@ func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awai
 	if refusal := rs.awaitedServer(all); refusal != "" {
 		return nil, refusal, nil
 	}
-	switch best, _, refusal := rs.bestOf(ctx, id, all); {
+	switch best, _, refusal := rs.bestOf(ctx, id, rs.withoutCorrupt(id, all, irreparable)); {
 	case refusal != "":
 		return nil, refusal, nil
 	case best != nil && r.Coded == nil:

@@ -28,7 +28,8 @@ type build struct {
 // Build returns a sealed draft of a fragment, which the caller must commit or abort. It returns
 // none if the server has the fragment intact, whose log then has the request's version durably.
 // Errors: ErrNoReplica, which names the sources that have failed; ErrStaleVersion if they or the
-// local log have moved on; ErrNoSpace; ErrInvalid; others of the store.
+// local log have moved on; ErrCorrupt if a block is lost; ErrNoSpace; ErrInvalid; others of the
+// store.
 func (s *Service) Build(ctx context.Context, req *dfsv1.BuildFragmentRequest) (*store.Draft, error) {
 	st, err := parseFragment(req.GetStripe(), req.GetIndex())
 	if err != nil {

@@ -170,7 +170,7 @@ func TestOnlyAnEncodeUsesTheReserve(t *testing.T) {
 	s.fs.SetCapacity(4 * dfs.MiB)
 	s.start(s.fs, 4*dfs.MiB)
 	wantErr(t, commit(s.Build(t.Context(), c.rebuildRequest(0))), dfserr.ErrNoSpace)
-	wantErr(t, commit(s.Decode(t.Context(), c.config())), dfserr.ErrNoSpace)
+	wantErr(t, commit(s.Decode(t.Context(), c.config(), Loss{})), dfserr.ErrNoSpace)
 	must(t, c.encode(s, 0))
 }
 

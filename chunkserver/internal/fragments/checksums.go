@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 	"dfs/internal/erasure"
 )
 
@@ -54,7 +53,7 @@ func (r *Reader) blockCRCs(ctx context.Context, index int) (list []uint32, fails
 	}
 	accept := func(from int, found []uint32, err error) bool {
 		if err == nil && (len(found) != blocks || erasure.Sum(found) != r.crcs[index]) {
-			err = dfserr.Errorf(dfserr.ErrCorrupt, "its checksums of fragment %d do not match the stripe's", index)
+			err = errGarbled("its checksums of fragment %d do not match the stripe's", index)
 		}
 		if err != nil {
 			fails = append(fails, failure{from, err})

@@ -57,6 +57,7 @@ func TestBytesWithoutChecksumsAreNotTrusted(t *testing.T) {
 	c := smallCluster(t, twoPlusOne)
 	c.servers[0].changeLists(func([]uint32) []uint32 { return nil })
 	c.damage(c.servers[2], smallFragment) // the table
+	c.damage(c.servers[2], dfs.BlockSize) // so the checksums cannot be computed again either
 	must(t, c.read(c.spare(), 0, dfs.BlockSize))
 	wantErr(t, errorOf(c.open(c.spare()).Careful().Read(t.Context(), 0, dfs.BlockSize)), dfserr.ErrCorrupt)
 	c.damage(c.servers[0], 0)

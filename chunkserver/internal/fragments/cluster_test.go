@@ -228,7 +228,7 @@ func (c *cluster) read(s *server, off, n int64) error {
 // decode decodes the chunk on the spare server, and compares the result with the replica.
 func (c *cluster) decode() {
 	c.t.Helper()
-	must(c.t, commit(c.spare().Decode(c.t.Context(), c.config())))
+	must(c.t, commit(c.spare().Decode(c.t.Context(), c.config(), Loss{})))
 	var images [2]store.Image
 	for i, s := range []*server{c.primary(), c.spare()} {
 		rep, err := s.cfg.Store.Replica(testChunk)

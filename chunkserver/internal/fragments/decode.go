@@ -2,6 +2,7 @@ package fragments
 
 import (
 	"context"
+	"sync/atomic"
 
 	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
@@ -10,17 +11,20 @@ import (
 
 // Decode returns a sealed draft of a coded chunk's replica, with the configuration's version and
 // pins. The caller must commit or abort it. Errors: ErrNoReplica, which names the servers that have
-// failed; ErrNoPermit; ErrStaleVersion if the local log is newer; ErrNoSpace; ErrInvalid; others
-// of the store.
+// failed; ErrNoPermit; ErrStaleVersion if the local log is newer; ErrNoSpace; ErrInvalid;
+// ErrCorrupt if more is lost than loss allows; others of the store.
 //
 // It writes the chunk in order, so that reads of the replica need no seeks. The price is that a
 // lost fragment's sources are read a second time.
-func (s *Service) Decode(ctx context.Context, cfg *dfsv1.ChunkConfig) (*store.Draft, error) {
+func (s *Service) Decode(ctx context.Context, cfg *dfsv1.ChunkConfig, loss Loss) (*store.Draft, error) {
 	r, err := s.Open(cfg)
 	if err != nil {
 		return nil, err
 	}
 	r.forLog, r.careful = true, true
+	r.givenUp = loss.GivenUp
+	var lost atomic.Int64
+	allow := func(n int64) bool { return lost.Add(n) <= loss.MaxBytes }
 	if err := s.decodes.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
@@ -35,6 +39,9 @@ func (s *Service) Decode(ctx context.Context, cfg *dfsv1.ChunkConfig) (*store.Dr
 		}
 		return nil
 	})
+	if isLost(err) && allow(dfs.BlockSize) { // the state only serves to recognize a repeated append
+		image.State, err = nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +49,8 @@ func (s *Service) Decode(ctx context.Context, cfg *dfsv1.ChunkConfig) (*store.Dr
 	if err != nil {
 		return nil, err
 	}
-	if err = pipe(ctx, r.Length, r.readPayload, func(p Piece) error { return d.Add(p.views(), p.CRCs) }); err == nil {
+	read := func(ctx context.Context, off, n int64) (Piece, error) { return r.readMarkingLost(ctx, off, n, allow) }
+	if err = pipe(ctx, r.Length, read, func(p Piece) error { return d.Add(p.views(), p.CRCs) }); err == nil {
 		err = d.Seal(ctx)
 	}
 	if err != nil {

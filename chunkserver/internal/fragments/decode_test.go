@@ -24,11 +24,11 @@ func TestDecodedLogHasItsHistoryAndConfiguration(t *testing.T) {
 
 	old, cfg := c.config(), c.config()
 	cfg.Pins = []uint64{7}
-	must(t, commit(c.spare().Decode(t.Context(), cfg)))
+	must(t, commit(c.spare().Decode(t.Context(), cfg, Loss{})))
 	if got := c.spare().state(testChunk); uint64(got.Version) != cfg.GetVersion() || !slices.Equal(got.Pins, []dfs.Index{7}) {
 		t.Errorf("the log has the version %d and the pins %v", got.Version, got.Pins)
 	}
-	wantErr(t, commit(c.spare().Decode(t.Context(), old)), dfserr.ErrStaleVersion)
+	wantErr(t, commit(c.spare().Decode(t.Context(), old, Loss{})), dfserr.ErrStaleVersion)
 }
 
 func TestFailedDecodeCanBeRepeated(t *testing.T) {
@@ -36,7 +36,7 @@ func TestFailedDecodeCanBeRepeated(t *testing.T) {
 		c := smallCluster(t, twoPlusOne)
 		c.damage(c.servers[1], off)
 		c.servers[2].down = true
-		wantErr(t, commit(c.spare().Decode(t.Context(), c.config())), dfserr.ErrNoReplica)
+		wantErr(t, commit(c.spare().Decode(t.Context(), c.config(), Loss{})), dfserr.ErrNoReplica)
 		c.servers[2].down = false
 		c.decode()
 	})
@@ -53,7 +53,7 @@ func TestDecodeOnAFaultyDisk(t *testing.T) {
 	}, func(t *testing.T, tc test) {
 		c := smallCluster(t, twoPlusOne)
 		c.spare().disk.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite && op.Len > dfs.BlockSize }, tc.fault)
-		_, err := c.spare().Decode(t.Context(), c.config())
+		_, err := c.spare().Decode(t.Context(), c.config(), Loss{})
 		wantErr(t, err, tc.want)
 		c.decode()
 	})

@@ -143,7 +143,7 @@ func TestTooFewFragments(t *testing.T) {
 	must(t, c.read(c.servers[1], 0, dfs.FrameSize))
 	must(t, c.servers[5].cfg.Store.Delete(testStripe, testVersion))
 	must(t, c.read(c.servers[1], size, 3*size))
-	_, decodeErr := c.spare().Decode(t.Context(), c.config())
+	_, decodeErr := c.spare().Decode(t.Context(), c.config(), Loss{})
 	for _, err := range []error{c.read(c.servers[1], size-1, 2), decodeErr} {
 		if !errors.Is(err, dfserr.ErrNoReplica) || errors.Is(err, dfserr.ErrNotExist) {
 			t.Fatal(err)

@@ -41,7 +41,7 @@ func limitedCalls() map[string]limitedCall {
 			return abort(s.Build(ctx, c.rebuildRequest(0)))
 		}},
 		"decode": {decodes, maxDecodes, 1, func(ctx context.Context, c *cluster, s *server) error {
-			return abort(s.Decode(ctx, c.config()))
+			return abort(s.Decode(ctx, c.config(), Loss{}))
 		}},
 		"degraded read": {memory, degradedMemory, 3 * dfs.BlockSize, func(ctx context.Context, c *cluster, s *server) error {
 			return errorOf(c.open(s).Read(ctx, 0, dfs.BlockSize))

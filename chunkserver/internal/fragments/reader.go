@@ -31,6 +31,8 @@ type Reader struct {
 	patient bool
 	// copied, if not nil, counts the bytes that other servers send.
 	copied *atomic.Int64
+	// givenUp are servers that it does not ask.
+	givenUp []dfs.ServerID
 }
 
 // Open returns a Reader for a coded configuration. It does no I/O. The error wraps ErrInvalid.

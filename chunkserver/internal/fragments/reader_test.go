@@ -114,9 +114,9 @@ func TestRefusedPermit(t *testing.T) {
 	c := smallCluster(t, twoPlusOne)
 	cfg := c.config()
 	cfg.Replicas[0].Permit = nil
-	must(t, commit(c.spare().Decode(t.Context(), cfg)))
+	must(t, commit(c.spare().Decode(t.Context(), cfg, Loss{})))
 	c.servers[2].down = true
-	wantErr(t, commit(c.spare().Decode(t.Context(), cfg)), dfserr.ErrNoPermit)
+	wantErr(t, commit(c.spare().Decode(t.Context(), cfg, Loss{})), dfserr.ErrNoPermit)
 }
 
 func TestCounts(t *testing.T) {

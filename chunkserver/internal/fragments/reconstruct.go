@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 	"dfs/internal/erasure"
 )
 
@@ -18,6 +17,11 @@ func (r *Reader) reconstruct(ctx context.Context, sp erasure.Span) (Piece, failu
 	var stored []uint32
 	if sp.Fragment < r.Code.Data {
 		all, fails := r.blockCRCs(ctx, sp.Fragment)
+		if fails.has(isCorrupt) {
+			var more failures
+			all, more = r.recomputeCRCs(ctx, sp)
+			fails = append(fails, more...)
+		}
 		if all == nil {
 			return Piece{}, fails
 		}
@@ -37,7 +41,7 @@ func (r *Reader) reconstruct(ctx context.Context, sp erasure.Span) (Piece, failu
 		return r.Careful().reconstruct(ctx, sp)
 	}
 	r.s.cfg.Logger.Error("erasure coding gave a wrong result; test this machine's memory", "chunk", r.chunk, "stripe", r.id)
-	return Piece{}, failures{{sp.Fragment, dfserr.Errorf(dfserr.ErrCorrupt, "its reconstruction does not match its checksum")}}
+	return Piece{}, failures{{sp.Fragment, errGarbled("its reconstruction does not match its checksum")}}
 }
 
 // combine fetches the span's range from as few other fragments as it takes, and computes the span.

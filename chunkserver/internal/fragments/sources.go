@@ -57,7 +57,7 @@ func (r *Reader) fetch(ctx context.Context, sp erasure.Span) (Piece, error) {
 	}
 	p, err := r.ask(ctx, sp)
 	if err == nil && (p.Len() != sp.Len || len(p.CRCs) != dfs.BlockPieces(0, sp.Len)) {
-		err = dfserr.Errorf(dfserr.ErrCorrupt, "the reply has %d bytes and %d checksums for %d bytes", p.Len(), len(p.CRCs), sp.Len)
+		err = errGarbled("the reply has %d bytes and %d checksums for %d bytes", p.Len(), len(p.CRCs), sp.Len)
 	}
 	if err == nil && r.careful {
 		err = r.verify(ctx, sp, &p)
@@ -79,12 +79,15 @@ func (r *Reader) verify(ctx context.Context, sp erasure.Span, p *Piece) error {
 	}
 	r.s.cfg.Logger.Warn("another chunkserver has sent wrong bytes of a fragment; test its memory and network",
 		"server", r.server(sp.Fragment), "stripe", r.id, "fragment", sp.Fragment, "offset", sp.Off)
-	return dfserr.Errorf(dfserr.ErrCorrupt, "the bytes from %d on do not match the stripe's checksum", sp.Off)
+	return errGarbled("the bytes from %d on do not match the stripe's checksum", sp.Off)
 }
 
 // ask calls ReadFragment at another server.
 func (r *Reader) ask(ctx context.Context, sp erasure.Span) (Piece, error) {
 	i := sp.Fragment
+	if slices.Contains(r.givenUp, r.server(i)) {
+		return Piece{}, dfserr.Errorf(dfserr.ErrNotExist, "an administrator has given it up")
+	}
 	p, err := r.s.cfg.Peers.Read(ctx, r.server(i), &dfsv1.ReadFragmentRequest{
 		Stripe: uint64(r.id), Index: uint32(i), Crc: r.crcs[i], Offset: sp.Off, Length: sp.Len, Permit: r.servers[i].GetPermit(),
 	}, r.patient)
@@ -121,7 +124,10 @@ func (r *Reader) tooFew(ctx context.Context, sp erasure.Span, fails failures) er
 	switch {
 	case fails.has(func(err error) bool { return errors.Is(err, dfserr.ErrNoPermit) }):
 		sentinel = dfserr.ErrNoPermit
-	case !r.forLog && !fails.has(func(err error) bool { return !isCorrupt(err) }):
+	case fails.has(mayPass), !fails.has(isCorrupt): // if fragments are only missing, their disks may return
+	case !fails.has(isGarbled):
+		sentinel = lostError{dfserr.ErrCorrupt}
+	case !r.forLog:
 		sentinel = dfserr.ErrCorrupt
 	}
 	slices.SortStableFunc(fails, func(a, b failure) int { return cmp.Compare(a.fragment, b.fragment) })

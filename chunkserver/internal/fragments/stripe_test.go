@@ -93,7 +93,7 @@ func TestInvalidConfigurations(t *testing.T) {
 		"too many servers": func(cfg config) { cfg.Replicas = c.addrs() },
 	}
 	refusesEach(t, c.config(), func(cfg config) error { return errorOf(c.spare().Open(cfg)) }, cases)
-	refusesEach(t, c.config(), func(cfg config) error { return commit(c.spare().Decode(t.Context(), cfg)) }, cases)
+	refusesEach(t, c.config(), func(cfg config) error { return commit(c.spare().Decode(t.Context(), cfg, Loss{})) }, cases)
 }
 
 func TestInvalidReads(t *testing.T) {

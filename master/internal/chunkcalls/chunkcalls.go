@@ -263,14 +263,14 @@ func (ca *Caller) Activate(ctx context.Context, config *dfsv1.ChunkConfig, suspe
 }
 
 // Copy orders target to copy a chunk from source.
-func (ca *Caller) Copy(ctx context.Context, target dfs.ServerID, config *dfsv1.ChunkConfig, source dfs.ServerID) error {
+func (ca *Caller) Copy(ctx context.Context, target dfs.ServerID, config *dfsv1.ChunkConfig, source dfs.ServerID, salvage bool) error {
 	c, err := ca.Client(target)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
-	req := &dfsv1.CopyReplicaRequest{Config: config, Source: uint64(source)}
+	req := &dfsv1.CopyReplicaRequest{Config: config, Source: uint64(source), Salvage: salvage}
 	if ca.permits != nil {
 		req.Permit = ca.permits.Copy(dfs.ChunkID(config.GetChunk()), target, source)
 	}

@@ -42,9 +42,9 @@ func (ca *Caller) BuildFragment(ctx context.Context, server dfs.ServerID, req *d
 }
 
 // Decode has a server store and verify a replica of a coded chunk. config comes from ForReader.
-func (ca *Caller) Decode(ctx context.Context, server dfs.ServerID, config *dfsv1.ChunkConfig) error {
-	return ca.convert(ctx, server, config.GetStripe().GetLength(), func(ctx context.Context, c dfsv1.ChunkClient) error {
-		_, err := c.DecodeChunk(ctx, &dfsv1.DecodeChunkRequest{Config: config})
+func (ca *Caller) Decode(ctx context.Context, server dfs.ServerID, req *dfsv1.DecodeChunkRequest) error {
+	return ca.convert(ctx, server, req.GetConfig().GetStripe().GetLength(), func(ctx context.Context, c dfsv1.ChunkClient) error {
+		_, err := c.DecodeChunk(ctx, req)
 		return err
 	})
 }

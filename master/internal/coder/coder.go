@@ -66,6 +66,10 @@ type Repairs interface {
 	ConfirmFragments(ctx context.Context, stripe dfs.ChunkID, servers ...dfs.ServerID) error
 	// RecordStray reports that a server may have a log that no record lists.
 	RecordStray(id dfs.ChunkID, stray repair.Stray)
+	// StraysOf returns the known logs with an id that no record lists.
+	StraysOf(id dfs.ChunkID) []repair.Stray
+	// RecordCorrupt reports that a replica has corrupt blocks.
+	RecordCorrupt(id dfs.ChunkID, server dfs.ServerID)
 	// Replaced reports that the servers' logs are new or gone, so their defects no longer apply.
 	Replaced(id dfs.ChunkID, servers ...dfs.ServerID)
 	// Changed reports that a chunk or a stripe has a new version.

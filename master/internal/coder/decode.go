@@ -17,8 +17,9 @@ import (
 
 // decode is a decode in progress. err may be read once done is closed.
 type decode struct {
-	done chan struct{}
-	err  error
+	done     chan struct{}
+	err      error
+	accepted bool // as for Salvage
 }
 
 const (
@@ -32,12 +33,17 @@ const (
 // Decode replaces the stripe of a chunk by replicas in a class. It does nothing if the chunk is not
 // coded. If ctx ends first, it returns ErrBusy and the decode goes on. ErrNoSpace lasts until space
 // is freed or added, and ErrTooFewReplicas until chunkservers return. ErrNotExist means that no
-// file has the chunk any more.
+// file or snapshot has the chunk any more.
 func (c *Coder) Decode(ctx context.Context, id dfs.ChunkID, class string) error {
+	return c.awaitDecode(ctx, id, class, false)
+}
+
+// awaitDecode starts a decode unless one is in progress, and waits for it.
+func (c *Coder) awaitDecode(ctx context.Context, id dfs.ChunkID, class string, accepted bool) error {
 	c.mu.Lock()
 	d, running := c.decodes[id]
 	if !running {
-		d = &decode{done: make(chan struct{})}
+		d = &decode{done: make(chan struct{}), accepted: accepted}
 		c.decodes[id] = d
 	}
 	c.mu.Unlock()
@@ -68,7 +74,7 @@ func (c *Coder) decodeRetrying(ctx context.Context, id dfs.ChunkID, class string
 	refused := refusals{}
 	for range decodeAttempts {
 		var r chunks.Record
-		if r, err = c.Records.Owned(id); err != nil || r.Coded == nil {
+		if r, err = c.Records.Chunk(id); err != nil || r.Coded == nil {
 			return err
 		}
 		if err := c.checkReadable(id, &r); err != nil {
@@ -80,6 +86,9 @@ func (c *Coder) decodeRetrying(ctx context.Context, id dfs.ChunkID, class string
 		}
 		if err = c.decode(ctx, id, &r, targets, class, refused); err == nil || ctx.Err() != nil {
 			break
+		}
+		if errors.Is(err, errTooMuchLost) {
+			return err
 		}
 		if errors.Is(err, dfserr.ErrNoReplica) || errors.Is(err, dfserr.ErrCorrupt) {
 			// Other targets would read the same fragments, but their servers may be back soon.
@@ -164,6 +173,7 @@ func (c *Coder) decode(ctx context.Context, id dfs.ChunkID, r *chunks.Record, ta
 		c.repairs.Replaced(r.Coded.ID, r.Coded.Servers...)
 		c.repairs.Changed(r.Coded.ID)
 		c.repairs.Changed(id)
+		c.Go(func(ctx context.Context) { c.recordLosses(ctx, id, stored) })
 		targets = slices.DeleteFunc(targets, func(s dfs.ServerID) bool { return slices.Contains(stored, s) })
 	}
 	version := r.Version
@@ -182,9 +192,11 @@ func (c *Coder) storeReplicas(
 		err error
 	}
 	began, outcomes := time.Now(), make(chan outcome, len(targets))
+	mayLose, givenUp := c.allowedLoss(id, r)
 	for _, p := range c.processes(targets...) {
 		config := c.Calls.ForReader(c.Records.Config(id, r), p.Server)
-		go func() { outcomes <- outcome{p, c.Calls.Decode(ctx, p.Server, config)} }()
+		req := &dfsv1.DecodeChunkRequest{Config: config, MaxLostBytes: mayLose, GivenUp: givenUp}
+		go func() { outcomes <- outcome{p, c.Calls.Decode(ctx, p.Server, req)} }()
 	}
 	need, results := c.needed(r), map[dfs.ServerID]outcome{}
 	for succeeded := 0; len(results) < len(targets); {
@@ -208,6 +220,9 @@ func (c *Coder) storeReplicas(
 		} else {
 			refused[server], err = o.err, o.err
 		}
+	}
+	if mayLose > 0 && !slices.ContainsFunc(targets, func(s dfs.ServerID) bool { return !errors.Is(results[s].err, dfserr.ErrCorrupt) }) {
+		return nil, dfserr.Errorf(errTooMuchLost, "%v", err)
 	}
 	if len(stored) < need {
 		return nil, err

@@ -66,7 +66,7 @@ func TestDecodeRefusals(t *testing.T) {
 		says    string
 	}{
 		"safe mode":            {func(w *world) { w.newLeader() }, dfserr.ErrSafeMode, ""},
-		"only in snapshots":    {(*world).leaveToSnapshot, dfserr.ErrNotExist, ""},
+		"deleted":              {func(w *world) { w.Truncate(w.id, 0) }, dfserr.ErrNotExist, ""},
 		"three fragments away": {func(w *world) { w.stop(4, 5, 6) }, dfserr.ErrTooFewReplicas, "at cs6:1"},
 		"a fragment without a server": {func(w *world) {
 			w.stop(5, 6)

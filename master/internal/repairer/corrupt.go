@@ -14,12 +14,12 @@ import (
 
 // This file handles chunks with corrupt replicas. A corrupt replica still serves its intact blocks,
 // and may hold the only intact copy of some. It is therefore replaced only by a copy of a whole
-// replica. If there is none, it is repaired in place.
+// replica. If there is none, it is repaired in place, and salvage.go keeps up the number of copies.
 
 // verifyBeforeTrim returns nil if the chunk can do without the replicas that a command drops. A
 // corrupt replica may have intact blocks that are bad in the remaining replicas, which may not have
 // been read for a long time. So before a corrupt replica is dropped, one of the remaining ones is
-// verified.
+// verified. If all are corrupt, it must have every block that is intact in any.
 func (r *Repairer) verifyBeforeTrim(ctx context.Context, c repair.Command) error {
 	rec, err := r.Records.Chunk(c.Chunk)
 	if err != nil {
@@ -36,10 +36,12 @@ func (r *Repairer) verifyBeforeTrim(ctx context.Context, c repair.Command) error
 		if !records.UpToDate(s, &rec) || !r.Fleet.Alive(s) || r.Defects.Of(c.Chunk, s)&DefectReadOnly != 0 {
 			continue
 		}
-		state, verifyErr := r.Calls.Verify(ctx, s, c.Chunk, false)
+		state, verifyErr := r.Calls.Verify(ctx, s, c.Chunk, c.Salvage)
 		switch {
 		case verifyErr != nil:
 			err = verifyErr
+		case state.GetHasAllIntact():
+			return nil
 		case state.GetState() == "valid" && (r.Defects.isCorrupt(c.Chunk, s) || !takesCorrupt()):
 			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is being repaired", c.Chunk)
 		case state.GetState() == "valid":

@@ -153,7 +153,9 @@ func stepOf(c repair.Command) step { return step{c.Kind, c.Chunk, c.Version, c.T
 func (r *Repairer) beginLocked(c repair.Command) bool {
 	if c.Kind == repair.Copy {
 		now := time.Now()
-		r.inFlight[c.Chunk] = copyOrder{source: c.Source, target: c.Target, version: c.Version, pollAt: now.Add(copyPollInterval), beganAt: now, size: c.Size}
+		r.inFlight[c.Chunk] = copyOrder{
+			source: c.Source, target: c.Target, version: c.Version, pollAt: now.Add(copyPollInterval), beganAt: now, size: c.Size, salvage: c.Salvage,
+		}
 		return true
 	}
 	_, begun := r.steps[stepOf(c)]
@@ -177,7 +179,9 @@ func (r *Repairer) execute(ctx context.Context, c repair.Command) {
 			r.mu.Unlock()
 		}
 	case repair.Reconfigure:
-		err = r.trim(ctx, c)
+		if err = r.trim(ctx, c); err != nil && c.Salvage { // each attempt reads whole replicas
+			_ = async.Sleep(ctx, jobRetryDelay)
+		}
 	case repair.Delete:
 		err = r.garbage.DropStrays(ctx, &garbage.Pass{Server: c.Target}, []chunkcalls.Item{{Chunk: c.Chunk, Version: c.Version}}, garbage.Unexplained)
 		kept = r.isStray(c.Chunk, c.Target)
@@ -211,7 +215,11 @@ func (r *Repairer) orderCopy(ctx context.Context, c repair.Command) error {
 	if rec.Version != c.Version {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "copy chunk %s", c.Chunk)
 	}
-	if r.strayIsCurrent(ctx, c) {
+	rejoins, err := r.rejoinsForSalvage(ctx, c)
+	if err != nil {
+		return err
+	}
+	if rejoins || r.strayIsCurrent(ctx, c) {
 		return r.finishCopy(ctx, c.Chunk, c.Target)
 	}
 	if len(rec.Pins) > 0 {
@@ -224,7 +232,7 @@ func (r *Repairer) orderCopy(ctx context.Context, c repair.Command) error {
 			return nil
 		}
 	}
-	return r.Calls.Copy(ctx, c.Target, r.Records.Config(c.Chunk, &rec), c.Source)
+	return r.Calls.Copy(ctx, c.Target, r.Records.Config(c.Chunk, &rec), c.Source, c.Salvage)
 }
 
 // trim executes a Reconfigure command, which usually shrinks the configuration. It first checks
@@ -251,6 +259,7 @@ func (r *Repairer) trim(ctx context.Context, c repair.Command) error {
 	if len(c.Replicas) < len(rec.Replicas) && !r.Defects.MayReduceTo(c.Chunk, &rec, c.Replicas) {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: a surplus replica is now better than those that would stay", c.Chunk)
 	}
+	r.noteRejoins(c, &rec)
 	_, err = r.configs.Reconfigure(ctx, c.Chunk, rec, c.Replicas, reasonRepair+c.Reason)
 	return err
 }
@@ -357,8 +366,12 @@ func (r *Repairer) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs.
 	states := r.Fleet.States()
 	r.mu.Lock()
 	c := r.chunkLocked(id, &rec, 0, states)
+	salvage := r.inFlight[id].salvage
 	r.mu.Unlock()
 	replicas := repair.Joined(c, target)
+	if salvage {
+		replicas = repair.Salvaged(c, target)
+	}
 	if replicas == nil {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: the source of the copy is gone", id)
 	}
@@ -373,6 +386,9 @@ func (r *Repairer) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs.
 	}
 	if _, err = r.configs.Reconfigure(ctx, id, rec, replicas, reasonRepair+"replica copied"); err == nil {
 		r.Replaced(id, target)
+		if salvage { // a repair in place finds out if the copy is whole
+			r.RecordCorrupt(id, target)
+		}
 	}
 	return err
 }

@@ -220,3 +220,5 @@ func (c *fakeCoder) Abandon(context.Context, dfs.ChunkID) error { return c.order
 func (c *fakeCoder) Rescue(_ context.Context, _ dfs.ChunkID, server dfs.ServerID) error {
 	return c.order(fmt.Sprintf("rescue from server %d", server))
 }
+
+func (c *fakeCoder) Salvage(context.Context, dfs.ChunkID, bool) error { return c.order("salvage") }

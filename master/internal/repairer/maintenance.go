@@ -233,7 +233,7 @@ func (r *Repairer) releaseChunk(ctx context.Context, id dfs.ChunkID, server dfs.
 		return err == nil, err
 	}
 	if rec.Fragments != nil {
-		return r.Defects.ReadableWithout(id, &rec, server), nil
+		return r.readableWithout(ctx, id, &rec, server), nil
 	}
 	left := slices.DeleteFunc(slices.Clone(rec.Replicas), func(s dfs.ServerID) bool { return s == server })
 	if !r.Defects.MayReduceTo(id, &rec, left) {

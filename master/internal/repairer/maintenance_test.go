@@ -105,12 +105,13 @@ func TestLossOfAnUnbornReplicaNeverReadsAsAHole(t *testing.T) {
 
 func TestRelease(t *testing.T) {
 	table(t, map[string]string{
-		"dead whole":                 "0 kept; 2",
-		"dead stale":                 "1 kept; 1 2",
-		"!Reconfigure: dead whole":   "0 kept; 1 2, failed",
-		"stripe: dead whole whole":   "0 kept; 1 2 3",
-		"stripe: dead whole corrupt": "1 kept; 1 2 3",
-		"stripe: whole whole away":   "1 kept; 1 2 3",
+		"dead whole":                          "0 kept; 2",
+		"dead stale":                          "1 kept; 1 2",
+		"!Reconfigure: dead whole":            "0 kept; 1 2, failed",
+		"stripe: dead whole whole":            "0 kept; 1 2 3",
+		"stripe: dead whole corrupt":          "0 kept; 1 2 3",
+		"stripe: dead whole corrupt+unusable": "1 kept; 1 2 3",
+		"stripe: whole whole away":            "1 kept; 1 2 3",
 	}, func(f *fixture) string {
 		planned, err := f.r.Release(f.ctx, 1, Plan)
 		f.Must(err)

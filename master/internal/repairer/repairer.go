@@ -89,6 +89,7 @@ type Repairer struct {
 	measured      map[dfs.ChunkID]measurement    // guarded by mu; at most maxMeasured
 	pinsSent      map[strayKey]dfs.Version       // guarded by mu; for entries of strays: the version whose pins it was last sent
 	freed         map[dfs.ServerID]*fleet.Growth // guarded by mu; bytes of strays recently chosen for deletion
+	rejoined      map[strayKey]time.Time         // guarded by mu; when strays last joined chunks without a good replica
 	strayN        int                            // guarded by mu; number of entries in strays
 	strayOverflow map[dfs.ServerID]struct{}      // guarded by mu; servers with strays that exceeded maxStrays
 	inFlight      map[dfs.ChunkID]copyOrder      // guarded by mu; copies in progress
@@ -117,6 +118,7 @@ type copyOrder struct {
 	pollAt         time.Time   // when to poll the target next
 	beganAt        time.Time
 	size           int64 // estimated bytes
+	salvage        bool  // the source is corrupt
 }
 
 const (
@@ -140,6 +142,7 @@ func New(e *replicaenv.Env) *Repairer {
 		measured:      map[dfs.ChunkID]measurement{},
 		pinsSent:      map[strayKey]dfs.Version{},
 		freed:         map[dfs.ServerID]*fleet.Growth{},
+		rejoined:      map[strayKey]time.Time{},
 		inFlight:      map[dfs.ChunkID]copyOrder{},
 		converting:    map[dfs.ChunkID][]dfs.ServerID{},
 		rackLimits:    map[stripeShape]int{},
@@ -346,6 +349,11 @@ func (r *Repairer) chunkLocked(id dfs.ChunkID, rec *chunks.Record, size int64, s
 	for _, s := range rec.Replicas {
 		r.forgetStrayLocked(id, s)
 	}
+	for _, m := range c.Members {
+		if m.Health == repair.Corrupt && states[m.Server].Draining {
+			c.Leaving = append(c.Leaving, m.Server)
+		}
+	}
 	for _, s := range r.strays[id] {
 		if s.Bad = r.Defects.ofLocked(id, s.Server) != 0; states[s.Server].State == cluster.Live {
 			c.Strays = append(c.Strays, s)
@@ -358,6 +366,7 @@ func (r *Repairer) chunkLocked(id dfs.ChunkID, rec *chunks.Record, size int64, s
 	}
 	// A bad stray is deleted eventually, but must not attract the next copy to its disk.
 	c.Strays = slices.DeleteFunc(c.Strays, func(s repair.Stray) bool { return s.Bad && good < c.Want })
+	c.Strays = slices.DeleteFunc(c.Strays, func(s repair.Stray) bool { return good == 0 && r.justRejoinedLocked(strayKey{id, s.Server}) })
 	return c
 }
 

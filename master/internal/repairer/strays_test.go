@@ -2,6 +2,7 @@ package repairer
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -91,7 +92,9 @@ func TestStraysThatThePlannerUses(t *testing.T) {
 		"corrupt stray+away":          0,
 		"corrupt stray+corrupt":       0,
 		"single: whole stray+corrupt": 1,
-	}, func(f *fixture) int { return len(f.next()) })
+	}, func(f *fixture) int {
+		return len(slices.DeleteFunc(f.next(), func(c repair.Command) bool { return c.Salvage }))
+	})
 }
 
 func TestRecordStray(t *testing.T) {

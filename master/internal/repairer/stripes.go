@@ -28,6 +28,8 @@ type Coder interface {
 	Abandon(ctx context.Context, id dfs.ChunkID) error
 	// Rescue replaces a stripe that is lost by a server's former replica, if that is equal to it.
 	Rescue(ctx context.Context, id dfs.ChunkID, server dfs.ServerID) error
+	// Salvage replaces a stripe that has lost blocks by replicas.
+	Salvage(ctx context.Context, id dfs.ChunkID, accepted bool) error
 }
 
 // Spare keeps the servers' logs with an id from being deleted as strays, until release is called.
@@ -181,6 +183,9 @@ func (r *Repairer) rebuild(ctx context.Context, c repair.Command) {
 	if err != nil && !outdated && ctx.Err() == nil {
 		r.Log.Warn("cannot rebuild fragment", "stripe", c.Chunk.String(), "target", c.Target.String(), "error", err)
 	}
+	if errors.Is(err, dfserr.ErrCorrupt) {
+		r.salvageStripe(ctx, c.Chunk)
+	}
 	r.mu.Lock()
 	if outdated && r.inFlight[c.Chunk].target == c.Target {
 		delete(r.inFlight, c.Chunk)
@@ -189,7 +194,7 @@ func (r *Repairer) rebuild(ctx context.Context, c repair.Command) {
 	r.endCopyLocked(c.Chunk, c.Target, err != nil)
 	r.mu.Unlock()
 	// The target may have stored the fragment all the same, unless it lacked space or sources.
-	if err != nil && !errors.Is(err, dfserr.ErrNoSpace) && !errors.Is(err, dfserr.ErrNoReplica) {
+	if err != nil && !errors.Is(err, dfserr.ErrNoSpace) && !errors.Is(err, dfserr.ErrNoReplica) && !errors.Is(err, dfserr.ErrCorrupt) {
 		r.RecordStray(c.Chunk, repair.Stray{Server: c.Target, Version: c.Version})
 	}
 	r.Changed(c.Chunk)
@@ -243,11 +248,3 @@ func (r *Repairer) perRackLocked(rec *chunks.Record) int {
 	return own
 }
 
-// ReadableWithout reports whether a chunk or a stripe has enough whole members on live servers
-// other than one.
-func (ds *Defects) ReadableWithout(id dfs.ChunkID, rec *chunks.Record, server dfs.ServerID) bool {
-	others := *rec
-	others.Replicas = slices.DeleteFunc(slices.Clone(rec.Replicas), func(s dfs.ServerID) bool { return s == server })
-	good, _ := ds.Count(id, &others, ds.Fleet.States())
-	return good >= rec.Needed()
-}

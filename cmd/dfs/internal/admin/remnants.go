@@ -113,7 +113,8 @@ func (s *survivors) add(f finding) {
 	}
 	needed := max(1, f.code.Data)
 	s.remnants, s.owned = true, s.owned || !f.Ownerless
-	if f.Ownerless && f.count(remnant.mayBeRead) < needed {
+	mayHeal := func(r remnant) bool { return r.mayBeRead() && (f.isCoded() || r.Worth != "damaged") }
+	if f.Ownerless && f.count(mayHeal) < needed {
 		s.hopeless = append(s.hopeless, f.Chunk)
 	}
 	if f.count(func(r remnant) bool { return r.Worth != "lost" }) < needed {
@@ -183,7 +184,9 @@ func advise(sh *shell.Shell, found []finding) {
 		sh.Printf("  If no replica can be recovered, accept the loss and keep the rest of the snapshots: dfs admin revert --give-up %s\n",
 			strings.Join(s.hopeless, " "))
 	}
-	if s.revertible {
+	if s.revertible && s.coded {
+		sh.Printf("  If no other fragment can be recovered, accept the loss of the bad blocks and keep the rest: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
+	} else if s.revertible {
 		sh.Printf("  If no newer replica can be recovered, accept the data loss and use the best surviving one: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
 	}
 }

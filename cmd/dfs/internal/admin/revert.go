@@ -24,7 +24,7 @@ func revertVerb() *shell.Verb {
 A reverted file can be read and written again, but may contain outdated data. Writes that only the missing chunkservers have are lost permanently, even if those servers return. Snapshots that are newer than the last write of the surviving replica lose the chunk.
 Chunks that do not need reverting are not changed. The exit status is 1 if a chunk could not be reverted; the message says what to do.
 
-With -give-up, the operands are the ids of chunks that only snapshots need, and of which no replica can be read. 'dfs admin fsck' prints them. The cluster stops waiting for these chunks, and deletes any replica that returns. Reading them in a snapshot fails, and the rest of the snapshots stays readable.
+With -give-up, the operands are the ids of chunks that only snapshots need, and of which no replica is complete. 'dfs admin fsck' prints them. The cluster stops waiting for these chunks, and deletes any replica that returns. Reading them in a snapshot fails, and the rest of the snapshots stays readable.
 
 Examples:
   dfs admin revert --plan /data/events.db

@@ -1,0 +1,72 @@
+package coder
+
+import (
+	"context"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/chunks"
+	"dfs/master/cluster"
+)
+
+// This file decides when a decode may give up the blocks that too few fragments have.
+
+// maxLostBytes is the most that a decode gives up without an administrator. More points to a fault
+// of a whole disk, which may pass.
+const maxLostBytes = dfs.MiB
+
+// errTooMuchLost ends a decode for which waiting does not help.
+var errTooMuchLost = dfserr.Errorf(dfserr.ErrCorrupt, "too much of the chunk is lost; 'dfs admin fsck' says what to do")
+
+// Salvage replaces a stripe that has lost blocks by an equal former replica, or else decodes it.
+// accepted means that an administrator gives up all that the live servers cannot supply. Errors are
+// those of Decode.
+func (c *Coder) Salvage(ctx context.Context, id dfs.ChunkID, accepted bool) error {
+	for _, s := range c.repairs.StraysOf(id) {
+		if c.Rescue(ctx, id, s.Server) == nil {
+			return nil
+		}
+	}
+	r, err := c.Records.Chunk(id)
+	if err != nil {
+		return err
+	}
+	return c.awaitDecode(ctx, id, r.Class, accepted)
+}
+
+// allowedLoss returns how many bytes the decode in progress may give up, and which servers. By
+// itself it gives up nothing while a stray may have the bytes, and never a whole fragment. The
+// chunkservers give up a block only after all other servers of the stripe have answered.
+func (c *Coder) allowedLoss(id dfs.ChunkID, r *chunks.Record) (bytes int64, servers []uint64) {
+	c.mu.Lock()
+	accepted := c.decodes[id].accepted
+	c.mu.Unlock()
+	states := c.Fleet.States()
+	if accepted {
+		for _, id := range r.Coded.Servers {
+			if s, known := states[id]; !known || s.State == cluster.Dead {
+				servers = append(servers, uint64(id))
+			}
+		}
+		return r.Coded.Length + dfs.BlockSize, servers
+	}
+	for _, s := range states {
+		if s.State != cluster.Dead && (s.State != cluster.Live || !s.Reported) { // its strays are unknown
+			return 0, nil
+		}
+	}
+	if len(c.repairs.StraysOf(id))+len(c.repairs.StraysOf(r.Coded.ID)) > 0 {
+		return 0, nil
+	}
+	return min(maxLostBytes, r.Coded.FragmentBytes/2), nil
+}
+
+// recordLosses asks the new replicas of a decode whether they have lost blocks. Their own reports
+// may have come before they were members.
+func (c *Coder) recordLosses(ctx context.Context, id dfs.ChunkID, replicas []dfs.ServerID) {
+	for _, s := range replicas {
+		if state, _ := c.Calls.Stat(ctx, s, id); state.GetState() == "corrupt" { // after an error, a read or the scrubber tells
+			c.repairs.RecordCorrupt(id, s)
+		}
+	}
+}

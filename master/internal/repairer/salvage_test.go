@@ -1,0 +1,35 @@
+package repairer
+
+import (
+	"testing"
+
+	"dfs/internal/dfs"
+	"dfs/master/repair"
+)
+
+func TestSalvageKeepsAFormerReplica(t *testing.T) {
+	with(t, "corrupt+rotten stray+corrupt+rotten", func(f *fixture) {
+		c := repair.Command{Kind: repair.Copy, Chunk: f.id, Version: f.record().Version, Source: 1, Target: 2, Salvage: true}
+		f.r.beginLocked(c)
+		expect(f, "the members", f.outcome(f.r.orderCopy(f.ctx, c) != nil), "1 2")
+		expect(f, "copies", f.calls("CopyReplica"), 0)
+		expect(f, "the defects of the target", f.defectsOf(2), DefectCorrupt)
+	})
+}
+
+func TestCorruptReplicaStaysUntilAnotherHasItsBlocks(t *testing.T) {
+	with(t, "corrupt+rotten corrupt+rotten", func(f *fixture) {
+		c := repair.Command{Kind: repair.Reconfigure, Chunk: f.id, Version: f.record().Version, Replicas: []dfs.ServerID{1}, Salvage: true}
+		expect(f, "the members", f.outcome(f.r.trim(f.ctx, c) != nil), "1 2, failed")
+	})
+}
+
+func TestStrayThatCannotCatchUpDoesNotPreventASalvage(t *testing.T) {
+	with(t, "corrupt+rotten stray", func(f *fixture) {
+		f.Must(f.r.trim(f.ctx, f.command()))
+		f.Must(f.r.trim(f.ctx, repair.Command{Chunk: f.id, Version: f.record().Version, Replicas: []dfs.ServerID{1}}))
+		f.Sleep(0)
+		expect(f, "it is a stray again", f.r.isStray(f.id, 2), true)
+		expect(f, "a salvage follows", f.command().Salvage, true)
+	})
+}
