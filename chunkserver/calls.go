@@ -78,14 +78,13 @@ type failure struct {
 	version dfs.Version  // the configuration in which it failed
 	reason  string
 	corrupt bool
-	full    bool // the replica is intact, but its disk has no space for it to grow
 	noSpace bool // the replica could not be created or prepared because its disk is full
 }
 
 // reportFailure reports a failed replica to the master and returns the configuration to use next.
 func (s *Server) reportFailure(ctx context.Context, id dfs.ChunkID, f failure) (*chunkConfig, error) {
 	reply, err := s.callReportFailure(ctx, &dfsv1.ReportFailureRequest{
-		Chunk: uint64(id), Version: uint64(f.version), Server: uint64(f.server), Reason: f.reason, Corrupt: f.corrupt, Full: f.full,
+		Chunk: uint64(id), Version: uint64(f.version), Server: uint64(f.server), Reason: f.reason, Corrupt: f.corrupt,
 	})
 	if err != nil {
 		return nil, err

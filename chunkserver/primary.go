@@ -194,7 +194,7 @@ func (c *chunk) appendFirst(w *work, length int64) {
 	if errors.Is(err, dfserr.ErrNoSpace) {
 		version, onlyReplica := c.promised, c.cfg == nil || len(c.cfg.replicas) == 1
 		c.mu.Unlock()
-		if onlyReplica {
+		if onlyReplica && !rep.CanAdoptVersion() { // a copy could never join
 			w.refuse(c.srv.ID(), err)
 			return
 		}
@@ -226,10 +226,13 @@ func (c *chunk) appendFirst(w *work, length int64) {
 }
 
 // handOverPrimary asks the master for another primary because the local disk is full. It returns
-// the error for the client: ErrNotPrimary if the master chose another, and otherwise full.
+// the error for the client: ErrNotPrimary if the master chose another or is about to, and
+// otherwise full.
 func (c *chunk) handOverPrimary(version dfs.Version, full error) error {
-	cfg, err := c.srv.reportFailure(c.srv.ctx, c.id, failure{server: c.srv.ID(), version: version, reason: full.Error(), full: true})
-	if err != nil || cfg.primary() == c.srv.ID() {
+	reply, err := c.srv.callReportFailure(c.srv.ctx, &dfsv1.ReportFailureRequest{
+		Chunk: uint64(c.id), Version: uint64(version), Server: uint64(c.srv.ID()), Reason: full.Error(), Full: true,
+	})
+	if err != nil || dfs.Version(reply.GetConfig().GetVersion()) == version && !reply.GetMoving() {
 		return full
 	}
 	return dfserr.Errorf(dfserr.ErrNotPrimary, "chunk %s: %v", c.id, full)

@@ -128,3 +128,10 @@ func (s *Store) ReserveForMaster(device string, bytes int64) {
 		}
 	}
 }
+
+// CanAdoptVersion reports whether enough of its disk's reserve is left for the replica to record
+// new versions, even if it has to leave its pack for that.
+func (r *Replica) CanAdoptVersion() bool {
+	free, err := r.onDisk().freeBeyond(0)
+	return err == nil && free >= dfs.MiB
+}

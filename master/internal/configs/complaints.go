@@ -98,6 +98,13 @@ func (co *Coordinator) ReportFailure(ctx context.Context, r *dfsv1.ReportFailure
 			return co.failureReply(id, reporter)
 		}
 	}
+	if r.GetFull() && r.GetServer() == r.GetReporter() && co.repairs.MoveOffFullDisk(id, reporter) {
+		reply, err := co.failureReply(id, reporter)
+		if err == nil {
+			reply.Moving = true
+		}
+		return reply, err
+	}
 	_, err := co.handleComplaint(ctx, complaint{
 		chunk: id, version: dfs.Version(r.GetVersion()), server: dfs.ServerID(r.GetServer()),
 		reporter: reporter, reader: reader, full: r.GetFull(), reason: reason,

@@ -49,6 +49,8 @@ type Repairs interface {
 	VerifyReplica(id dfs.ChunkID, server dfs.ServerID, reason string)
 	// GrowsWithout reports whether writes to a chunk can continue without a member that is full.
 	GrowsWithout(r *chunks.Record, full dfs.ServerID) bool
+	// MoveOffFullDisk has a chunk's only replica moved, and reports whether a writer should wait.
+	MoveOffFullDisk(id dfs.ChunkID, server dfs.ServerID) bool
 	// SumsUp reports whether reconfigurations with this reason are logged as a sum.
 	SumsUp(why string) bool
 }

@@ -58,6 +58,7 @@ func (p *parts) VerifyReplica(_ dfs.ChunkID, s dfs.ServerID, reason string) {
 }
 
 func (p *parts) SumsUp(string) bool                                   { return false }
+func (p *parts) MoveOffFullDisk(dfs.ChunkID, dfs.ServerID) bool       { return false }
 func (p *parts) GrowsWithout(*chunks.Record, dfs.ServerID) bool       { return !p.cannotGrow }
 func (p *parts) HasUsableSecondary(dfs.ChunkID, *chunks.Record) bool  { return !p.noSecondary }
 func (p *parts) Suspects(dfs.ChunkID, *chunks.Record) []fleet.Process { return p.suspects }
