@@ -129,6 +129,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l.policies = policy.New(l.Term, l.replicas, l.meta.FinalizeSoon)
 	l.admin = admin.New(l.Term, admin.Config{
 		Replicas: l.replicas, DataDir: m.dir, Meter: m.meter, Defaults: m.cfg.Values, Software: m.cfg.Software,
+		IsOpen:  l.sessions.IsOpen,
 		Writers: l.sessions.Writers, Snapshots: l.snapshots.Report, Expiry: l.expiry.Report, Policies: l.policies.Report,
 	})
 	l.emptier = emptier.New(&jobCalls{leader: l, master: m, job: "trash"}, l.Log)

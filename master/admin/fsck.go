@@ -74,6 +74,9 @@ func (a *Service) checkPage(ctx context.Context, r *dfsv1.FsckRequest, at *dfsv1
 			p.totals.LiveServers++
 		}
 	}
+	if p.isOpen = a.cfg.IsOpen; at.GetRemoved() != 0 {
+		return p, p.checkRemoved()
+	}
 	if at.GetSnapshot() != 0 {
 		return p, p.checkSnapshots(ctx, r)
 	}

@@ -34,6 +34,7 @@ type fsckPage struct {
 	size     int                   // the most names
 	at       *dfsv1.FsckCursor     // where the page begins
 	writers  func(dfs.InodeID) int // nil unless open files are to be listed
+	isOpen   func(dfs.InodeID) bool
 
 	listGivenUp, listStorage, listMisplaced bool
 
@@ -124,6 +125,9 @@ func (p *fsckPage) check(r *dfsv1.FsckRequest) error {
 	}
 	if p.next == nil && withSnapshots {
 		p.next = &dfsv1.FsckCursor{Snapshot: 1}
+		if p.coversRemoved(start) {
+			p.next.Removed = 1
+		}
 	}
 	if p.next != nil {
 		p.next.Start, p.next.Totals = uint64(start), p.totals

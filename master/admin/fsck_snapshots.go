@@ -188,6 +188,7 @@ func (p *snapshotPage) examine(k *retained.KeptChunk, rec *chunks.Record, later 
 	elsewhere := false
 	if err == nil && rec.Inode != 0 { // the file may have been moved out of the tree, or removed while it is open
 		elsewhere, err = p.view.IsBelow(rec.Inode, p.start)
+		elsewhere = elsewhere || p.coversRemoved(p.start) && p.isOpen(rec.Inode)
 	}
 	if err == nil && !elsewhere {
 		elsewhere, err = retained.KeptLater(p.view.Records(), k, rec.Pins, later, p.covers)

@@ -18,6 +18,7 @@ type Config struct {
 	Replicas  *replicas.Replicas
 	DataDir   *datadir.Dir
 	Meter     *meter.Meter
+	IsOpen    func(dfs.InodeID) bool
 	Writers   func(dfs.InodeID) int // counts the handles that may write a file
 	Snapshots func(*fsm.View) (*dfsv1.SnapshotReport, error)
 	Expiry    func(*fsm.View) (*dfsv1.ExpiryReport, error)

@@ -569,6 +569,13 @@ func (t *Table) ReleaseOrphans(inodes []dfs.InodeID) {
 	}
 }
 
+// IsOpen reports whether any session has a handle of an inode.
+func (t *Table) IsOpen(ino dfs.InodeID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.inodes[ino] != nil
+}
+
 // Writers returns how many handles open for writing an inode has.
 func (t *Table) Writers(ino dfs.InodeID) int {
 	t.mu.Lock()

@@ -170,6 +170,10 @@ func (s *survivors) advice(inSnapshot bool) string {
 // advise prints what to do about the last file in found, if it has chunks that cannot be read.
 func advise(sh *shell.Shell, found []finding) {
 	last := found[len(found)-1]
+	if strings.HasPrefix(last.Path, "(removed") {
+		sh.Printf("  To do: close the file everywhere, and check again. Keep all disks until then, because snapshots may need its chunks.\n")
+		return
+	}
 	var s survivors
 	for _, f := range slices.Backward(found) {
 		if f.Path != last.Path {
