@@ -41,7 +41,7 @@ func (o op) beginEncode(r *dfsv1.BeginEncodeCommand) error {
 	if err != nil {
 		return err
 	}
-	if rec.Inode == 0 {
+	if rec.Inode == 0 && !o.t.rules.codeOwnerless {
 		return dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id)
 	}
 	n, _, err := o.t.Inode(rec.Inode)

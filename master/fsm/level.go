@@ -120,6 +120,8 @@ type rules struct {
 
 	expiry bool // directories may have expiry rules, and commands maintain Inode.MovedAt
 
+	codeOwnerless bool // a chunk that only snapshots have may be erasure-coded
+
 	policies bool // directories may have storage policies, and chunks may be erasure-coded
 	// anyPolicy is false only if the state has no policy. It does not follow from the level, and
 	// only saves lookups that would find nothing.
@@ -144,6 +146,7 @@ func rulesOf(level uint32) rules {
 	r.born = level >= LevelBorn
 	r.trashNames, r.arrivals = level >= LevelTrashNames, level >= LevelArrivals
 	r.keeping = level >= LevelKeeping
+	r.codeOwnerless = level >= LevelLosses
 	r.expiry = level >= LevelExpiry
 	r.policies = level >= LevelPolicies
 	if level >= level6 {

@@ -187,3 +187,13 @@ func TestCallersOfADecode(t *testing.T) {
 		w.expect(w.ctx.Err(), nil)
 	})
 }
+
+func TestConversionsOfAChunkOfSnapshots(t *testing.T) {
+	runCoded(t, "there and back", func(w *world) {
+		w.leaveToSnapshot()
+		w.Must(w.decode())
+		w.expectReplicated(replicaServers...)
+		w.Must(w.encode())
+		w.check(w.Record(w.id).Coded != nil, "the chunk is not coded")
+	})
+}

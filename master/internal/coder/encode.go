@@ -18,13 +18,13 @@ import (
 
 // Encode replaces the replicas of a chunk by a stripe. ctx must end with the term. length is how
 // much of its file lies in the chunk. It does nothing if the chunk is coded already. The error is
-// an Obstacle, or ErrNotExist if no file has the chunk. Any other error is temporary, and most
+// an Obstacle, or ErrNotExist if the chunk is deleted. Any other error is temporary, and most
 // often means that the chunk is being written. A failed attempt leaves the replicas as they are.
 func (c *Coder) Encode(ctx context.Context, id dfs.ChunkID, length int64, goal Goal) error {
 	if safe := c.Fleet.SafeMode(); safe.On {
 		return dfserr.Errorf(dfserr.ErrSafeMode, "encode chunk %s: %s", id, safe)
 	}
-	r, err := c.Records.Owned(id)
+	r, err := c.Records.Chunk(id)
 	if err != nil || r.Coded != nil {
 		return err
 	}

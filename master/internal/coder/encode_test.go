@@ -45,7 +45,6 @@ func TestEncodeRefusals(t *testing.T) {
 	}{
 		"safe mode":         {func(w *world) { w.newLeader() }, dfserr.ErrSafeMode},
 		"deleted":           {func(w *world) { w.Truncate(w.id, 0) }, dfserr.ErrNotExist},
-		"only in snapshots": {(*world).leaveToSnapshot, dfserr.ErrNotExist},
 		"four replicas":     {func(w *world) { w.id = w.AddChunk(1, 2, 3, 4) }, SurvivesFewer},
 		"below the minimum": {func(w *world) { w.MinCodedBytes = replicatest.Length + 1 }, Small},
 		"a corrupt replica": {func(w *world) { w.repairs.Defects.Update(w.id, 2, repairer.DefectCorrupt, 0) }, Unsettled},

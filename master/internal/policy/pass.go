@@ -42,6 +42,9 @@ type pass struct {
 	topPath string // if top is a directory
 	stack   []frame
 	file    *position // the file in which the last page ended, or nil
+
+	snapshots []fsm.Snapshot // those that follow the live names
+	keptAfter []byte         // the position in the first of them
 }
 
 // frame is a directory that the pass is in.
@@ -85,10 +88,13 @@ func exempt(dir string) bool {
 }
 
 // enter begins a pass whose top is a directory.
-func (p *pass) enter(v *fsm.View) {
+func (p *pass) enter(v *fsm.View, withSnapshots bool) {
 	topPath, _ := v.DirPath(p.top) // a removed directory has none, and the view keeps any other error
 	if p.topPath = string(topPath); !exempt(p.topPath) {
 		p.stack = []frame{{dir: p.top}}
+		if withSnapshots {
+			p.snapshots = snapshotsAround(v, p.top)
+		}
 	}
 }
 
@@ -100,7 +106,11 @@ func (p *page) read() (ended bool, err error) {
 			continue
 		}
 		if len(p.stack) == 0 {
-			return true, nil
+			if len(p.snapshots) == 0 {
+				return true, nil
+			}
+			err = p.readKept()
+			continue
 		}
 		switch f := &p.stack[len(p.stack)-1]; {
 		case len(f.entries) > 0:

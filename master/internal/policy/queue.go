@@ -32,19 +32,20 @@ func newQueue() *queue {
 	return &queue{ready: make(chan struct{}, 1), byTree: map[dfs.InodeID][]dfs.ChunkID{}, has: map[dfs.ChunkID]struct{}{}}
 }
 
-// add queues a chunk, unless the queue has it or is full.
-func (q *queue) add(tree dfs.InodeID, id dfs.ChunkID) {
+// add queues a chunk, unless the queue has it or is full. It reports whether it did.
+func (q *queue) add(tree dfs.InodeID, id dfs.ChunkID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	list := q.byTree[tree]
 	if _, ok := q.has[id]; ok || len(list) >= maxQueuedPerTree || len(q.has) >= maxQueued && len(list) >= minQueuedPerTree {
-		return
+		return false
 	}
 	if len(list) == 0 {
 		q.turns = append(q.turns, tree)
 	}
 	q.byTree[tree], q.has[id] = append(list, id), struct{}{}
 	async.Wake(q.ready)
+	return true
 }
 
 // take removes the next chunk. It cannot be queued again until the caller calls finish.

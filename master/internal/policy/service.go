@@ -40,6 +40,7 @@ func New(t *term.Term, rs *replicas.Replicas, finalizeSoon func(dfs.InodeID) boo
 
 // Start starts the background loops, which end with the term.
 func (s *Service) Start() {
+	s.walker.withSnapshots = s.Level >= dfs.LevelLosses
 	if s.Level >= fsm.LevelPolicies {
 		s.Go(s.walker.run)
 		s.walker.work.start(s.Go)

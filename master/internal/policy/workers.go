@@ -34,6 +34,7 @@ type workers struct {
 	storage  storage
 	log      hclog.Logger
 	setbacks setbacks
+	kept     sync.Map // a keptChunk for the id of each chunk of snapshots, from its queuing to its new code
 
 	reclassing, converting *queue
 
@@ -76,7 +77,10 @@ func (w *workers) decide(id dfs.ChunkID) (*judge, *subject, action) {
 	}
 	defer v.Close()
 	r, ok, err := v.Chunk(id)
-	if err != nil || !ok {
+	if ok && r.Inode == 0 {
+		return w.decideKept(v, id, &r)
+	}
+	if w.kept.Delete(id); err != nil || !ok {
 		return nil, nil, leave
 	}
 	n, err := v.GetInode(r.Inode)
@@ -139,7 +143,9 @@ func (w *workers) convertOnce(ctx context.Context, id dfs.ChunkID) action {
 	var err error
 	switch step {
 	case encode:
-		err = w.storage.Encode(ctx, id, c.length(), goalOf(j.Policy))
+		if err = w.storage.Encode(ctx, id, c.length(), goalOf(j.Policy)); err == nil {
+			w.kept.Delete(id)
+		}
 	case decode:
 		err = w.storage.Decode(ctx, id, j.classToDecode(c))
 	default:

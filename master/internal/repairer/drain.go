@@ -157,7 +157,7 @@ func (mv *Mover) refuseDrain(plan *repair.Sketch, id dfs.ServerID) string {
 	case plan.Lack == repair.LackServers && plan.Chunk.IsStripe():
 		return fmt.Sprintf("too few other chunkservers accept fragments: there are %d, and the code of %s needs %d. "+
 			"Start another chunkserver first, or choose a narrower code with 'dfs policy set'. "+
-			"Data in snapshots and in a trash keeps its code until you delete it", others, mv.fileOf(plan.Chunk), plan.Want)
+			"Data in a trash keeps its code until you delete it", others, mv.fileOf(plan.Chunk), plan.Want)
 	case plan.Lack == repair.LackRacks && plan.Chunk.IsStripe():
 		return fmt.Sprintf("one rack would get too many fragments of %s. Start another chunkserver in this one's rack first", mv.fileOf(plan.Chunk))
 	case plan.Lack == repair.LackServers && others >= dfs.DefaultReplication:
@@ -191,6 +191,12 @@ func (mv *Mover) fileOf(id dfs.ChunkID) string {
 	}
 	if path, ok, _ := snapdiff.FilePath(v.Records(), namespace.Root(), dfs.RootInode, r.Inode, 0); ok {
 		return fmt.Sprintf("%q", "/"+string(path))
+	}
+	for _, pin := range slices.Backward(r.Pins) {
+		if s, err := v.Snapshot(pin); err == nil {
+			dir, _ := v.DirPath(s.Dir())
+			return fmt.Sprintf("chunk %s in the snapshot %q of %q", id, s.GetName(), dir)
+		}
 	}
 	return fmt.Sprintf("chunk %s of a removed file", id)
 }

@@ -10,7 +10,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// This file lists the chunks that only snapshots have, for fsck.
+// This file lists the chunks that only snapshots have, for fsck and storage policies.
 
 // KeptChunk is a chunk of a file in a snapshot that the live file has lost or overwritten since.
 type KeptChunk struct {
