@@ -43,6 +43,7 @@ func (s *Service) Start() {
 	s.walker.withSnapshots = s.Level >= dfs.LevelLosses
 	if s.Level >= fsm.LevelPolicies {
 		s.Go(s.walker.run)
+		s.Go(s.watchServers)
 		s.walker.work.start(s.Go)
 	}
 }
