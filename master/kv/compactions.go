@@ -88,6 +88,9 @@ const measureEvery = 8
 
 // building counts a table that a compactor is about to write. Badger writes none without keys.
 func (w *watcher) building(compactor int, keys, skipped uint64) {
+	if takeMark() { // Badger calls this on the goroutine that has read the input
+		w.opts.fail(errors.Join(errDamagedBlock("a compaction cannot read it"), w.status.worsen(damaged)))
+	}
 	w.locked(func() (err error) {
 		c := w.running[compactor]
 		if c == nil {
@@ -148,7 +151,7 @@ func (w *watcher) checkLocked() error {
 	if len(w.running) > 0 {
 		return nil
 	}
-	// Badger takes a block that it cannot decode for the end of its table. Keys can also be in two
+	// A damaged block that has left no mark ends its table early. Keys can also be in two
 	// tables after a crash, and are then read once, so only the state hash can tell.
 	if w.unread > 0 {
 		w.opts.checkSoon()

@@ -151,8 +151,13 @@ func TestUnreadInputStartsAHashCheck(t *testing.T) {
 			_, err = f.WriteAt(make([]byte, 8192), 100<<10)
 			must(t, errors.Join(err, f.Close()))
 		}
-		must(t, fillMemtable(db))
+		if err := fillMemtable(db); !damage { // otherwise the last writes may fail already
+			must(t, err)
+		}
 		<-compacted
+		if errors.Is(db.Err(), dfserr.ErrCorrupt) != damage {
+			t.Errorf("damaged: %v; before any hash check, the store's error is %v", damage, db.Err())
+		}
 		if asked := len(db.checks.urgent) > 0; asked != damage || errors.Is(db.VerifyHash(t.Context()), dfserr.ErrCorrupt) != damage {
 			t.Errorf("damaged: %v; a check was asked for: %v; the store's error: %v", damage, asked, db.Err())
 		}

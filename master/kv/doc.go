@@ -21,11 +21,10 @@
 //
 // Every value is stored in an envelope {format, CRC32C over key and value}, so a value that is
 // damaged or appears under another key reads as dfserr.ErrCorrupt. Open verifies the checksums of
-// all tables before Badger sees them. (verifyTables explains why Badger cannot do that; its lazy
-// verification modes panic, or end an iteration early without an error.) The first ErrCorrupt or
-// failed write poisons the DB: Options.OnFail is called once, every later call returns that error,
-// and the process is expected to stop. [DB.Scrub] finds damage that occurs later. Until it does, a
-// key in a damaged table may appear not to exist, because reads do not verify block checksums.
+// all tables before Badger sees them (verifyTables explains why Badger cannot do that). Later, a
+// read fails at a damaged block (badblocks.go), and [DB.Scrub] finds the damage that reads miss.
+// The first ErrCorrupt or failed write poisons the DB: Options.OnFail is called once, every later
+// call returns that error, and the process is expected to stop.
 //
 // Badger ignores the error when a compaction cannot write a table, and loses its keys. A watcher
 // notices that when the compaction ends, and poisons the DB (compactions.go). The file STATUS

@@ -71,10 +71,10 @@ func (o Options) withDefaults() Options {
 // badger returns Badger's options for a generation in dir.
 func (o Options) badger(dir string) badger.Options {
 	return badger.DefaultOptions(dir).
-		WithSyncWrites(false).                                      // the Raft log provides durability; see SyncTo
-		WithDetectConflicts(false).                                 // one writer
-		WithNumVersionsToKeep(1).                                   // applies at or below the discard timestamp
-		WithChecksumVerificationMode(badgeroptions.NoVerification). // verifyTables has verified them
+		WithSyncWrites(false).                                   // the Raft log provides durability; see SyncTo
+		WithDetectConflicts(false).                              // one writer
+		WithNumVersionsToKeep(1).                                // applies at or below the discard timestamp
+		WithChecksumVerificationMode(badgeroptions.OnBlockRead). // see badblocks.go
 		WithMemTableSize(o.MemtableBytes).
 		WithNumMemtables(3).
 		WithBaseTableSize(1 << 20). // a compaction builds a dozen tables at once, each in twice its size of memory

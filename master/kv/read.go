@@ -100,7 +100,7 @@ func (r *ReadTxn) View(key []byte, fn func(value []byte) error) (bool, error) {
 		return false, err
 	}
 	r.db.recordsRead.Add(1)
-	item, err := r.txn.Get(key)
+	item, err := getItem(r.txn, key)
 	if errors.Is(err, badger.ErrKeyNotFound) {
 		return false, nil
 	}
@@ -183,7 +183,7 @@ func (r *ReadTxn) record() (appliedRecord, error) {
 
 // readRecord returns the newest applied record that txn sees, zero for none.
 func readRecord(txn *badger.Txn) (appliedRecord, error) {
-	item, err := txn.Get(appliedKey)
+	item, err := getItem(txn, appliedKey)
 	if errors.Is(err, badger.ErrKeyNotFound) {
 		return appliedRecord{}, nil
 	}
@@ -220,7 +220,7 @@ func readError(key []byte, err error) error {
 
 // getCopy reads and verifies one value.
 func getCopy(txn *badger.Txn, key []byte) ([]byte, bool, error) {
-	item, err := txn.Get(key)
+	item, err := getItem(txn, key)
 	if errors.Is(err, badger.ErrKeyNotFound) {
 		return nil, false, nil
 	}
@@ -253,7 +253,7 @@ func newestVersions(
 	defer gaps.endRun()
 	opts.AllVersions = true
 	opts.PrefetchValues = false // values are stored with their keys in the LSM tree
-	it := txn.NewIterator(opts)
+	it := checkedIterator{Iterator: txn.NewIterator(opts)}
 	defer it.Close()
 	var last []byte
 	older := 0 // skipped versions of last
@@ -267,7 +267,7 @@ func newestVersions(
 				it.Seek(append(last, 0))
 			}
 			if !it.Valid() {
-				return skipped, nil
+				return skipped, it.err
 			}
 			item = it.Item()
 		}
@@ -283,7 +283,7 @@ func newestVersions(
 		}
 		it.Next()
 	}
-	return skipped, nil
+	return skipped, it.err
 }
 
 // span is the range of keys that have the prefix and lie from start to last. A nil last is

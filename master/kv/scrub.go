@@ -27,8 +27,8 @@ const (
 	hashWithin = 45 * time.Minute
 )
 
-// Scrub scrubs the store until ctx ends, to find damage that occurs after Open. Badger does not
-// verify checksums on reads, so a damaged key appears not to exist. The scrubber slowly and
+// Scrub scrubs the store until ctx ends, to find damage that occurs after Open, and that no read
+// has met or can detect (badblocks.go). The scrubber slowly and
 // repeatedly verifies the checksums of all tables. Once a day it also verifies the state hash,
 // which detects any missing key. Damage poisons the DB and is recorded on disk, so that the next
 // Open also fails with ErrCorrupt. The call must return before Close is called.

@@ -15,8 +15,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestKeyGoneBadWhileRunning flips a bit of a key in a table under a running DB. The key then
-// appears not to exist, until the scrubber finds the damage.
+// TestKeyGoneBadWhileRunning flips a bit of a key in a table under a running DB. The scrubber
+// finds the damage although no read meets it.
 func TestKeyGoneBadWhileRunning(t *testing.T) {
 	suite.Long(t)
 	failed := make(chan error, 1)
@@ -46,11 +46,6 @@ func TestKeyGoneBadWhileRunning(t *testing.T) {
 	if !damaged {
 		t.Fatal("the fault was not injected")
 	}
-	view, err := db.Read()
-	must(t, err)
-	_, found, err := view.Get(key)
-	t.Logf("before it is noticed: found %v, %v", found, err)
-	view.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	db.Scrub(ctx)

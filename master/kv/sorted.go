@@ -16,7 +16,7 @@ func (r *ReadTxn) ViewSorted(n int, key func(i int) []byte, fn func(i int, value
 	}
 	// With AllVersions a step never runs through a long series of tombstones. The first version of
 	// a key that the iterator meets is the newest that the view sees.
-	it := r.txn.NewIterator(badger.IteratorOptions{AllVersions: true})
+	it := checkedIterator{Iterator: r.txn.NewIterator(badger.IteratorOptions{AllVersions: true})}
 	defer it.Close()
 	read := int64(1)
 	defer func() { r.db.recordsRead.Add(read) }()
@@ -29,6 +29,9 @@ func (r *ReadTxn) ViewSorted(n int, key func(i int) []byte, fn func(i int, value
 			} else {
 				it.Seek(want)
 			}
+		}
+		if it.err != nil {
+			return r.db.fail(it.err)
 		}
 		if !it.Valid() {
 			return nil
