@@ -108,6 +108,8 @@ type Config struct {
 	// Suspended lets tests supply the total time for which the machine has been suspended. If it is
 	// nil, the kernel's clock supplies it.
 	Suspended func() time.Duration
+	// Clock lets tests replace the date and time that the server reports to the leader.
+	Clock func() time.Time
 }
 
 // DefaultPackAfter is the default of Config.PackAfter.

@@ -108,9 +108,12 @@ func (s *Server) countAcks(who meter.Who, acks []clientAck) {
 	}
 }
 
-// addMetrics adds the server's recent load and its certificate's expiry to a heartbeat.
+// addMetrics adds the server's time, its recent load and its certificate's expiry to a heartbeat.
 func (s *Server) addMetrics(req *dfsv1.HeartbeatRequest) {
 	now := time.Now()
+	if req.TimeNs = now.UnixNano(); s.cfg.Clock != nil {
+		req.TimeNs = s.cfg.Clock().UnixNano()
+	}
 	s.meter.Sample(now)
 	req.Load = s.meter.Load(now, meter.MaxReportedClients)
 	if who := s.cfg.Identity; who != nil {

@@ -79,6 +79,11 @@ type ClusterReport struct {
 	ExpiryRulesStopped int64
 	StoppedExpiryRules []ExpiryRule
 
+	// WrongClocks has the machines whose clocks differ from the cluster's time, and how far each is
+	// ahead. TimeDoubt says why the leader does not delete by age; it is empty if the leader does.
+	WrongClocks map[string]time.Duration
+	TimeDoubt   string
+
 	Classes  []ClassReport // the default class first, and the others by name; nil if the leader's release has no classes
 	Coding   CodingReport
 	Policies PolicyReport
@@ -118,6 +123,10 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 	}
 	out.MetadataBytes, out.MetadataFree = r.GetMetadataBytes(), r.GetMetadataFreeBytes()
 	out.QuotasNearlyFull, out.FullestQuotas = r.GetQuotasNearlyFull(), quotasOf(r.GetFullestQuotas())
+	out.WrongClocks, out.TimeDoubt = map[string]time.Duration{}, r.GetClocks().GetDoubt()
+	for _, c := range r.GetClocks().GetWrong() {
+		out.WrongClocks[c.GetMachine()] = time.Duration(c.GetAheadNs())
+	}
 	out.Snapshots = snapshotReportOf(r.GetSnapshots())
 	out.ExpiryRulesStopped, out.StoppedExpiryRules = r.GetExpiry().GetStopped(), expiryRulesOf(r.GetExpiry().GetExamples())
 	out.Classes, out.Coding, out.Policies = classReportsOf(r.GetClasses()), codingReportOf(r.GetCoding()), policyReportOf(r.GetPolicies())

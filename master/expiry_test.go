@@ -298,7 +298,11 @@ func TestAbandonedUploadsAreRemoved(t *testing.T) {
 				w.check(w.client.SetAttr(w.ctx(), &dfsv1.SetAttrRequest{Header: w.header(), Ref: path(dir), Mode: new(uint32(0o700))}))
 			}
 		}
+		w.check(w.client.CloseSession(w.ctx(), &dfsv1.CloseSessionRequest{Session: w.session}))
+		w.check(nil, w.m.Close())
 		ahead.Store(int64(8 * 24 * time.Hour))
+		w.start()
+		w.open()
 		time.Sleep(7 * time.Hour)
 		w.wantThere(true, abandoned)
 		w.place(1000, used+"/part-00001")

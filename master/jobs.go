@@ -29,6 +29,8 @@ func (c *jobCalls) TrashInterval() time.Duration {
 	return c.replicas.Settings().TrashInterval
 }
 
+func (c *jobCalls) Judge(age time.Duration) (time.Time, string) { return c.Clocks.Judge(age) }
+
 func (c *jobCalls) Rename(ctx context.Context, r *dfsv1.RenameRequest) error {
 	return callAsLeader(ctx, c, r, r.GetHeader(), (*meta.Service).Rename)
 }

@@ -92,7 +92,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	prior.Recalled = meta.ReadRecallHint(m.cfg.Dir, m.ClusterID(), prior.Last, m.log)
 	l.Term, err = term.New(ctx, term.Config{
 		Log: m.log, Addr: m.group.PublicAddr(), ID: m.dir.Identity.Node, Cluster: m.ClusterID(), Dir: m.cfg.Dir,
-		DB: m.db, FSM: m.fsm, Raft: m.node, Space: m.space, HostClock: m.cfg.Clock, Commits: &m.counters.commits,
+		DB: m.db, FSM: m.fsm, Raft: m.node, Space: m.space, Clocks: m.group.Clocks, Commits: &m.counters.commits,
 		Limits: coherence.Limits{Leases: limits.Leases, Delegations: limits.Delegations},
 	}, v, prior)
 	if err != nil {
@@ -131,6 +131,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		Replicas: l.replicas, DataDir: m.dir, Meter: m.meter, Defaults: m.cfg.Values, Software: m.cfg.Software,
 		IsOpen:  l.sessions.IsOpen,
 		Writers: l.sessions.Writers, Snapshots: l.snapshots.Report, Expiry: l.expiry.Report, Policies: l.policies.Report,
+		Clocks: l.group.ClockReport,
 	})
 	l.emptier = emptier.New(&jobCalls{leader: l, master: m, job: "trash"}, l.Log)
 	l.FSM.Watch(func(c fsm.Change) {
@@ -151,6 +152,7 @@ func (l *leader) run() {
 	l.snapshots.Start()
 	l.policies.Start()
 	l.Go(l.group.Run)
+	l.Go(l.group.RunClocks)
 	l.Go(l.admin.Run)
 	l.Go(l.keys.Run)
 	l.Go(l.emptier.Run)
@@ -187,6 +189,6 @@ func (m *Master) replicasConfig(t *term.Term, values settings.Values, admissions
 		HeartbeatInterval: c.HeartbeatInterval, PartialScans: c.PartialScans, MinCodedBytes: c.MinCodedBytes,
 		Device: vfs.Device(c.Dir), MinFreeBytes: m.space.RequiredFree(), Admissions: admissions,
 		Masters: t.MasterAddrs, Permits: permits, CheckCaller: pki.CheckServerIdentity,
-		Superseded: m.superseded, WrongCluster: m.mistaken, Repaired: &m.counters.repaired,
+		Superseded: m.superseded, WrongCluster: m.mistaken, Repaired: &m.counters.repaired, ClockOf: m.group.ChunkserverClock,
 	}
 }

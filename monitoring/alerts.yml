@@ -279,6 +279,20 @@ groups:
         annotations:
           summary: "{{ $value }} snapshot schedules keep failing."
           description: "Run 'dfs admin health' to see which, and why."
+      - alert: DfsClockWrong
+        expr: max(dfs_master_health_finding{finding="clocks"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clocks of {{ $value }} machines are off by more than a minute."
+          description: "Run 'dfs admin health' to see which, and synchronize them."
+      - alert: DfsTimeInDoubt
+        expr: max(dfs_master_health_finding{finding="time-in-doubt"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader doubts the time, and has paused deletions by age."
+          description: "Run 'dfs admin health' to see why."
       - alert: DfsExpiryStopped
         expr: max(dfs_master_health_finding{finding="expiry"}) > 0
         for: 5m

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/master"
@@ -34,9 +35,11 @@ func reportWhen(ctx context.Context, t *testing.T, c *client.Client, what string
 // master, a new day, and a chunkserver's death.
 func TestFigures(t *testing.T) {
 	const size = dfs.MiB
-	var ahead atomic.Int64 // of the master's clock
+	var ahead atomic.Int64 // of all clocks
 	cfg := Config{Certificates: true, Master: func(c *master.Config) {
 		c.DeadAfter = 10 * time.Second
+		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	}, Chunkserver: func(_ int, c *chunkserver.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	}}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {

@@ -70,6 +70,7 @@ type sim struct {
 	bank      bank
 	keys      keys
 	quotas    quotas
+	clocks    simClocks
 	snapshots simSnapshots
 	policies  *simPolicies // nil: there are none
 	masters   *simMasters  // nil: there is one
@@ -134,6 +135,7 @@ func simulate(t *testing.T, seed uint64, config simConfig) {
 	if config.policies {
 		s.policies = newSimPolicies(config.layout)
 	}
+	s.clocks.configure(&cfg)
 	if cfg.Certificates {
 		s.who = client.Caller{UID: 1000, GID: 1000}
 	}
@@ -172,6 +174,7 @@ func (s *sim) run(ctx context.Context) {
 	s.calm.Store(false)
 	stop := make(chan struct{})
 	var faults sync.WaitGroup
+	s.clocks.start(ctx, s, admin, &faults, stop)
 	s.startFaults(ctx, &faults, stop)
 	for i := range simClients {
 		wg.Go(func() { s.work(ctx, i) })
@@ -221,6 +224,7 @@ func (s *sim) run(ctx context.Context) {
 		s.bank.balance(ctx, s, c)
 		s.bank.read(ctx, s, c)
 		s.quotas.check(ctx, s, admin)
+		s.clocks.check(ctx, s, admin)
 		if s.policies != nil {
 			s.policies.check(ctx, s, admin)
 		}

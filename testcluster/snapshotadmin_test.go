@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/internal/auth"
 	"dfs/internal/dfserr"
@@ -38,7 +39,9 @@ func TestScheduleKeepsItsSnapshots(t *testing.T) {
 	clock := func(c *master.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	}
-	withDirD(t, Config{Chunkservers: 1, Master: clock}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client) {
+	// The chunkserver sends no time, so the jumps reach the schedule.
+	abstain := func(_ int, c *chunkserver.Config) { c.Clock = func() time.Time { return time.Unix(0, 0) } }
+	withDirD(t, Config{Chunkservers: 1, Master: clock, Chunkserver: abstain}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client) {
 		const every, year = 2 * time.Second, 365 * 24 * time.Hour
 		takeOfD(ctx, t, c, "manual")
 		check(t, c.Admin().ScheduleSnapshots(ctx, "/d", every, 3))

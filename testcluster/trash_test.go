@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/internal/trash"
 	"dfs/master"
@@ -16,10 +17,11 @@ import (
 func TestLeaderEmptiesTrash(t *testing.T) {
 	const interval = 40 * time.Second
 	start := time.Date(2026, 11, 23, 12, 0, 0, 0, time.UTC)
-	clock := func(c *master.Config) {
-		c.Clock = func() time.Time { return start.Add(time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))) }
-	}
-	inMemory(t, Config{Chunkservers: 1, MasterCount: 3, Master: clock}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+	now := func() time.Time { return start.Add(time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))) }
+	cfg := Config{Chunkservers: 1, MasterCount: 3}
+	cfg.Master = func(c *master.Config) { c.Clock = now }
+	cfg.Chunkserver = func(_ int, c *chunkserver.Config) { c.Clock = now }
+	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		check := func(err error) {
 			t.Helper()
 			if err != nil {

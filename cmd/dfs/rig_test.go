@@ -12,12 +12,14 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/auth"
@@ -32,7 +34,14 @@ import (
 func (r *rig) start() *testcluster.Cluster {
 	if r.cluster == nil {
 		r.config.Dir = r.t.TempDir()
-		cluster, err := testcluster.Start(r.t.Context(), r.config)
+		config := r.config
+		config.Chunkserver = func(i int, c *chunkserver.Config) {
+			c.Clock = func() time.Time { return time.Unix(0, 0) } // it sends no time, and so cannot outvote the master's staged clock
+			if r.config.Chunkserver != nil {
+				r.config.Chunkserver(i, c)
+			}
+		}
+		cluster, err := testcluster.Start(r.t.Context(), config)
 		if err != nil {
 			r.t.Fatal(err)
 		}

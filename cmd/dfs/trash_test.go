@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/auth"
@@ -125,6 +126,16 @@ func TestExpunge(t *testing.T) {
 	r.placeFiles(rootCurrent + "/f")
 	r.wantFailure("immutable", "expunge", "-immediate")
 	r.wantFiles(rootTrash, "261123000000/f", "notes/f")
+}
+
+func TestExpungeNeedsAReliableTime(t *testing.T) {
+	r := newRig(t)
+	r.config.Chunkservers = 1
+	r.config.Chunkserver = func(_ int, c *chunkserver.Config) { c.Clock = func() time.Time { return recordedAt.AddDate(-1, 0, 0) } }
+	r.placeFiles(rootTrash + "/251123000000/f")
+	r.wantFailure("age of the checkpoints is unknown", "expunge")
+	r.wantFiles(rootTrash, "251123000000/f")
+	r.ok("expunge", "-immediate")
 }
 
 // TestTrashProperty follows what HDFS 3.4 did with fs.trash.interval on the command line.

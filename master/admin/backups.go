@@ -147,8 +147,8 @@ func (a *Service) keepBackup(ctx context.Context, dir string, minAge time.Durati
 	if err != nil {
 		return BackupRetry, err
 	}
-	if n := len(list); n > 0 {
-		if age := time.Since(list[n-1].Time); age >= 0 && age < minAge {
+	for _, b := range list { // one that is dated in the future sorts after newer ones of its index
+		if age := time.Since(b.Time); b.Index == list[len(list)-1].Index && age >= 0 && age < minAge {
 			return min(BackupCheckEvery, minAge-age), nil
 		}
 	}

@@ -70,6 +70,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 	if reply.Expiry, err = a.cfg.Expiry(v); err != nil {
 		return nil, err
 	}
+	reply.Clocks = a.cfg.Clocks(a.cfg.Replicas.Settings().TrashInterval)
 	if reply.Policies, err = a.cfg.Policies(v); err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"sync"
+	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/meter"
@@ -25,6 +26,8 @@ type Config struct {
 	Policies  func(*fsm.View) (*dfsv1.PolicyReport, error)
 	Defaults  settings.Values // of the settings that have not been set
 	Software  string          // the version that backups name
+	// Clocks reports on the time, for deletions at an age.
+	Clocks func(age time.Duration) *dfsv1.ClockReport
 }
 
 // Service answers the calls of administrators during one term. It is safe for concurrent use.

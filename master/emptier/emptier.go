@@ -32,6 +32,8 @@ type Leader interface {
 	// TrashInterval returns the current setting; 0 means that nothing may be emptied.
 	TrashInterval() time.Duration
 	Now() time.Time
+	// Judge returns the time, and any reason not to delete what that shows to be older than age.
+	Judge(age time.Duration) (now time.Time, doubt string)
 	View() (*fsm.View, error)
 
 	// Rename, Remove and Batch run a request like a client's. They add a session to its header,
@@ -122,15 +124,17 @@ func (e *Emptier) visit(ctx context.Context, home dfs.InodeID, root string) erro
 // expired reports whether a checkpoint may be removed under the current setting.
 func (e *Emptier) expired(name string) bool {
 	interval := e.leader.TrashInterval()
-	return interval > 0 && trash.Expired(name, e.leader.Now(), interval)
+	now, doubt := e.leader.Judge(interval)
+	return interval > 0 && doubt == "" && trash.Expired(name, now, interval)
 }
 
 // checkpoint renames Current once it is half an interval old. With the pauses between passes, a
 // file then stays in the trash for between one and two intervals.
 func (e *Emptier) checkpoint(ctx context.Context, root string, current entry) error {
-	now, interval := e.leader.Now(), e.leader.TrashInterval()
+	interval := e.leader.TrashInterval()
+	now, doubt := e.leader.Judge(interval) // a name from a clock that is behind would expire early
 	// The age is negative if the directory was created under a clock that was ahead.
-	if age := now.Sub(time.Unix(0, current.inode.Btime)); interval == 0 || age.Abs() < interval/2 {
+	if age := now.Sub(time.Unix(0, current.inode.Btime)); interval == 0 || doubt != "" || age.Abs() < interval/2 {
 		return nil
 	}
 	return e.leader.Rename(ctx, &dfsv1.RenameRequest{

@@ -303,3 +303,5 @@ func TestCheckpointInASnapshot(t *testing.T) {
 	}
 	m.want(true, dir+"/immutable")
 }
+
+func (m *machine) Judge(time.Duration) (time.Time, string) { return m.now, "" }

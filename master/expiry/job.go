@@ -31,15 +31,16 @@ var errInterrupted = errors.New("the pass was interrupted")
 // job is the state of Run.
 type job struct {
 	*Service
-	wallAt, monotonicAt time.Time // the last reading of both clocks
-	jumped              bool      // the clock has jumped, and not all rules are paused yet
-	rest                time.Duration
+	rest time.Duration
 }
 
 // Run applies the rules until ctx ends. It makes a pass eight times per shortest age of a rule, and
 // at least every maxPassEvery.
 func (s *Service) Run(ctx context.Context) {
-	j := &job{Service: s, wallAt: s.Now(), monotonicAt: time.Now()}
+	j := &job{Service: s}
+	if s.Clocks.MustPauseRules() { // this term may date files wrongly, and end before the first poll
+		_ = j.poll(ctx) // the next one tries again
+	}
 	for async.Sleep(ctx, pollEvery) == nil {
 		if err := j.poll(ctx); err != nil && ctx.Err() == nil {
 			s.Log.Warn("cannot apply the expiry rules; trying again", "error", err)
@@ -47,26 +48,13 @@ func (s *Service) Run(ctx context.Context) {
 	}
 }
 
-// now returns the cluster's time. It sets jumped if that has left the monotonic clock, so every
-// time by which the job judges a file has been checked.
-func (j *job) now() time.Time {
-	wall, monotonic := j.Now(), time.Now()
-	if by := wall.Sub(j.wallAt) - monotonic.Sub(j.monotonicAt); by.Abs() > dfs.MaxClockSkew {
-		j.Log.Warn("the clock has jumped; pausing all expiry rules", "by", by)
-		j.jumped = true
-	}
-	j.wallAt, j.monotonicAt = wall, monotonic
-	return wall
-}
-
 // ready reports whether files may expire. A new leader first has to learn which are open.
 func (j *job) ready() bool {
-	return !j.jumped && !j.cfg.Leader.SafeMode() && j.cfg.Sessions.AllAnnounced() && j.OldLeasesEnded()
+	return !j.Clocks.MustPauseRules() && !j.cfg.Leader.SafeMode() && j.cfg.Sessions.AllAnnounced() && j.OldLeasesEnded()
 }
 
-// poll makes the passes that are due, or pauses all rules if the clock has jumped.
+// poll makes the passes that are due, or pauses all rules if files may have wrong dates.
 func (j *job) poll(ctx context.Context) error {
-	j.now()
 	began := time.Now()
 	rules, err := j.readRules()
 	if err != nil {
@@ -77,8 +65,8 @@ func (j *job) poll(ctx context.Context) error {
 		return err
 	}
 	dirs := slices.Sorted(maps.Keys(rules))
-	if j.jumped {
-		return j.pauseAll(ctx, dirs)
+	if j.Clocks.MustPauseRules() {
+		return j.pauseAll(ctx, slices.DeleteFunc(dirs, func(dir dfs.InodeID) bool { return rules[dir].GetPause() != dfsv1.ExpiryPause_EXPIRY_PAUSE_NONE }))
 	}
 	defer j.cfg.Leader.EndSession(ctx)
 	for _, dir := range dirs {
@@ -134,13 +122,16 @@ func passEvery(rule *dfsv1.ExpiryRecord) time.Duration {
 
 // pauseAll records the pause in the state, so that it outlasts this leader.
 func (j *job) pauseAll(ctx context.Context, dirs []dfs.InodeID) error {
+	if len(dirs) > 0 {
+		j.Log.Warn("the clock has jumped, or the machines disagree on the time; pausing all expiry rules")
+	}
 	for _, dir := range dirs {
 		cmd := &dfsv1.ExpiryCommand{Ref: inodeRef(dir), Change: &dfsv1.ExpiryCommand_Pause{Pause: dfsv1.ExpiryPause_EXPIRY_PAUSE_CLOCK}}
 		if _, err := j.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Expiry{Expiry: cmd}}); err != nil && !hasChanged(err) {
 			return err
 		}
 	}
-	j.jumped = false
+	j.Clocks.RulesPaused()
 	return nil
 }
 
@@ -164,12 +155,13 @@ func (j *job) readPage(dir dfs.InodeID, rule *dfsv1.ExpiryRecord, after string) 
 		return p, "", err
 	}
 	defer v.Close()
-	p = page{v: v, who: fsm.CallerOf(rule.GetCaller()), clauses: rule.GetClauses(), nowNs: j.now().UnixNano()}
+	now, doubt := j.Clocks.Judge(0) // after a jump, the rules stay paused until their users resume them
+	p = page{v: v, who: fsm.CallerOf(rule.GetCaller()), clauses: rule.GetClauses(), nowNs: now.UnixNano()}
 	current, err := v.ExpiryRule(dir)
 	if err != nil {
 		return p, "", err
 	}
-	if current.GetIndex() != rule.GetIndex() || !j.ready() {
+	if current.GetIndex() != rule.GetIndex() || doubt != "" || !j.ready() {
 		return p, "", errInterrupted
 	}
 	info, err := j.describe(v, dir, rule)

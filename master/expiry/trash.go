@@ -50,7 +50,7 @@ func (p *pass) movesToTrash(ctx context.Context, files []file) (moves []*dfsv1.B
 		if taken, err := p.lookUp(dir, name); err != nil {
 			return nil, err
 		} else if taken.id != 0 {
-			name = trash.Suffixed(name, p.wallAt.UnixMilli()+int64(i))
+			name = trash.Suffixed(name, p.Now().UnixMilli()+int64(i))
 		}
 		moves = append(moves, &dfsv1.BatchChange{Change: &dfsv1.BatchChange_Rename{Rename: &dfsv1.RenameRequest{
 			OldParent: inodeRef(f.parent), OldName: []byte(f.name), NewParent: inodeRef(dir), NewName: []byte(name), NoReplace: true,

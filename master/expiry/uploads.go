@@ -13,12 +13,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// S3's multipart uploads are directories (docs/format/s3.md). A gateway removes an abandoned one
-// only when a request meets it, so the leader looks for the others. It removes an upload that two
-// searches in a row have found idle and unchanged, so a jump of the clock ends none that is in use.
+// S3's multipart uploads are directories (docs/format/s3.md). The leader removes an upload that two
+// searches in a row have found idle and unchanged, so even a wrong clock that nothing reveals ends
+// none that is in use.
 
 const (
-	uploadLifetime = 7 * 24 * time.Hour // as at the gateway
+	uploadLifetime = 7 * 24 * time.Hour
 	searchEvery    = 6 * time.Hour
 	maxAbandoned   = 100_000 // that one search remembers
 )
@@ -91,6 +91,10 @@ func (s *Service) removeUpload(ctx context.Context, u upload) {
 
 // idleUploads examines a page of directories. next is 0 after the last page.
 func (s *Service) idleUploads(after dfs.InodeID) (found []upload, next dfs.InodeID, _ error) {
+	now, doubt := s.Clocks.Judge(uploadLifetime)
+	if doubt != "" {
+		return nil, 0, nil
+	}
 	v, err := s.View()
 	if err != nil {
 		return nil, 0, err
@@ -100,7 +104,7 @@ func (s *Service) idleUploads(after dfs.InodeID) (found []upload, next dfs.Inode
 	names, next, err := v.DirsByPrefix(dfs.UploadsPrefix, after, pageEntries)
 	for dir, name := range names {
 		if err == nil {
-			found, err = appendIdle(found, v, dir, name, s.Now().Add(-uploadLifetime).UnixNano())
+			found, err = appendIdle(found, v, dir, name, now.Add(-uploadLifetime).UnixNano())
 		}
 	}
 	return found, next, err

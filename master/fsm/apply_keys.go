@@ -109,6 +109,9 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 	case why != "":
 		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the key would not be valid: %s", why)
 	}
+	if r.GetKeepExpired() && len(gone) <= maxKeys { // the scan must stay bounded
+		gone = nil
+	}
 	limit := maxKeys
 	if code := r.GetCode(); code != "" {
 		if !slices.Contains(live, code) {

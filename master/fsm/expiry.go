@@ -109,7 +109,7 @@ func (r *reader) ExpiryPaused(dir dfs.InodeID, rule *dfsv1.ExpiryRecord, nowNs i
 	case dfsv1.ExpiryPause_EXPIRY_PAUSE_RESTORE:
 		return "the metadata was restored from a backup", nil
 	default:
-		return "the leader's clock has jumped", nil
+		return "the leader's clock has jumped, or differed from the other machines' clocks", nil
 	}
 }
 

@@ -123,7 +123,7 @@ func withCollector(t *testing.T, f func(t *testing.T, c *Collector)) {
 				t.Fatal(err)
 			}
 		}
-		cfg := term.Config{Log: hclog.NewNullLogger(), Dir: t.TempDir(), HostClock: time.Now, Commits: &meter.Histogram{}}
+		cfg := term.Config{Log: hclog.NewNullLogger(), Dir: t.TempDir(), Clocks: term.NewTimekeeper(time.Now), Commits: &meter.Histogram{}}
 		disk, err := vfs.OS(cfg.Dir)
 		must(err)
 		defer disk.Close()

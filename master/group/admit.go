@@ -76,10 +76,11 @@ func (l *Leader) Admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.An
 		l.Log.Info("master registered", "master", FormatID(r.GetMaster()),
 			"name", r.GetRecord().GetName(), "addr", r.GetRecord().GetAddr(), "new", known == nil)
 	}
+	reply := l.exchangeTime(r)
 	if err := l.Raft.Add(ctx, FormatID(r.GetMaster())); err != nil || !r.GetWantsLead() {
-		return &dfsv1.AnnounceReply{}, err
+		return reply, err
 	}
-	return &dfsv1.AnnounceReply{}, l.returnLeadership(ctx, FormatID(r.GetMaster()))
+	return reply, l.returnLeadership(ctx, FormatID(r.GetMaster()))
 }
 
 // checkMove rejects a master at a new address while its old address still answers, or until this

@@ -36,13 +36,13 @@ const (
 func (n *Node) AnnounceLoop() {
 	tick := time.NewTicker(announceEvery)
 	defer tick.Stop()
-	var refused time.Time
+	var refused, announcedAt time.Time
 	reported := time.Now().Add(noLeaderAfter - noLeaderEvery)
-	for announced := false; ; {
+	for {
 		if err := n.saveAddresses(); err != nil {
 			n.Log.Debug("cannot save the master addresses", "error", err)
 		}
-		err := n.announce(n.ctx, &announced)
+		err := n.announce(n.ctx, &announcedAt)
 		switch {
 		case n.ctx.Err() != nil:
 		case !isRefusal(err):
@@ -84,10 +84,10 @@ func (n *Node) reportNoLeader(reported *time.Time, why error) {
 	}
 }
 
-// announce sends this master's record unless the leader has it already. announced says whether this
-// process has announced itself yet; it must do so once, because the machine's address may have
-// changed. A single master knows other masters only from before a restore, and must not join them.
-func (n *Node) announce(ctx context.Context, announced *bool) error {
+// announce sends this master's record and time, unless the leader has the record and a recent time.
+// announcedAt is when this process last did so. A single master knows other masters only from
+// before a restore, and must not join them.
+func (n *Node) announce(ctx context.Context, announcedAt *time.Time) error {
 	if n.Leads() || n.IsSingleMaster() {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (n *Node) announce(ctx context.Context, announced *bool) error {
 			n.Fail(err)
 			return err
 		}
-		if *announced && n.LeaderKnown() && proto.Equal(own, n.record(own)) && !n.wantsLead() {
+		if time.Since(*announcedAt) < sendTimeEvery && n.LeaderKnown() && proto.Equal(own, n.record(own)) && !n.wantsLead() {
 			return nil
 		}
 	}
@@ -125,7 +125,9 @@ func (n *Node) announce(ctx context.Context, announced *bool) error {
 	if err == nil || isRefusal(err) {
 		n.moves.refused.Store(err != nil)
 	}
-	*announced = *announced || err == nil
+	if err == nil {
+		*announcedAt = time.Now()
+	}
 	return err
 }
 
@@ -165,9 +167,14 @@ func (n *Node) announceTo(ctx context.Context, addr string, record *dfsv1.Master
 		return err
 	}
 	var other peer.Peer
-	_, err = dfsv1.NewClusterClient(conn).Announce(ctx, &dfsv1.AnnounceRequest{
+	sentAt := time.Now()
+	reply, err := dfsv1.NewClusterClient(conn).Announce(ctx, &dfsv1.AnnounceRequest{
 		ClusterId: uint64(n.Dir.Identity.Cluster), Master: n.Dir.Identity.Node, Record: record, Dialled: addr, WantsLead: n.wantsLead(),
+		TimeNs: n.Clock().UnixNano(),
 	}, grpc.Peer(&other))
+	if ns := reply.GetTimeNs(); ns != 0 && time.Since(sentAt) <= announceTimeout && !n.raft.IsLeader() {
+		n.Clocks.Follow(time.Unix(0, ns))
+	}
 	if err == nil || errors.Is(err, dfserr.ErrNotLeader) {
 		if other.LocalAddr != nil {
 			n.ownAddrs.source.Store(new(other.LocalAddr.String()))

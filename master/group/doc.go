@@ -9,5 +9,5 @@
 //
 // Leader.lock serializes changes to the masters' records and votes, and is held across proposals.
 // moves.mu and legacyCallers.mu are leaves. The caller owns the goroutines that run
-// Node.AnnounceLoop and Leader.Run.
+// Node.AnnounceLoop, Leader.Run and Leader.RunClocks.
 package group

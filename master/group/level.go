@@ -64,7 +64,7 @@ func (n *Node) ProposeFirst(ctx context.Context, cmd *dfsv1.Command) error {
 	if err != nil {
 		return err
 	}
-	now := term.NewClock(n.Clock, latest)
+	now := term.NewClock(n.Clocks.Now, latest)
 	cmd.TimeNs = now.Now().UnixNano()
 	number := n.raft.LeaderTerm()
 	fsm.Stamp(cmd, level, number)

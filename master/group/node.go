@@ -43,6 +43,9 @@ type Config struct {
 // Node is one master's place in the group, for as long as its process runs.
 type Node struct {
 	Config
+	// Clocks has the cluster's time, while Config.Clock has that of the machine.
+	Clocks *term.Timekeeper
+
 	ctx  context.Context // ends with the process
 	raft *raftlog.Node   // set by Attach
 
@@ -55,7 +58,7 @@ type Node struct {
 // NewNode returns a node that lives until ctx ends. Until Attach, only CheckRefused and the methods
 // that Raft itself needs may be called: RaftCandidates, RaftAddr and RecordedIndex.
 func NewNode(ctx context.Context, cfg Config) *Node {
-	n := &Node{Config: cfg, ctx: ctx}
+	n := &Node{Config: cfg, Clocks: term.NewTimekeeper(cfg.Clock), ctx: ctx}
 	n.book.Store(readAddressBook(cfg.Dir.Path(), cfg.Deployment))
 	return n
 }
@@ -91,7 +94,7 @@ func (n *Node) Elected() error {
 // PrepareTerm commits what a new leader changes before it serves: the apply level, outdated
 // addresses and the masters' records.
 func (n *Node) PrepareTerm(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{n.ensureLevel, n.forgetOldAddresses, n.ensureRecord} {
+	for _, step := range []func(context.Context) error{n.compareClock, n.ensureLevel, n.forgetOldAddresses, n.ensureRecord} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -111,6 +114,9 @@ type Leader struct {
 // vote.
 func (n *Node) Lead(t *term.Term, endIntents func(context.Context) error) (*Leader, error) {
 	l := &Leader{Term: t, self: n, endIntents: endIntents, lock: make(chan struct{}, 1)}
+	if err := l.expectClocks(); err != nil {
+		return nil, err
+	}
 	_, err := l.refreshMasters() // the first replies name the masters too
 	return l, err
 }

@@ -140,7 +140,8 @@ func (s *Service) planKey(ctx context.Context, r *dfsv1.MakeKeyRequest, salt []b
 		return id, nil, err
 	}
 	now := s.Now().UnixNano()
-	cmd := &dfsv1.KeyCommand{}
+	_, doubt := s.Clocks.Judge(keptAfterJump)
+	cmd := &dfsv1.KeyCommand{KeepExpired: doubt != "" && s.Level >= fsm.LevelLosses}
 	ends := now + r.GetLifeMs()*1e6
 	if wantsChild(r) {
 		cmd.Key, err = s.newChild(ctx, v, r)

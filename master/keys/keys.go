@@ -144,6 +144,9 @@ func GatewayRefusal(gateway auth.Users, k Key) string {
 	return ""
 }
 
+// keptAfterJump is for how long a correction of the clock revives the keys that a jump has ended.
+const keptAfterJump = 7 * 24 * time.Hour
+
 // Run deletes expired keys, which would otherwise stay until their user creates another key.
 func (s *Service) Run(ctx context.Context) {
 	tick := time.NewTicker(time.Hour)
@@ -165,7 +168,11 @@ func (s *Service) forgetEndedKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, ended, err := v.Keys(nil, s.Now().UnixNano())
+	now, doubt := s.Clocks.Judge(keptAfterJump)
+	if doubt != "" {
+		now = time.Unix(0, 0) // only the keys go that have ended for another reason
+	}
+	_, ended, err := v.Keys(nil, now.UnixNano())
 	v.Close()
 	for ids := range slices.Chunk(ended, 1000) {
 		if err == nil {

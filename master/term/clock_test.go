@@ -9,7 +9,6 @@ import (
 func TestClock(t *testing.T) {
 	host := time.Unix(1_000_000, 0)
 	c := Clock{host: func() time.Time { return host }, last: host.Add(50 * time.Millisecond)} // the previous leader's last timestamp
-	year := 365 * 24 * time.Hour
 	for _, step := range []struct {
 		set  time.Duration // of the host's clock
 		want time.Duration // advance of the cluster's clock

@@ -7,5 +7,6 @@
 // the call's Deps what its reply depends on, so that package meta can hold the reply until no cache
 // contradicts it.
 //
-// Term.mu, Clock.mu and Deps.mu are leaves. Close joins the goroutines that Go has started.
+// Term.mu, Timekeeper.mu and Deps.mu are leaves, and Clock.mu comes before Timekeeper.mu.
+// Close joins the goroutines that Go has started.
 package term

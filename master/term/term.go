@@ -23,18 +23,18 @@ import (
 
 // Config is what a term takes over from its process. All fields but Limits are required.
 type Config struct {
-	Log       hclog.Logger
-	Addr      string // at which clients reach this master
-	ID        uint64 // of this master
-	Cluster   dfs.ClusterID
-	Dir       string // the data directory
-	DB        *kv.DB
-	FSM       *fsm.FSM
-	Raft      *raftlog.Node
-	Space     *kv.Space
-	HostClock func() time.Time // the machine's date and time; services use Now
-	Commits   *meter.Histogram // gets the latency of each command
-	Limits    coherence.Limits // on cache leases and delegations; zero means the defaults
+	Log     hclog.Logger
+	Addr    string // at which clients reach this master
+	ID      uint64 // of this master
+	Cluster dfs.ClusterID
+	Dir     string // the data directory
+	DB      *kv.DB
+	FSM     *fsm.FSM
+	Raft    *raftlog.Node
+	Space   *kv.Space
+	Clocks  *Timekeeper      // for what deletes by age; other services use Now
+	Commits *meter.Histogram // gets the latency of each command
+	Limits  coherence.Limits // on cache leases and delegations; zero means the defaults
 }
 
 // Term is one term of a leader. Its methods are safe for concurrent use, and only its atomic fields
@@ -73,7 +73,7 @@ func New(ctx context.Context, cfg Config, v *fsm.View, prior coherence.PriorTerm
 	}
 	t := &Term{
 		Config: cfg, Coherence: coherence.New(prior, cfg.Limits, time.Now()), Started: time.Now(), BeganAt: v.Index(), Level: level,
-		number: cfg.Raft.LeaderTerm(), clock: NewClock(cfg.HostClock, latest), ctx: ctx,
+		number: cfg.Raft.LeaderTerm(), clock: NewClock(cfg.Clocks.Now, latest), ctx: ctx,
 	}
 	t.MultiMaster.Store(len(cfg.Raft.Members()) > 1)
 	return t, nil

@@ -217,12 +217,13 @@ func TestQuota(t *testing.T) {
 func TestListUploads(t *testing.T) {
 	withRig(t, func(g *rig) {
 		var want []string
-		for _, key := range []string{"old", "b", "a", "b", "d/1", "d/2"} {
+		for _, key := range []string{"aged", "b", "a", "b", "d/1", "d/2"} {
 			time.Sleep(time.Millisecond)
 			u := g.upload(key)
-			if key == "old" {
-				g.must(g.root.Chtimes(g.ctx, u.path(""), time.Time{}, time.Now().Add(-uploadLifetime-time.Hour)))
-			} else if len(key) == 1 {
+			if key == "aged" { // a wrong clock must not make the gateway remove it
+				g.must(g.root.Chtimes(g.ctx, u.path(""), time.Time{}, time.Now().Add(-365*24*time.Hour)))
+			}
+			if key[0] != 'd' {
 				want = append(want, key+u.ID)
 			}
 		}

@@ -31,9 +31,6 @@ const (
 // endedPrefix is put before the name of an upload that has been completed, until it is removed.
 const endedPrefix = "."
 
-// uploadLifetime is how long an upload may be idle before it is removed.
-const uploadLifetime = 7 * 24 * time.Hour
-
 // Upload is a multipart upload that has begun.
 type Upload struct {
 	Key, ID   string
@@ -116,7 +113,7 @@ func (u *Upload) create(ctx context.Context, data *client.File) error {
 		return err
 	default:
 		for _, e := range oldest.Entries {
-			b.removeIfExpired(ctx, dir, e)
+			b.removeIfEnded(ctx, dir, e)
 		}
 	}
 	r := record{key: u.Key, mtime: u.Initiated.UnixNano(), checksum: Checksum{Algorithm: u.Algorithm}, checksumType: u.ChecksumType, Metadata: u.meta}
@@ -126,10 +123,10 @@ func (u *Upload) create(ctx context.Context, data *client.File) error {
 	return retryable(b.commit(ctx, &batch))
 }
 
-// removeIfExpired reports whether an entry of an uploads directory has ended or been idle for too
-// long, and then tries to remove it.
-func (b Bucket) removeIfExpired(ctx context.Context, dir string, e client.XattrInfo) bool {
-	if !isUpload(e) || !strings.HasPrefix(e.Name(), endedPrefix) && b.now().Sub(e.ModTime()) < uploadLifetime {
+// removeIfEnded reports whether an entry of an uploads directory has ended, and then tries to
+// remove it. Only the leader removes uploads by age, because it knows whether the time is right.
+func (b Bucket) removeIfEnded(ctx context.Context, dir string, e client.XattrInfo) bool {
+	if !isUpload(e) || !strings.HasPrefix(e.Name(), endedPrefix) {
 		return false
 	}
 	if !b.ReadOnly {
@@ -261,7 +258,7 @@ func (u *Upload) addEnd(batch *client.Batch, dropData bool) {
 	batch.Rename(u.path(""), u.endedPath())
 }
 
-// cleanUp removes what is left of an upload that has ended. If it fails, removeIfExpired will.
+// cleanUp removes what is left of an upload that has ended. If it fails, removeIfEnded will.
 func (u *Upload) cleanUp(ctx context.Context) {
 	_ = briefly(context.WithoutCancel(ctx), func(ctx context.Context) error {
 		dir := u.pathIn(u.b)
@@ -336,7 +333,7 @@ func (b Bucket) Uploads(ctx context.Context, q Query, afterID string) (page Uplo
 	return page, nil
 }
 
-// eachUpload calls each for the uploads in one directory, and removes those that have expired.
+// eachUpload calls each for the uploads in one directory, and removes those that have ended.
 func (b Bucket) eachUpload(ctx context.Context, in uploadsDir, each func(*Upload)) error {
 	user := b.caller().UID
 	b, pin, err := in.open(ctx, b)
@@ -347,7 +344,7 @@ func (b Bucket) eachUpload(ctx context.Context, in uploadsDir, each func(*Upload
 	err = b.eachEntry(ctx, dir, "", func(e client.XattrInfo) (bool, error) {
 		r := decodeRecord(e.Value)
 		// An upload has another depth if it was made through a bucket that links to another level.
-		if depth, ok := parseUploadID(e.Name()); !b.removeIfExpired(ctx, dir, e) && ok && depth == strings.Count(in.home, "/") && r.key != "" {
+		if depth, ok := parseUploadID(e.Name()); !b.removeIfEnded(ctx, dir, e) && ok && depth == strings.Count(in.home, "/") && r.key != "" {
 			u := &Upload{Key: r.key, ID: e.Name(), b: b, uploadsDir: in}
 			if in.owner != user {
 				u.pin = pin

@@ -55,6 +55,8 @@ const (
 
 	quotasNearlyFull
 	schedulesFailing
+	clocksWrong
+	timeInDoubt
 	expiryStopped
 	policiesBlocked
 	backupFailed
@@ -234,6 +236,16 @@ func Findings() []Finding {
 			"schedules", Warning, "DfsSnapshotScheduleFailing", "5m",
 			"{{ $value }} snapshot schedules keep failing.",
 			"Run 'dfs admin health' to see which, and why.",
+		},
+		clocksWrong: {
+			"clocks", Warning, "DfsClockWrong", "5m",
+			"The clocks of {{ $value }} machines are off by more than a minute.",
+			"Run 'dfs admin health' to see which, and synchronize them.",
+		},
+		timeInDoubt: {
+			"time-in-doubt", Warning, "DfsTimeInDoubt", "15m",
+			"The leader doubts the time, and has paused deletions by age.",
+			"Run 'dfs admin health' to see why.",
 		},
 		expiryStopped: {
 			"expiry", Warning, "DfsExpiryStopped", "5m",

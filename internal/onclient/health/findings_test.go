@@ -72,6 +72,8 @@ func TestEveryFinding(t *testing.T) {
 		oldPrograms:         func(c *staged) { c.masters[0].Only = []string{"client ws"} },
 		quotasNearlyFull:    func(c *staged) { c.QuotasNearlyFull = 1 },
 		schedulesFailing:    func(c *staged) { c.Snapshots = &client.SnapshotReport{FailingRules: 1} },
+		clocksWrong:         func(c *staged) { c.WrongClocks = map[string]time.Duration{"m2": -time.Hour} },
+		timeInDoubt:         func(c *staged) { c.TimeDoubt = "it has jumped" },
 		expiryStopped:       func(c *staged) { c.ExpiryRulesStopped = 1 },
 		backupFailed:        func(c *staged) { c.Backup.Failure = "no space" },
 		backupOverdue:       func(c *staged) { c.now = c.now.Add(3 * time.Hour) },

@@ -59,6 +59,8 @@ type Config struct {
 	// while this one is still empty. The master has then lost its data, and must not start a new
 	// cluster.
 	WrongCluster func(error)
+	// ClockOf, if not nil, returns the function that takes the times in a server's heartbeats.
+	ClockOf func(id dfs.ServerID, addr string) func(timeNs int64)
 	// Repaired counts the bytes of completed copies. It outlives the term.
 	Repaired *atomic.Int64
 }

@@ -317,6 +317,11 @@ func (rc *Receiver) heartbeats(
 	})
 	sent := fleet.SentLists{TakesChanges: first.GetTakesChanges()}
 	number := first.GetNumber()
+	hearTime := func(int64) {}
+	if rc.ClockOf != nil {
+		hearTime = rc.ClockOf(id, h.Addr)
+	}
+	hearTime(first.GetTimeNs())
 	reg.SetLoad(first.GetLoad())
 	if err := rc.processHeartbeat(id, reg, first); err != nil {
 		return err
@@ -353,6 +358,7 @@ func (rc *Receiver) heartbeats(
 				rc.Fleet.Switched(reg)
 			}
 			rc.diskIndexes.record(id, dfs.Index(r.req.GetNoted()))
+			hearTime(r.req.GetTimeNs())
 			reg.SetLoad(r.req.GetLoad())
 			number = r.req.GetNumber()
 		case <-reg.Kick:

@@ -31,7 +31,8 @@ type AnnounceRequest struct {
 	Record  *MasterRecord `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
 	Dialled string        `protobuf:"bytes,4,opt,name=dialled,proto3" json:"dialled,omitempty"` // the address at which the caller reached the leader, which may not know its own address
 	// The caller asks for leadership, because programs of earlier builds that know no other master are waiting for it.
-	WantsLead     bool `protobuf:"varint,5,opt,name=wants_lead,json=wantsLead,proto3" json:"wants_lead,omitempty"`
+	WantsLead     bool  `protobuf:"varint,5,opt,name=wants_lead,json=wantsLead,proto3" json:"wants_lead,omitempty"`
+	TimeNs        int64 `protobuf:"varint,6,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // the clock of the caller's machine; 0 from release 0.5.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -101,8 +102,16 @@ func (x *AnnounceRequest) GetWantsLead() bool {
 	return false
 }
 
+func (x *AnnounceRequest) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
+}
+
 type AnnounceReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	TimeNs        int64                  `protobuf:"varint,1,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // the cluster's time; 0 while the leader doubts it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -135,6 +144,13 @@ func (x *AnnounceReply) ProtoReflect() protoreflect.Message {
 // Deprecated: Use AnnounceReply.ProtoReflect.Descriptor instead.
 func (*AnnounceReply) Descriptor() ([]byte, []int) {
 	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *AnnounceReply) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
 }
 
 type DiskUsage struct {
@@ -262,6 +278,7 @@ type HeartbeatRequest struct {
 	Born          []uint64 `protobuf:"varint,32,rep,packed,name=born,proto3" json:"born,omitempty"`
 	KeepsStripes  bool     `protobuf:"varint,33,opt,name=keeps_stripes,json=keepsStripes,proto3" json:"keeps_stripes,omitempty"` // in the first request: the server supports erasure coding
 	Class         string   `protobuf:"bytes,34,opt,name=class,proto3" json:"class,omitempty"`                                    // in the first request: the server's class; empty for the default class
+	TimeNs        int64    `protobuf:"varint,35,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`                   // the clock of the server's machine; 0 from release 0.5.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -483,6 +500,13 @@ func (x *HeartbeatRequest) GetClass() string {
 		return x.Class
 	}
 	return ""
+}
+
+func (x *HeartbeatRequest) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
 }
 
 // Admission gives the lowest admission number for which the certificates of a member name are valid.
@@ -1245,7 +1269,7 @@ var File_dfs_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/cluster.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x12dfs/v1/state.proto\"\xaf\x01\n" +
+	"\x14dfs/v1/cluster.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x12dfs/v1/state.proto\"\xc8\x01\n" +
 	"\x0fAnnounceRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x16\n" +
@@ -1253,8 +1277,10 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06record\x18\x03 \x01(\v2\x14.dfs.v1.MasterRecordR\x06record\x12\x18\n" +
 	"\adialled\x18\x04 \x01(\tR\adialled\x12\x1d\n" +
 	"\n" +
-	"wants_lead\x18\x05 \x01(\bR\twantsLead\"\x0f\n" +
-	"\rAnnounceReply\"\xb5\x01\n" +
+	"wants_lead\x18\x05 \x01(\bR\twantsLead\x12\x17\n" +
+	"\atime_ns\x18\x06 \x01(\x03R\x06timeNs\"(\n" +
+	"\rAnnounceReply\x12\x17\n" +
+	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"\xb5\x01\n" +
 	"\tDiskUsage\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12%\n" +
 	"\x0ecapacity_bytes\x18\x02 \x01(\x03R\rcapacityBytes\x12\x1d\n" +
@@ -1263,7 +1289,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\x12\x1d\n" +
 	"\n" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x19\n" +
-	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\xd8\x06\n" +
+	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\xf1\x06\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -1293,7 +1319,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x0fkeeps_snapshots\x18\x1f \x01(\bR\x0ekeepsSnapshots\x12\x12\n" +
 	"\x04born\x18  \x03(\x04R\x04born\x12#\n" +
 	"\rkeeps_stripes\x18! \x01(\bR\fkeepsStripes\x12\x14\n" +
-	"\x05class\x18\" \x01(\tR\x05class\"I\n" +
+	"\x05class\x18\" \x01(\tR\x05class\x12\x17\n" +
+	"\atime_ns\x18# \x01(\x03R\x06timeNs\"I\n" +
 	"\tAdmission\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

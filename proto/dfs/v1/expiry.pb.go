@@ -786,6 +786,59 @@ func (x *ExpiryReport) GetExamples() []*ExpiryInfo {
 	return nil
 }
 
+// ClockReport says how reliable the cluster's time is.
+type ClockReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Wrong         []*ClockReport_Clock   `protobuf:"bytes,1,rep,name=wrong,proto3" json:"wrong,omitempty"` // the machines that differ from it
+	Doubt         string                 `protobuf:"bytes,2,opt,name=doubt,proto3" json:"doubt,omitempty"` // why the leader does not delete by age; empty if it does
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClockReport) Reset() {
+	*x = ClockReport{}
+	mi := &file_dfs_v1_expiry_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClockReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClockReport) ProtoMessage() {}
+
+func (x *ClockReport) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_expiry_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClockReport.ProtoReflect.Descriptor instead.
+func (*ClockReport) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_expiry_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ClockReport) GetWrong() []*ClockReport_Clock {
+	if x != nil {
+		return x.Wrong
+	}
+	return nil
+}
+
+func (x *ClockReport) GetDoubt() string {
+	if x != nil {
+		return x.Doubt
+	}
+	return ""
+}
+
 type PlanExpiryReply_File struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // below the directory
@@ -798,7 +851,7 @@ type PlanExpiryReply_File struct {
 
 func (x *PlanExpiryReply_File) Reset() {
 	*x = PlanExpiryReply_File{}
-	mi := &file_dfs_v1_expiry_proto_msgTypes[10]
+	mi := &file_dfs_v1_expiry_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -810,7 +863,7 @@ func (x *PlanExpiryReply_File) String() string {
 func (*PlanExpiryReply_File) ProtoMessage() {}
 
 func (x *PlanExpiryReply_File) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_expiry_proto_msgTypes[10]
+	mi := &file_dfs_v1_expiry_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -852,6 +905,58 @@ func (x *PlanExpiryReply_File) GetSpared() string {
 		return x.Spared
 	}
 	return ""
+}
+
+type ClockReport_Clock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Machine       string                 `protobuf:"bytes,1,opt,name=machine,proto3" json:"machine,omitempty"`
+	AheadNs       int64                  `protobuf:"varint,2,opt,name=ahead_ns,json=aheadNs,proto3" json:"ahead_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClockReport_Clock) Reset() {
+	*x = ClockReport_Clock{}
+	mi := &file_dfs_v1_expiry_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClockReport_Clock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClockReport_Clock) ProtoMessage() {}
+
+func (x *ClockReport_Clock) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_expiry_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClockReport_Clock.ProtoReflect.Descriptor instead.
+func (*ClockReport_Clock) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_expiry_proto_rawDescGZIP(), []int{10, 0}
+}
+
+func (x *ClockReport_Clock) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *ClockReport_Clock) GetAheadNs() int64 {
+	if x != nil {
+		return x.AheadNs
+	}
+	return 0
 }
 
 var File_dfs_v1_expiry_proto protoreflect.FileDescriptor
@@ -914,7 +1019,13 @@ const file_dfs_v1_expiry_proto_rawDesc = "" +
 	"\x06spared\x18\x04 \x01(\tR\x06spared\"X\n" +
 	"\fExpiryReport\x12\x18\n" +
 	"\astopped\x18\x01 \x01(\x03R\astopped\x12.\n" +
-	"\bexamples\x18\x02 \x03(\v2\x12.dfs.v1.ExpiryInfoR\bexamples*V\n" +
+	"\bexamples\x18\x02 \x03(\v2\x12.dfs.v1.ExpiryInfoR\bexamples\"\x92\x01\n" +
+	"\vClockReport\x12/\n" +
+	"\x05wrong\x18\x01 \x03(\v2\x19.dfs.v1.ClockReport.ClockR\x05wrong\x12\x14\n" +
+	"\x05doubt\x18\x02 \x01(\tR\x05doubt\x1a<\n" +
+	"\x05Clock\x12\x18\n" +
+	"\amachine\x18\x01 \x01(\tR\amachine\x12\x19\n" +
+	"\bahead_ns\x18\x02 \x01(\x03R\aaheadNs*V\n" +
 	"\vExpiryPause\x12\x15\n" +
 	"\x11EXPIRY_PAUSE_NONE\x10\x00\x12\x16\n" +
 	"\x12EXPIRY_PAUSE_CLOCK\x10\x01\x12\x18\n" +
@@ -933,7 +1044,7 @@ func file_dfs_v1_expiry_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_expiry_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dfs_v1_expiry_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_dfs_v1_expiry_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_dfs_v1_expiry_proto_goTypes = []any{
 	(ExpiryPause)(0),             // 0: dfs.v1.ExpiryPause
 	(*ExpiryClause)(nil),         // 1: dfs.v1.ExpiryClause
@@ -946,31 +1057,34 @@ var file_dfs_v1_expiry_proto_goTypes = []any{
 	(*PlanExpiryRequest)(nil),    // 8: dfs.v1.PlanExpiryRequest
 	(*PlanExpiryReply)(nil),      // 9: dfs.v1.PlanExpiryReply
 	(*ExpiryReport)(nil),         // 10: dfs.v1.ExpiryReport
-	(*PlanExpiryReply_File)(nil), // 11: dfs.v1.PlanExpiryReply.File
-	(*Caller)(nil),               // 12: dfs.v1.Caller
-	(*Ref)(nil),                  // 13: dfs.v1.Ref
+	(*ClockReport)(nil),          // 11: dfs.v1.ClockReport
+	(*PlanExpiryReply_File)(nil), // 12: dfs.v1.PlanExpiryReply.File
+	(*ClockReport_Clock)(nil),    // 13: dfs.v1.ClockReport.Clock
+	(*Caller)(nil),               // 14: dfs.v1.Caller
+	(*Ref)(nil),                  // 15: dfs.v1.Ref
 }
 var file_dfs_v1_expiry_proto_depIdxs = []int32{
 	1,  // 0: dfs.v1.ExpiryRecord.clauses:type_name -> dfs.v1.ExpiryClause
-	12, // 1: dfs.v1.ExpiryRecord.caller:type_name -> dfs.v1.Caller
+	14, // 1: dfs.v1.ExpiryRecord.caller:type_name -> dfs.v1.Caller
 	0,  // 2: dfs.v1.ExpiryRecord.pause:type_name -> dfs.v1.ExpiryPause
-	13, // 3: dfs.v1.ExpiryCommand.ref:type_name -> dfs.v1.Ref
+	15, // 3: dfs.v1.ExpiryCommand.ref:type_name -> dfs.v1.Ref
 	2,  // 4: dfs.v1.ExpiryCommand.rule:type_name -> dfs.v1.ExpiryRecord
 	0,  // 5: dfs.v1.ExpiryCommand.pause:type_name -> dfs.v1.ExpiryPause
 	1,  // 6: dfs.v1.ExpiryInfo.clauses:type_name -> dfs.v1.ExpiryClause
-	12, // 7: dfs.v1.ListExpiryRequest.caller:type_name -> dfs.v1.Caller
-	13, // 8: dfs.v1.ListExpiryRequest.ref:type_name -> dfs.v1.Ref
+	14, // 7: dfs.v1.ListExpiryRequest.caller:type_name -> dfs.v1.Caller
+	15, // 8: dfs.v1.ListExpiryRequest.ref:type_name -> dfs.v1.Ref
 	5,  // 9: dfs.v1.ListExpiryReply.rules:type_name -> dfs.v1.ExpiryInfo
-	12, // 10: dfs.v1.PlanExpiryRequest.caller:type_name -> dfs.v1.Caller
-	13, // 11: dfs.v1.PlanExpiryRequest.ref:type_name -> dfs.v1.Ref
+	14, // 10: dfs.v1.PlanExpiryRequest.caller:type_name -> dfs.v1.Caller
+	15, // 11: dfs.v1.PlanExpiryRequest.ref:type_name -> dfs.v1.Ref
 	1,  // 12: dfs.v1.PlanExpiryRequest.clauses:type_name -> dfs.v1.ExpiryClause
-	11, // 13: dfs.v1.PlanExpiryReply.files:type_name -> dfs.v1.PlanExpiryReply.File
+	12, // 13: dfs.v1.PlanExpiryReply.files:type_name -> dfs.v1.PlanExpiryReply.File
 	5,  // 14: dfs.v1.ExpiryReport.examples:type_name -> dfs.v1.ExpiryInfo
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	13, // 15: dfs.v1.ClockReport.wrong:type_name -> dfs.v1.ClockReport.Clock
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_expiry_proto_init() }
@@ -989,7 +1103,7 @@ func file_dfs_v1_expiry_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_expiry_proto_rawDesc), len(file_dfs_v1_expiry_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -229,7 +229,8 @@ func (x *KeyRecord) GetAncestors() []string {
 type KeyCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           *KeyRecord             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Code          string                 `protobuf:"bytes,2,opt,name=code,proto3" json:"code,omitempty"` // id of the one-time code that the command consumes
+	Code          string                 `protobuf:"bytes,2,opt,name=code,proto3" json:"code,omitempty"`                                   // id of the one-time code that the command consumes
+	KeepExpired   bool                   `protobuf:"varint,3,opt,name=keep_expired,json=keepExpired,proto3" json:"keep_expired,omitempty"` // from apply level 21: the leader doubts its time, so the user's expired keys stay
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -276,6 +277,13 @@ func (x *KeyCommand) GetCode() string {
 		return x.Code
 	}
 	return ""
+}
+
+func (x *KeyCommand) GetKeepExpired() bool {
+	if x != nil {
+		return x.KeepExpired
+	}
+	return false
 }
 
 type RemoveKeyCommand struct {
@@ -1251,11 +1259,12 @@ const file_dfs_v1_keys_proto_rawDesc = "" +
 	"\x0fmaker_admission\x18\v \x01(\x04R\x0emakerAdmission\x12\x0e\n" +
 	"\x02of\x18\f \x01(\tR\x02of\x12\x14\n" +
 	"\x05proxy\x18\r \x01(\bR\x05proxy\x12\x1c\n" +
-	"\tancestors\x18\x0e \x03(\tR\tancestors\"E\n" +
+	"\tancestors\x18\x0e \x03(\tR\tancestors\"h\n" +
 	"\n" +
 	"KeyCommand\x12#\n" +
 	"\x03key\x18\x01 \x01(\v2\x11.dfs.v1.KeyRecordR\x03key\x12\x12\n" +
-	"\x04code\x18\x02 \x01(\tR\x04code\"$\n" +
+	"\x04code\x18\x02 \x01(\tR\x04code\x12!\n" +
+	"\fkeep_expired\x18\x03 \x01(\bR\vkeepExpired\"$\n" +
 	"\x10RemoveKeyCommand\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\tR\x03ids\"\xdc\x02\n" +
 	"\aKeyInfo\x12\x0e\n" +

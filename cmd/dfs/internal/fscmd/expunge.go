@@ -34,6 +34,12 @@ func runExpunge(ctx context.Context, sh *shell.Shell, args []string) error {
 		return cli.WithPath(root, err)
 	}
 	ctx = sh.PinnedContext(ctx, dir)
+	immediate := sh.Opts.On("immediate")
+	if !immediate {
+		if err := checkLeaderTime(ctx, sh); err != nil {
+			return err
+		}
+	}
 	now, err := leaderTime(ctx, sh, root)
 	if err != nil {
 		return cli.WithPath(root, err)
@@ -42,7 +48,6 @@ func runExpunge(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	immediate := sh.Opts.On("immediate")
 	return sh.EachItem(ctx, entries, nil, func(o shell.Operand) error {
 		at, isCheckpoint := trash.CheckpointTime(o.Base())
 		switch isCurrent := o.Base() == trash.Current; {
@@ -85,6 +90,15 @@ func removeWhatCanGo(ctx context.Context, sh *shell.Shell, o shell.Operand) erro
 		return err
 	}
 	return nil // the entries that stay have been reported
+}
+
+// checkLeaderTime refuses to delete by age while the leader itself would not.
+func checkLeaderTime(ctx context.Context, sh *shell.Shell) error {
+	r, err := sh.FS.Admin().ClusterReport(ctx)
+	if err == nil && r.TimeDoubt != "" {
+		return &cli.Refusal{Text: "the age of the checkpoints is unknown, because " + r.TimeDoubt + "; -immediate removes all of them"}
+	}
+	return err
 }
 
 // leaderTime returns the leader's time, by touching a directory. If this machine's clock were used

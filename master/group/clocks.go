@@ -1,0 +1,110 @@
+package group
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net"
+	"slices"
+	"time"
+
+	"dfs/internal/async"
+	"dfs/internal/dfs"
+	"dfs/internal/rpc"
+	"dfs/master/fsm"
+	"dfs/master/term"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// This file tells the master's term.Timekeeper about the other servers and their clocks.
+
+const (
+	// sendTimeEvery is how often a follower announces itself only to compare clocks.
+	sendTimeEvery = 5 * time.Second
+	// expectEvery is how often the leader looks for servers that have left the cluster.
+	expectEvery = time.Minute
+)
+
+// machineOf returns the machine of the server at addr, for the master at own. As for placement, a
+// machine is the host of an advertised address.
+func machineOf(addr, own string) string {
+	host, _, _ := net.SplitHostPort(addr) // an invalid address gives no vote
+	if ownHost, _, _ := net.SplitHostPort(own); host == ownHost || rpc.IsLoopback(addr) && !rpc.IsLoopback(own) {
+		return term.OwnMachine
+	}
+	return host
+}
+
+// compareClock compares the time with that of the last command, before this leader commits any.
+func (n *Node) compareClock(context.Context) error {
+	v, err := n.FSM.View()
+	if err != nil {
+		return err
+	}
+	defer v.Close()
+	latest, err := v.Clock()
+	n.Clocks.Lead(latest)
+	return err
+}
+
+// expectClocks lists the recorded servers, so that a leader which hears none of them does not take
+// itself for the only machine.
+func (l *Leader) expectClocks() error {
+	v, err := l.View()
+	if err != nil {
+		return err
+	}
+	defer v.Close()
+	masters, err := v.Masters()
+	if err != nil {
+		return err
+	}
+	servers, own := map[string]string{}, l.self.PublicAddr()
+	for id, r := range masters {
+		if id != l.ID && !r.GetRemoved() && r.GetLevel() >= fsm.LevelLosses { // earlier releases send no time
+			servers["master "+FormatID(id)] = machineOf(r.GetAddr(), own)
+		}
+	}
+	err = v.Servers(func(id dfs.ServerID, r *dfsv1.ServerRecord) bool {
+		servers[id.String()] = machineOf(r.GetAddr(), own)
+		return true
+	})
+	if err == nil {
+		l.Clocks.Expect(servers)
+	}
+	return err
+}
+
+// RunClocks keeps the list of the servers that may vote on the time current, until ctx ends.
+func (l *Leader) RunClocks(ctx context.Context) {
+	for async.Sleep(ctx, expectEvery) == nil {
+		_ = l.expectClocks() // a failure of the store is handled elsewhere
+	}
+}
+
+// ChunkserverClock returns the function that takes the times in a chunkserver's heartbeats.
+func (n *Node) ChunkserverClock(id dfs.ServerID, addr string) func(timeNs int64) {
+	name, machine := id.String(), machineOf(addr, n.PublicAddr())
+	return func(timeNs int64) { n.Clocks.Hear(name, machine, timeNs) }
+}
+
+// exchangeTime records the time of an accepted announcement, and returns the reply.
+func (l *Leader) exchangeTime(r *dfsv1.AnnounceRequest) *dfsv1.AnnounceReply {
+	l.Clocks.Hear("master "+FormatID(r.GetMaster()), machineOf(r.GetRecord().GetAddr(), l.self.PublicAddr()), r.GetTimeNs())
+	if now, doubt := l.Clocks.Judge(0); doubt == "" {
+		return &dfsv1.AnnounceReply{TimeNs: now.UnixNano()}
+	}
+	return &dfsv1.AnnounceReply{}
+}
+
+// ClockReport names the wrong clocks, and says whether what has an age may be deleted.
+func (l *Leader) ClockReport(age time.Duration) *dfsv1.ClockReport {
+	report, wrong := &dfsv1.ClockReport{}, l.Clocks.Wrong()
+	_, report.Doubt = l.Clocks.Judge(age)
+	ownHost, _, _ := net.SplitHostPort(l.self.PublicAddr())
+	for _, machine := range slices.Sorted(maps.Keys(wrong)) {
+		name := cmp.Or(machine, ownHost, "localhost")
+		report.Wrong = append(report.Wrong, &dfsv1.ClockReport_Clock{Machine: name, AheadNs: int64(wrong[machine])})
+	}
+	return report
+}

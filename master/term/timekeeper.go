@@ -1,0 +1,238 @@
+package term
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"dfs/internal/dfs"
+)
+
+const (
+	// voteLife is how long the last time that a server has sent counts.
+	voteLife = 30 * time.Second
+	// dissentFor is how long a server must insist on another time before that counts. After a stall,
+	// the leader reads old messages of all servers at once, and those must not outvote it.
+	dissentFor = 2 * time.Second
+	// countEvery is how long the result of a vote is used.
+	countEvery = time.Second
+	// maxCorrection is the largest change of the cluster's time that is no jump if it comes from a
+	// vote or a new leader. Two clocks that both count as right can differ by that much.
+	maxCorrection = 2 * dfs.MaxClockSkew
+)
+
+// The reasons why nothing may be deleted by age.
+const (
+	doubtUnconfirmed = "no other machine has confirmed the leader's time"
+	doubtSplit       = "no majority of the machines agrees on the time"
+	doubtJumped      = "the cluster's time has jumped"
+)
+
+// OwnMachine stands for the machine of this master.
+const OwnMachine = ""
+
+// Timekeeper decides what the cluster's time is, and whether anything may be deleted by it
+// (docs/design/masters.md#the-clusters-time). Each machine has one vote. The cluster's time is that
+// of this machine, unless a majority agrees on another. Without a majority it runs on steadily,
+// whatever this machine's clock does. A Timekeeper lives as long as its process, and is safe for
+// concurrent use.
+type Timekeeper struct {
+	host func() time.Time
+
+	mu        sync.Mutex    // guards all below
+	last      reading       // of host
+	offset    time.Duration // of the cluster's time from host
+	voters    map[string]voter
+	countedAt time.Time
+	doubt     string    // from the last count; never doubtJumped
+	jumpedAt  time.Time // by the monotonic clock; zero for never
+	newJump   bool      // RulesPaused has not been called since
+}
+
+// reading is what a clock showed at an instant of this process's monotonic clock.
+type reading struct{ shown, at time.Time }
+
+// aheadOf returns how far r's clock is ahead of another, if both run steadily.
+func (r reading) aheadOf(o reading) time.Duration { return r.shown.Add(o.at.Sub(r.at)).Sub(o.shown) }
+
+// voter is another server of the cluster.
+type voter struct {
+	machine  string
+	reading            // zero until it is heard
+	since    time.Time // from when its clock has run steadily
+	abstains bool      // its release sends no time
+}
+
+// NewTimekeeper returns the timekeeper of a machine with the given clock.
+func NewTimekeeper(host func() time.Time) *Timekeeper {
+	return &Timekeeper{host: host, last: reading{host().Round(0), time.Now()}, voters: map[string]voter{}}
+}
+
+// Now returns the cluster's time, even if that is in doubt.
+func (k *Timekeeper) Now() time.Time {
+	now, _ := k.Judge(0)
+	return now
+}
+
+// Judge returns the cluster's time. Whatever that shows to be older than age may be deleted, unless
+// doubt gives a reason against it. A jump is such a reason for as long as age, because only then is
+// everything that was dated before it really old enough.
+func (k *Timekeeper) Judge(age time.Duration) (now time.Time, doubt string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now = k.readLocked()
+	if k.doubt == "" && !k.jumpedAt.IsZero() && k.last.at.Sub(k.jumpedAt) < age {
+		return now, doubtJumped
+	}
+	return now, k.doubt
+}
+
+// MustPauseRules reports whether files may have wrong dates, which would outlast this process.
+func (k *Timekeeper) MustPauseRules() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.readLocked()
+	return k.newJump || k.doubt == doubtSplit
+}
+
+// RulesPaused records that all expiry rules are paused.
+func (k *Timekeeper) RulesPaused() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.newJump = false
+}
+
+// Lead begins a term. latest is the time of the state's last command.
+func (k *Timekeeper) Lead(latest time.Time) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if latest.Sub(k.readLocked()) > maxCorrection {
+		k.jumpedAt, k.newJump = k.last.at, true
+	}
+}
+
+// Follow adopts a time that the leader does not doubt, so that this master dates its first commands
+// correctly if it takes over.
+func (k *Timekeeper) Follow(leader time.Time) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.voters["leader"] = voter{machine: "leader"} // a follower hears no votes, but is not alone
+	k.readLocked()
+	if k.offset = leader.Sub(k.last.shown); k.offset.Abs() <= dfs.MaxClockSkew {
+		k.offset = 0
+	}
+	k.jumpedAt, k.newJump = time.Time{}, false
+}
+
+// Expect sets the other servers of the cluster, as a map from their names to their machines.
+func (k *Timekeeper) Expect(servers map[string]string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	maps.DeleteFunc(k.voters, func(name string, v voter) bool {
+		_, listed := servers[name]
+		return !listed && time.Since(v.at) > voteLife
+	})
+	for name, machine := range servers {
+		if _, known := k.voters[name]; !known {
+			k.voters[name] = voter{machine: machine}
+		}
+	}
+	k.countedAt = time.Time{}
+}
+
+// Hear records the time that a server has just sent, in Unix nanoseconds. 0 means none.
+func (k *Timekeeper) Hear(name, machine string, timeNs int64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := time.Now()
+	before, known := k.voters[name]
+	v := voter{machine: machine, reading: reading{time.Unix(0, timeNs), now}, since: before.since, abstains: timeNs == 0}
+	if now.Sub(before.at) > voteLife || v.aheadOf(before.reading).Abs() > dfs.MaxClockSkew/2 {
+		v.since = now
+	}
+	if k.voters[name] = v; !known || k.doubt == doubtUnconfirmed {
+		k.countedAt = time.Time{}
+	}
+}
+
+// Wrong returns the machines whose clocks differ from the cluster's time, and how far each is ahead.
+func (k *Timekeeper) Wrong() map[string]time.Duration {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.readLocked()
+	votes, _ := k.votesLocked()
+	wrong := map[string]time.Duration{}
+	for machine, ahead := range votes {
+		if by := ahead - k.offset; by.Abs() > dfs.MaxClockSkew {
+			wrong[machine] = by
+		}
+	}
+	return wrong
+}
+
+// readLocked returns the cluster's time. A jump of this machine's clock changes that only through a
+// vote.
+func (k *Timekeeper) readLocked() time.Time {
+	now := reading{k.host().Round(0), time.Now()}
+	if step := now.aheadOf(k.last); step.Abs() > dfs.MaxClockSkew {
+		k.offset, k.countedAt = k.offset-step, time.Time{}
+	}
+	if k.last = now; now.at.Sub(k.countedAt) >= countEvery {
+		k.countedAt, k.doubt = now.at, k.countLocked()
+	}
+	return now.shown.Add(k.offset)
+}
+
+// votesLocked returns how far each machine's clock is ahead of this one's, and whether a server of
+// another machine has not voted.
+func (k *Timekeeper) votesLocked() (votes map[string]time.Duration, missing bool) {
+	votes = map[string]time.Duration{OwnMachine: 0}
+	for _, v := range k.voters {
+		if v.machine == OwnMachine || v.abstains {
+			continue
+		}
+		ahead := v.aheadOf(k.last)
+		if dissents := (ahead - k.offset).Abs() > dfs.MaxClockSkew; k.last.at.Sub(v.at) > voteLife || dissents && v.at.Sub(v.since) < dissentFor {
+			missing = true
+		} else if other, voted := votes[v.machine]; !voted || ahead > other { // a delay makes a clock seem behind
+			votes[v.machine] = ahead
+		}
+	}
+	return votes, missing
+}
+
+// countLocked moves the cluster's time to that of the majority, or returns why it cannot.
+func (k *Timekeeper) countLocked() (doubt string) {
+	votes, missing := k.votesLocked()
+	alone := len(votes) == 1
+	if alone && missing {
+		return doubtUnconfirmed
+	}
+	all := slices.Sorted(maps.Values(votes))
+	next, tolerance := all[len(all)/2], dfs.MaxClockSkew
+	if k.offset != 0 { // a clock at the limit must not make the time go back and forth
+		tolerance /= 2
+	}
+	if mostAreNear(all, 0, tolerance) {
+		next = 0
+	} else if !mostAreNear(all, next, dfs.MaxClockSkew) {
+		return doubtSplit
+	}
+	// If a majority sets the time back, earlier dates are too late, and nothing seems too old.
+	if by := next - k.offset; by > maxCorrection || alone && by.Abs() > dfs.MaxClockSkew {
+		k.jumpedAt, k.newJump = k.last.at, true
+	}
+	k.offset = next
+	return ""
+}
+
+func mostAreNear(votes []time.Duration, to, tolerance time.Duration) bool {
+	near := 0
+	for _, v := range votes {
+		if (v - to).Abs() <= tolerance {
+			near++
+		}
+	}
+	return near > len(votes)/2
+}
