@@ -37,6 +37,8 @@ type MasterInfo struct {
 	StateHash  string
 	// Last says that it is the only master left of a cluster that has had several.
 	Last bool
+	// AuditLog is "on", "off" or "failing". It is empty if the leader does not know.
+	AuditLog string
 }
 
 // Masters returns the masters of the cluster.
@@ -53,7 +55,7 @@ func MastersFrom(r *dfsv1.ListMastersReply) (all []MasterInfo) {
 			Behind: int64(m.GetBehind()), Silent: time.Duration(m.GetSilentMs()) * time.Millisecond,
 			Full: m.GetFull(), Differs: m.GetDiffers(), Only: m.GetOnly(), Level: int(m.GetLevel()),
 			StateIndex: m.GetStateIndex(), StateHash: hex.EncodeToString(m.GetStateHash()),
-			Last: len(r.GetMasters()) == 1 && r.GetRemoved() > 1,
+			Last: len(r.GetMasters()) == 1 && r.GetRemoved() > 1, AuditLog: m.GetAuditLog(),
 		})
 	}
 	return all

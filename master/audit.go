@@ -14,6 +14,17 @@ func (m *Master) openAudit() (err error) {
 	return err
 }
 
+// auditState describes the audit log for the list of masters.
+func (m *Master) auditState() string {
+	switch {
+	case m.audit == nil:
+		return "off"
+	case m.audit.Failing():
+		return "failing"
+	}
+	return "on"
+}
+
 // directories looks up the names of directories for the audit log.
 type directories struct{ m *Master }
 

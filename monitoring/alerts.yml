@@ -251,6 +251,13 @@ groups:
         annotations:
           summary: "The leader's disk has less free space than twice the size of the metadata."
           description: "Free space on the masters' disks, or enlarge them."
+      - alert: DfsAuditLogMissing
+        expr: max(dfs_master_health_finding{finding="audit-log"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} masters cannot write their audit log, or have none although another has."
+          description: "Run 'dfs admin health' to see which. Set audit_log there, or read the master's own log."
       - alert: DfsEvenNumberOfMasters
         expr: max(dfs_master_health_finding{finding="even-masters"}) > 0
         for: 1h

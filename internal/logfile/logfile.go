@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -29,6 +30,7 @@ type File struct {
 	missing  int64 // lost lines that the file does not report yet
 
 	failedAt time.Time // time of the last failure; zero once the recovery has been logged
+	failing  atomic.Bool
 }
 
 // recoveredAfter is how long a file must go without a failure before the recovery is logged. A disk
@@ -116,6 +118,7 @@ func (f *File) Write(lines []byte, count int64) {
 		f.missing, stored = 0, stored-1
 	}
 	f.missing += count - stored
+	f.failing.Store(err != nil)
 	if err != nil {
 		if written > whole {
 			f.dropPartialLine(int64(written - whole))
@@ -123,6 +126,9 @@ func (f *File) Write(lines []byte, count int64) {
 		f.failed(err)
 	}
 }
+
+// Failing reports whether the last write has failed. Any goroutine may call it.
+func (f *File) Failing() bool { return f.failing.Load() }
 
 // failed records a write failure, and logs the first one of a series.
 func (f *File) failed(err error) {

@@ -141,3 +141,6 @@ func (l *Log) flush() {
 		l.lines, l.count = l.lines[:0], 0
 	}
 }
+
+// Failing reports whether the last write to the file has failed.
+func (l *Log) Failing() bool { return l.out.Failing() }

@@ -48,7 +48,7 @@ func (l *Leader) Describe(ctx context.Context, records map[uint64]*dfsv1.MasterR
 		}
 		one := &dfsv1.ListMastersReply_Master{
 			Id: id, Name: r.GetName(), Addr: r.GetAddr(), Software: r.GetSoftware(), Level: r.GetLevel(),
-			Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[FormatID(id)], Only: r.GetOnly(),
+			Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[FormatID(id)], Only: r.GetOnly(), AuditLog: l.auditLogOf(id),
 		}
 		one.StateIndex, one.StateHash = r.GetSummed(), r.GetSum()
 		for _, m := range all {

@@ -2,6 +2,7 @@ package group
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -36,8 +37,9 @@ type Config struct {
 	Software           string
 	Clock              func() time.Time
 
-	Leads func() bool     // reports whether this master serves a term
-	Fail  func(err error) // stops the process
+	AuditLog func() string   // returns "on", "off" or "failing"
+	Leads    func() bool     // reports whether this master serves a term
+	Fail     func(err error) // stops the process
 }
 
 // Node is one master's place in the group, for as long as its process runs.
@@ -108,6 +110,7 @@ type Leader struct {
 	self       *Node
 	endIntents func(context.Context) error
 	lock       chan struct{} // the group lock (lockGroup); held across proposals
+	auditLogs  sync.Map      // by master id, from the announcements
 }
 
 // Lead returns the group's manager for a term. It calls endIntents before another master gets a

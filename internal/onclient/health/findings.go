@@ -50,6 +50,7 @@ const (
 	mastersLagging
 	mastersFull
 	metadataLarge
+	auditLogMissing
 	evenMasters
 	oldPrograms
 
@@ -215,6 +216,11 @@ func Findings() []Finding {
 			"large-metadata", Warning, "DfsMetadataLarge", "15m",
 			"The leader's disk has less free space than twice the size of the metadata.",
 			"Free space on the masters' disks, or enlarge them.",
+		},
+		auditLogMissing: {
+			"audit-log", Warning, "DfsAuditLogMissing", "15m",
+			"{{ $value }} masters cannot write their audit log, or have none although another has.",
+			"Run 'dfs admin health' to see which. Set audit_log there, or read the master's own log.",
 		},
 		evenMasters: {
 			"even-masters", Warning, "DfsEvenNumberOfMasters", "1h",

@@ -68,6 +68,7 @@ func TestEveryFinding(t *testing.T) {
 		mastersLagging:      func(c *staged) { c.masters[1].Behind = 1000 },
 		mastersFull:         func(c *staged) { c.masters[1].Full = true },
 		metadataLarge:       func(c *staged) { c.MetadataBytes, c.MetadataFree = 1<<30, 1<<30 },
+		auditLogMissing:     func(c *staged) { c.masters[0].AuditLog, c.masters[1].AuditLog = "on", "off" },
 		evenMasters:         func(c *staged) { c.masters = c.masters[:2] },
 		oldPrograms:         func(c *staged) { c.masters[0].Only = []string{"client ws"} },
 		quotasNearlyFull:    func(c *staged) { c.QuotasNearlyFull = 1 },

@@ -31,8 +31,9 @@ type AnnounceRequest struct {
 	Record  *MasterRecord `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
 	Dialled string        `protobuf:"bytes,4,opt,name=dialled,proto3" json:"dialled,omitempty"` // the address at which the caller reached the leader, which may not know its own address
 	// The caller asks for leadership, because programs of earlier builds that know no other master are waiting for it.
-	WantsLead     bool  `protobuf:"varint,5,opt,name=wants_lead,json=wantsLead,proto3" json:"wants_lead,omitempty"`
-	TimeNs        int64 `protobuf:"varint,6,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // the clock of the caller's machine; 0 from release 0.5.0
+	WantsLead     bool   `protobuf:"varint,5,opt,name=wants_lead,json=wantsLead,proto3" json:"wants_lead,omitempty"`
+	TimeNs        int64  `protobuf:"varint,6,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`      // the clock of the caller's machine; 0 from release 0.5.0
+	AuditLog      string `protobuf:"bytes,7,opt,name=audit_log,json=auditLog,proto3" json:"audit_log,omitempty"` // as in ListMastersReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -107,6 +108,13 @@ func (x *AnnounceRequest) GetTimeNs() int64 {
 		return x.TimeNs
 	}
 	return 0
+}
+
+func (x *AnnounceRequest) GetAuditLog() string {
+	if x != nil {
+		return x.AuditLog
+	}
+	return ""
 }
 
 type AnnounceReply struct {
@@ -1269,7 +1277,7 @@ var File_dfs_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/cluster.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x12dfs/v1/state.proto\"\xc8\x01\n" +
+	"\x14dfs/v1/cluster.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x12dfs/v1/state.proto\"\xe5\x01\n" +
 	"\x0fAnnounceRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x16\n" +
@@ -1278,7 +1286,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\adialled\x18\x04 \x01(\tR\adialled\x12\x1d\n" +
 	"\n" +
 	"wants_lead\x18\x05 \x01(\bR\twantsLead\x12\x17\n" +
-	"\atime_ns\x18\x06 \x01(\x03R\x06timeNs\"(\n" +
+	"\atime_ns\x18\x06 \x01(\x03R\x06timeNs\x12\x1b\n" +
+	"\taudit_log\x18\a \x01(\tR\bauditLog\"(\n" +
 	"\rAnnounceReply\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"\xb5\x01\n" +
 	"\tDiskUsage\x12\x10\n" +
