@@ -28,7 +28,7 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 	if err != nil {
 		return nil, err
 	}
-	return l.members.Join(ctx, r)
+	return l.members.Join(ctx, r, l.keys.EndedOn)
 }
 
 func (s membersService) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {

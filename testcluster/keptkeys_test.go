@@ -3,6 +3,7 @@ package testcluster
 import (
 	"errors"
 	"io/fs"
+	"strings"
 	"testing"
 	"time"
 
@@ -24,6 +25,7 @@ func TestKeysAcrossLogins(t *testing.T) {
 	}
 	admin := dial(g.Login(auth.Admin, "admin", auth.Users{}))
 	gateway := dial(g.Login(auth.Client, "gw", auth.Users{Gateway: true})).Gateway()
+	var ended []string // by the last login
 	logIn := func(users client.Users, keep bool) *client.Client {
 		text, err := admin.Admin().CreateJoinToken(ctx, client.TokenOptions{Role: "client", Name: "ws", Life: time.Hour, Joins: 1, Users: &users, KeepKeys: keep})
 		g.must(err)
@@ -31,6 +33,7 @@ func TestKeysAcrossLogins(t *testing.T) {
 		g.must(err)
 		m, err := join.Join(ctx, nil, g.Masters(), token, "")
 		g.must(err)
+		ended = m.EndedKeys
 		dir := t.TempDir()
 		return dial(dir, m.Save(join.FileIn(dir, m)))
 	}
@@ -57,6 +60,12 @@ func TestKeysAcrossLogins(t *testing.T) {
 			t.Errorf("%s, a key may %s, want %s (%s)", when, got, want, refusal)
 		}
 	}
+	wantListed := func(p client.Proof, want bool) {
+		t.Helper()
+		if strings.Contains(strings.Join(ended, " "), p.ID) != want {
+			t.Errorf("the login lists %q; that %s is among them must be %v", ended, p.ID, want)
+		}
+	}
 	both := client.Users{First: ann.UID, Last: bob.UID}
 	machine := logIn(both, true)
 	anns, bobs := newKey(machine, ann), newKey(machine, bob)
@@ -65,11 +74,14 @@ func TestKeysAcrossLogins(t *testing.T) {
 	logIn(client.Users{First: ann.UID, Last: ann.UID, ReadOnly: true}, true)
 	want("with narrower limits", anns, "read")
 	want("without its user", bobs, "nothing")
+	wantListed(anns, false)
+	wantListed(bobs, true)
 	later := newKey(logIn(both, true), ann)
 	want("with the first limits", anns, "read")
 	want("with its user again", bobs, "nothing")
 	want("when it is new", later, "write")
 	logIn(both, false)
+	wantListed(later, true)
 	want("after a plain login", later, "nothing")
 
 	last := newKey(logIn(both, true), ann)

@@ -32,6 +32,9 @@ type Membership struct {
 	// ClockBehind is how far this machine's clock was behind the master's when it joined. It is
 	// negative if the clock was ahead.
 	ClockBehind time.Duration
+	// EndedKeys describes the keys of earlier logins under this name that are no longer valid. Save
+	// does not store it.
+	EndedKeys []string
 	// Authority is the key of the cluster's CA, in PEM. It is set only when a master has just
 	// joined, and Save does not store it.
 	Authority []byte

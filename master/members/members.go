@@ -40,8 +40,9 @@ func New(t *term.Term, authority *pki.Authority, replicas *replicas.Replicas, de
 // Admissions returns the revoked certificates, for chunkservers. It returns nil without a CA.
 func (s *Service) Admissions() *[]*dfsv1.Admission { return s.admissions.Load() }
 
-// Join issues a certificate to the bearer of a token. The cluster must have a CA.
-func (s *Service) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
+// Join issues a certificate to the bearer of a token. The cluster must have a CA. endedKeys
+// describes the keys that a member has lost.
+func (s *Service) Join(ctx context.Context, r *dfsv1.JoinRequest, endedKeys func(member string) ([]string, error)) (*dfsv1.JoinReply, error) {
 	var err error
 	role, name, id := auth.Role(r.GetRole()), r.GetName(), dfs.ServerID(0)
 	replaces := role == auth.Chunkserver && r.GetReplace() != ""
@@ -104,6 +105,9 @@ func (s *Service) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.JoinRe
 	who := auth.Identity{Cluster: s.Cluster, Role: role, ID: res.GetName(), Admission: res.GetAdmission(), Users: res.GetUsers(), Provisioner: res.GetProvisioner()}
 	s.Log.Info("member joined", "member", who.String(), "replaces", r.GetReplace())
 	reply, err := s.authority.Issue(who, r.GetPublicKey())
+	if err == nil && res.GetAdmission() > 1 {
+		reply.EndedKeys, err = endedKeys(dfs.MemberName(string(role), who.ID))
+	}
 	if err == nil && old != nil {
 		reply.Rack, reply.Class = old.Rack, old.Class
 	}

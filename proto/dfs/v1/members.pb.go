@@ -114,7 +114,8 @@ type JoinReply struct {
 	Deployment  string                 `protobuf:"bytes,8,opt,name=deployment,proto3" json:"deployment,omitempty"`        // set if the cluster has been relocated
 	// Explains why the chunkserver cannot be replaced now, and what to do. The reply then has no certificate, and the
 	// token is not consumed.
-	Refusal       string `protobuf:"bytes,5,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Refusal       string   `protobuf:"bytes,5,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	EndedKeys     []string `protobuf:"bytes,9,rep,name=ended_keys,json=endedKeys,proto3" json:"ended_keys,omitempty"` // lines that describe the keys which were created under this name, and are no longer valid
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -219,6 +220,13 @@ func (x *JoinReply) GetRefusal() string {
 	return ""
 }
 
+func (x *JoinReply) GetEndedKeys() []string {
+	if x != nil {
+		return x.EndedKeys
+	}
+	return nil
+}
+
 type RenewRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	PublicKey []byte                 `protobuf:"bytes,1,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
@@ -284,7 +292,7 @@ const file_dfs_v1_members_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"public_key\x18\x04 \x01(\fR\tpublicKey\x12\x18\n" +
-	"\areplace\x18\x05 \x01(\tR\areplace\"\x8c\x02\n" +
+	"\areplace\x18\x05 \x01(\tR\areplace\"\xab\x02\n" +
 	"\tJoinReply\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x17\n" +
@@ -297,7 +305,9 @@ const file_dfs_v1_members_proto_rawDesc = "" +
 	"\n" +
 	"deployment\x18\b \x01(\tR\n" +
 	"deployment\x12\x18\n" +
-	"\arefusal\x18\x05 \x01(\tR\arefusal\"C\n" +
+	"\arefusal\x18\x05 \x01(\tR\arefusal\x12\x1d\n" +
+	"\n" +
+	"ended_keys\x18\t \x03(\tR\tendedKeys\"C\n" +
 	"\fRenewRequest\x12\x1d\n" +
 	"\n" +
 	"public_key\x18\x01 \x01(\fR\tpublicKey\x12\x14\n" +

@@ -260,6 +260,9 @@ If the cluster has no administrator left, 'dfs login --ca-key FILE ADDRESS NAME'
 				return err
 			}
 			warnOfClockSkew(env, member)
+			if keys := member.EndedKeys; len(keys) > 0 {
+				fmt.Fprintf(env.Err, "dfs: these keys of earlier logins are no longer valid; their users need 'dfs key new':\n  %s\n", strings.Join(keys, "\n  "))
+			}
 			if err := env.SaveLogin(member); err != nil {
 				return err
 			}
