@@ -60,7 +60,11 @@ func testLifecycle(g *rig) {
 	}
 
 	g.must(g.mount().Admin().SetExpiry(g.Context(), dir, []client.ExpiryClause{{Age: 25 * time.Hour}}, client.ExpiryOptions{TrashUser: "ann"}))
-	g.has(g.ok(get, ""), "<Days>2<")
+	g.has(g.ok(get, ""), "<Days>2<", on)
+	for _, owner := range []int{0, ann} { // this pauses the rule
+		g.must(g.root.Chown(g.Context(), dir, owner, -1))
+	}
+	g.has(g.ok(get, ""), "<Status>Disabled</Status>")
 	g.ok("DELETE /lifecycle?lifecycle", "")
 	g.has(g.send(g.request(get, "")), "NoSuchLifecycleConfiguration")
 

@@ -7,7 +7,8 @@ import (
 	"dfs/client"
 )
 
-// Expiry returns the clauses of the bucket's expiry rule, if it has one.
+// Expiry returns the clauses of the bucket's expiry rule, if it has one. Those of a paused rule are
+// disabled.
 func (b Bucket) Expiry(ctx context.Context) ([]client.ExpiryClause, error) {
 	if err := b.CheckAccess(ctx); err != nil {
 		return nil, err
@@ -18,7 +19,10 @@ func (b Bucket) Expiry(ctx context.Context) ([]client.ExpiryClause, error) {
 func (b Bucket) expiryOf(ctx context.Context, dirKey string) (clauses []client.ExpiryClause, _ error) {
 	err := briefly(ctx, func(ctx context.Context) error {
 		rule, err := b.FS.Admin().ExpiryRule(ctx, b.path(dirKey))
-		clauses = rule.Clauses
+		for _, c := range rule.Clauses {
+			c.Disabled = c.Disabled || rule.Paused != ""
+			clauses = append(clauses, c)
+		}
 		return err
 	})
 	return clauses, unlessTooOld(err)
