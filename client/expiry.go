@@ -15,6 +15,9 @@ type ExpiryClause struct {
 	Prefix   string        // what the file's path below the directory begins with; "" matches all
 	Age      time.Duration // whole seconds
 	Disabled bool
+	// AbortUploads, if not 0, is how long after their start S3's multipart uploads are aborted, if the
+	// directory is their bucket. Age may then be 0, so that no file expires.
+	AbortUploads time.Duration
 }
 
 // ExpiryRule describes the rule of a directory.
@@ -39,7 +42,7 @@ func expiryRulesOf(list []*dfsv1.ExpiryInfo) (rules []ExpiryRule) {
 	for _, m := range list {
 		rule := ExpiryRule{Path: string(m.GetPath()), UID: m.GetUid(), Set: time.Unix(0, m.GetSetNs()), Paused: m.GetPaused(), Failure: m.GetFailure()}
 		for _, c := range m.GetClauses() {
-			rule.Clauses = append(rule.Clauses, ExpiryClause{c.GetName(), string(c.GetPrefix()), time.Duration(c.GetAgeNs()), c.GetDisabled()})
+			rule.Clauses = append(rule.Clauses, ExpiryClause{c.GetName(), string(c.GetPrefix()), time.Duration(c.GetAgeNs()), c.GetDisabled(), time.Duration(c.GetAbortUploadsNs())})
 		}
 		rules = append(rules, rule)
 	}
@@ -48,7 +51,7 @@ func expiryRulesOf(list []*dfsv1.ExpiryInfo) (rules []ExpiryRule) {
 
 func clauseMessages(clauses []ExpiryClause) (list []*dfsv1.ExpiryClause) {
 	for _, c := range clauses {
-		list = append(list, &dfsv1.ExpiryClause{Name: c.Name, Prefix: []byte(c.Prefix), AgeNs: int64(c.Age), Disabled: c.Disabled})
+		list = append(list, &dfsv1.ExpiryClause{Name: c.Name, Prefix: []byte(c.Prefix), AgeNs: int64(c.Age), Disabled: c.Disabled, AbortUploadsNs: int64(c.AbortUploads)})
 	}
 	return list
 }

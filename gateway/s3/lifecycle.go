@@ -43,11 +43,12 @@ func (q *Request) getBucketLifecycle(b objects.Bucket) error {
 		ID     string `xml:",omitempty"`
 		Filter filter
 		Status string
-		Days   int64 `xml:"Expiration>Days"`
+		Days   *int64 `xml:"Expiration>Days"`
+		Abort  *int64 `xml:"AbortIncompleteMultipartUpload>DaysAfterInitiation"`
 	}
 	var rules []rule
 	for _, c := range clauses {
-		r := rule{ID: c.Name, Filter: filter{c.Prefix}, Status: "Enabled", Days: int64((c.Age + day - 1) / day)} // a tool may put it back
+		r := rule{ID: c.Name, Filter: filter{c.Prefix}, Status: "Enabled", Days: daysOf(c.Age), Abort: daysOf(c.AbortUploads)}
 		if c.Disabled {
 			r.Status = "Disabled"
 		}
@@ -89,13 +90,18 @@ type element struct {
 	Children []element `xml:",any"`
 }
 
-const deleteMarkerPath = "Expiration/ExpiredObjectDeleteMarker"
+const (
+	daysPath         = "Expiration/Days"
+	deleteMarkerPath = "Expiration/ExpiredObjectDeleteMarker"
+	abortPath        = "AbortIncompleteMultipartUpload"
+	abortDaysPath    = abortPath + "/DaysAfterInitiation"
+)
 
 // lifecyclePaths are the elements that a rule may have, and whether they hold text.
 func lifecyclePaths() map[string]bool {
 	return map[string]bool{
-		"ID": true, "Status": true, "Prefix": true, "Expiration": false, "Expiration/Days": true, deleteMarkerPath: true,
-		"Filter": false, "Filter/Prefix": true, "Filter/And": false, "Filter/And/Prefix": true,
+		"ID": true, "Status": true, "Prefix": true, "Expiration": false, daysPath: true, deleteMarkerPath: true,
+		"Filter": false, "Filter/Prefix": true, "Filter/And": false, "Filter/And/Prefix": true, abortPath: false, abortDaysPath: true,
 	}
 }
 
@@ -107,7 +113,7 @@ func (e element) flatten(path string, fields map[string]string) error {
 	for _, child := range e.Children {
 		below := strings.TrimPrefix(path+"/"+child.XMLName.Local, "/")
 		if _, known := lifecyclePaths()[below]; !known {
-			return s3err.New(s3err.NotImplemented, "dfs does not implement %.100s in a lifecycle rule. It supports a prefix, and Expiration with Days.", below)
+			return s3err.New(s3err.NotImplemented, "dfs does not implement %.100s in a lifecycle rule. It supports a prefix, Expiration with Days, and %s.", below, abortPath)
 		}
 		if _, repeated := fields[below]; repeated {
 			return s3err.New(s3err.MalformedXML, "A lifecycle rule has more than one %s.", below)
@@ -153,12 +159,33 @@ func parseLifecycleRule(rule element) (c client.ExpiryClause, _ error) {
 	if has(deleteMarkerPath) && strings.TrimSpace(fields[deleteMarkerPath]) != "false" {
 		return c, s3err.New(s3err.NotImplemented, "dfs does not keep versions of objects, so ExpiredObjectDeleteMarker must be false.")
 	}
-	days, err := strconv.Atoi(strings.TrimSpace(fields["Expiration/Days"]))
-	if err != nil || days < 1 || days > maxExpiryDays {
+	age, ageOK := parseDays(fields[daysPath])
+	abort, abortOK := parseDays(fields[abortDaysPath])
+	if !ageOK && (has(daysPath) || !has(abortPath)) {
 		return c, s3err.New(s3err.InvalidArgument, "A lifecycle rule needs an Expiration with Days between 1 and %d.", maxExpiryDays)
+	}
+	if !abortOK && has(abortPath) {
+		return c, s3err.New(s3err.InvalidArgument, "%s needs DaysAfterInitiation between 1 and %d.", abortPath, maxExpiryDays)
 	}
 	return client.ExpiryClause{
 		Name: fields["ID"], Prefix: fields["Prefix"] + fields["Filter/Prefix"] + fields["Filter/And/Prefix"],
-		Age: time.Duration(days) * day, Disabled: fields["Status"] == "Disabled",
+		Age: age, AbortUploads: abort, Disabled: fields["Status"] == "Disabled",
 	}, nil
+}
+
+// parseDays returns 0 and false unless text is a valid number of days.
+func parseDays(text string) (time.Duration, bool) {
+	days, err := strconv.Atoi(strings.TrimSpace(text))
+	if err != nil || days < 1 || days > maxExpiryDays {
+		return 0, false
+	}
+	return time.Duration(days) * day, true
+}
+
+// daysOf rounds up, because a tool may put the configuration back. It returns nil for no age.
+func daysOf(age time.Duration) *int64 {
+	if age == 0 {
+		return nil
+	}
+	return new(int64((age + day - 1) / day))
 }

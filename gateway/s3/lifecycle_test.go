@@ -24,6 +24,9 @@ func testLifecycle(g *rig) {
 	g.has(g.ok(put, config(all+on+marker("false"))), minimum)
 	g.has(g.ok(get, ""), minimum, "<Filter></Filter>")
 	g.ok(put, g.ok(get, "").body)
+	const abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>3</DaysAfterInitiation></AbortIncompleteMultipartUpload>"
+	g.ok(put, config(all+on+abort, logs+abort))
+	g.has(g.ok(get, ""), on+abort+"</Rule>", logs+abort+"</Rule>")
 	g.ok(put, config(logs, "<Prefix> a&amp;</Prefix><Status>Disabled</Status>"+week, "<Filter><And><Prefix>b</Prefix></And></Filter>"+on+week))
 	g.has(g.ok(get, ""), "<Rule>"+logs+"</Rule>")
 
@@ -32,7 +35,7 @@ func testLifecycle(g *rig) {
 		"<Filter><And><Prefix>a</Prefix><ObjectSizeLessThan>9</ObjectSizeLessThan></And></Filter>" + on + week: s3err.NotImplemented,
 		"<Filter><Prefix><a>x</a></Prefix></Filter>" + on + week:                                               s3err.NotImplemented,
 		all + on + week + "<Transition><Days>1</Days></Transition>":                                            s3err.NotImplemented,
-		all + on + week + "<AbortIncompleteMultipartUpload/>":                                                  s3err.NotImplemented,
+		all + on + week + "<AbortIncompleteMultipartUpload/>":                                                  s3err.InvalidArgument,
 		all + on + "<Expiration><Date>2030-01-01T00:00:00Z</Date></Expiration>":                                s3err.NotImplemented,
 		"<Filter>logs/</Filter>" + on + week:                                                                   s3err.MalformedXML,
 		"<Filter><And/></Filter>" + on + week:                                                                  s3err.MalformedXML,

@@ -14,7 +14,10 @@ import (
 func auditSetExpiry(e *event.Event, r *dfsv1.SetExpiryRequest, _ any) {
 	var clauses []string
 	for _, c := range r.GetClauses() {
-		if !c.GetDisabled() {
+		if ns := c.GetAbortUploadsNs(); !c.GetDisabled() && ns != 0 {
+			clauses = append(clauses, fmt.Sprintf("%s*=uploads:%v", c.GetPrefix(), time.Duration(ns)))
+		}
+		if !c.GetDisabled() && c.GetAgeNs() != 0 {
 			clauses = append(clauses, fmt.Sprintf("%s*=%v", c.GetPrefix(), time.Duration(c.GetAgeNs())))
 		}
 	}

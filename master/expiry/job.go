@@ -115,7 +115,9 @@ func (j *job) readRules() (map[dfs.InodeID]*dfsv1.ExpiryRecord, error) {
 func passEvery(rule *dfsv1.ExpiryRecord) time.Duration {
 	every := maxPassEvery
 	for _, c := range rule.GetClauses() {
-		every = min(every, time.Duration(c.GetAgeNs())/8)
+		if age := time.Duration(c.GetAgeNs()); age > 0 {
+			every = min(every, age/8)
+		}
 	}
 	return every
 }

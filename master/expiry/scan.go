@@ -131,7 +131,7 @@ func (p *page) enter(dir dfs.InodeID, parentPath, name string, movedNs int64, af
 // reaches reports whether a clause may match a file below a directory's path.
 func (p *page) reaches(path string) bool {
 	for _, c := range p.clauses {
-		if n := min(len(path), len(c.GetPrefix())); !c.GetDisabled() && path[:n] == string(c.GetPrefix()[:n]) {
+		if n := min(len(path), len(c.GetPrefix())); !c.GetDisabled() && c.GetAgeNs() > 0 && path[:n] == string(c.GetPrefix()[:n]) {
 			return true
 		}
 	}
@@ -141,7 +141,7 @@ func (p *page) reaches(path string) bool {
 // examine adds a file to the page if it is due.
 func (p *page) examine(parent *namespace.Inode, f file) error {
 	path := f.dirPath + f.name
-	ageNs := shortestAge(p.clauses, path)
+	ageNs := shortestAge(p.clauses, path, (*dfsv1.ExpiryClause).GetAgeNs)
 	if ageNs == 0 || f.movedNs > p.nowNs-ageNs {
 		return nil
 	}
@@ -162,12 +162,12 @@ func (p *page) examine(parent *namespace.Inode, f file) error {
 	return nil
 }
 
-// shortestAge returns the age at which the file with a relative path expires, or 0 for never.
-func shortestAge(clauses []*dfsv1.ExpiryClause, path string) (ageNs int64) {
+// shortestAge returns the least age of the clauses that match a relative path, or 0 for never.
+func shortestAge(clauses []*dfsv1.ExpiryClause, path string, ageOf func(*dfsv1.ExpiryClause) int64) (ageNs int64) {
 	for _, c := range clauses {
-		prefix := c.GetPrefix()
-		if !c.GetDisabled() && len(path) >= len(prefix) && path[:len(prefix)] == string(prefix) && (ageNs == 0 || c.GetAgeNs() < ageNs) {
-			ageNs = c.GetAgeNs()
+		prefix, age := c.GetPrefix(), ageOf(c)
+		if !c.GetDisabled() && age > 0 && len(path) >= len(prefix) && path[:len(prefix)] == string(prefix) && (ageNs == 0 || age < ageNs) {
+			ageNs = age
 		}
 	}
 	return ageNs

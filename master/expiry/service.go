@@ -111,6 +111,8 @@ func (s *Service) SetExpiry(ctx context.Context, r *dfsv1.SetExpiryRequest) (*df
 	switch sets := len(r.GetClauses()) > 0; {
 	case len(r.GetRef().GetPath()) > dfs.PathMax:
 		return nil, dfserr.Errorf(dfserr.ErrNameTooLong, "the path has more than %d bytes", dfs.PathMax)
+	case s.Level < fsm.LevelLosses && slices.ContainsFunc(r.GetClauses(), func(c *dfsv1.ExpiryClause) bool { return c.GetAbortUploadsNs() != 0 }):
+		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "some masters cannot abort uploads by a rule: upgrade them, and then run 'dfs admin masters lead'")
 	case sets && r.GetResume():
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a request cannot both set and resume a rule")
 	case dfs.CheckName(r.GetHome()) != nil && (sets || len(r.GetHome()) > 0):
@@ -133,10 +135,10 @@ func checkClauses(clauses []*dfsv1.ExpiryClause) error {
 		return dfserr.Errorf(dfserr.ErrInvalid, "an expiry rule can have at most %d clauses", maxClauses)
 	}
 	for _, c := range clauses {
-		switch age := time.Duration(c.GetAgeNs()); {
+		switch age, abort := time.Duration(c.GetAgeNs()), time.Duration(c.GetAbortUploadsNs()); {
 		case len(c.ProtoReflect().GetUnknown()) > 0: // ignoring a newer client's filter would delete too much
 			return dfserr.Errorf(dfserr.ErrUnsupported, "this master does not support a filter of the expiry rule")
-		case age < time.Second || age > maxAge || age%time.Second != 0:
+		case min(age, abort) < 0, max(age, abort) == 0, max(age, abort) > maxAge, age%time.Second != 0, abort%time.Second != 0:
 			return dfserr.Errorf(dfserr.ErrInvalid, "the age must be a number of whole seconds between one second and 100 years")
 		case len(c.GetName()) > maxName || len(c.GetPrefix()) > maxPrefix:
 			return dfserr.Errorf(dfserr.ErrInvalid, "a clause's name can have at most %d bytes, and its prefix %d", maxName, maxPrefix)

@@ -91,10 +91,6 @@ func (s *Service) removeUpload(ctx context.Context, u upload) {
 
 // idleUploads examines a page of directories. next is 0 after the last page.
 func (s *Service) idleUploads(after dfs.InodeID) (found []upload, next dfs.InodeID, _ error) {
-	now, doubt := s.Clocks.Judge(uploadLifetime)
-	if doubt != "" {
-		return nil, 0, nil
-	}
 	v, err := s.View()
 	if err != nil {
 		return nil, 0, err
@@ -104,15 +100,15 @@ func (s *Service) idleUploads(after dfs.InodeID) (found []upload, next dfs.Inode
 	names, next, err := v.DirsByPrefix(dfs.UploadsPrefix, after, pageEntries)
 	for dir, name := range names {
 		if err == nil {
-			found, err = appendIdle(found, v, dir, name, now.Add(-uploadLifetime).UnixNano())
+			found, err = s.appendIdle(found, v, dir, name)
 		}
 	}
 	return found, next, err
 }
 
-// appendIdle adds the uploads in dir that have not changed since a time. It takes only what has the
+// appendIdle adds the uploads in dir that are due. It takes only what has the
 // names, the owner and the mode that a gateway gives.
-func appendIdle(found []upload, v *fsm.View, dir dfs.InodeID, dirName string, sinceNs int64) ([]upload, error) {
+func (s *Service) appendIdle(found []upload, v *fsm.View, dir dfs.InodeID, dirName string) ([]upload, error) {
 	parent, err := v.GetInode(dir)
 	if err != nil || dirName != dfs.UploadsPrefix+"-"+strconv.FormatUint(uint64(parent.UID), 10) {
 		return found, err
@@ -122,8 +118,11 @@ func appendIdle(found []upload, v *fsm.View, dir dfs.InodeID, dirName string, si
 		if d.Type != namespace.TypeDir || !uploadName.Match(name) {
 			return true
 		}
-		var e entry
-		if e.inode, inner = v.GetInode(d.Inode); inner == nil && e.isPrivate(parent.UID) && e.inode.Subdirs == 0 && e.inode.Ctime < sinceNs {
+		e, due := entry{id: d.Inode}, false
+		if e.inode, inner = v.GetInode(d.Inode); inner == nil && e.isPrivate(parent.UID) && e.inode.Subdirs == 0 {
+			due, inner = s.isDue(v, e, string(name))
+		}
+		if due {
 			found = append(found, upload{dir, string(name), e.inode.Version, e.inode.UID, e.inode.GID})
 		}
 		return inner == nil && len(found) < maxAbandoned

@@ -76,13 +76,15 @@ func (ExpiryPause) EnumDescriptor() ([]byte, []int) {
 // ExpiryClause lets the regular files expire whose paths below the rule's directory begin with prefix. If several
 // clauses match a file, the shortest age applies.
 type ExpiryClause struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // a label, such as the id of an S3 lifecycle rule
-	Prefix        []byte                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	AgeNs         int64                  `protobuf:"varint,3,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"`
-	Disabled      bool                   `protobuf:"varint,4,opt,name=disabled,proto3" json:"disabled,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // a label, such as the id of an S3 lifecycle rule
+	Prefix   []byte                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	AgeNs    int64                  `protobuf:"varint,3,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"`
+	Disabled bool                   `protobuf:"varint,4,opt,name=disabled,proto3" json:"disabled,omitempty"`
+	// From apply level 21: the age at which S3's multipart uploads are aborted. With it, age_ns may be 0 for never.
+	AbortUploadsNs int64 `protobuf:"varint,5,opt,name=abort_uploads_ns,json=abortUploadsNs,proto3" json:"abort_uploads_ns,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ExpiryClause) Reset() {
@@ -141,6 +143,13 @@ func (x *ExpiryClause) GetDisabled() bool {
 		return x.Disabled
 	}
 	return false
+}
+
+func (x *ExpiryClause) GetAbortUploadsNs() int64 {
+	if x != nil {
+		return x.AbortUploadsNs
+	}
+	return 0
 }
 
 // ExpiryRecord is the value under z/expiry/<directory>: the directory's rule.
@@ -963,12 +972,13 @@ var File_dfs_v1_expiry_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_expiry_proto_rawDesc = "" +
 	"\n" +
-	"\x13dfs/v1/expiry.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"m\n" +
+	"\x13dfs/v1/expiry.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\x97\x01\n" +
 	"\fExpiryClause\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12\x15\n" +
 	"\x06age_ns\x18\x03 \x01(\x03R\x05ageNs\x12\x1a\n" +
-	"\bdisabled\x18\x04 \x01(\bR\bdisabled\"\x9e\x02\n" +
+	"\bdisabled\x18\x04 \x01(\bR\bdisabled\x12(\n" +
+	"\x10abort_uploads_ns\x18\x05 \x01(\x03R\x0eabortUploadsNs\"\x9e\x02\n" +
 	"\fExpiryRecord\x12.\n" +
 	"\aclauses\x18\x01 \x03(\v2\x14.dfs.v1.ExpiryClauseR\aclauses\x12&\n" +
 	"\x06caller\x18\x02 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x14\n" +

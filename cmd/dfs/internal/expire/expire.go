@@ -114,10 +114,13 @@ func parseExpiry(opts cli.Options, dirs int) (time.Duration, error) {
 // editClauses returns the clauses that the options leave.
 func editClauses(opts cli.Options, dir shell.Operand, old []client.ExpiryClause, age time.Duration) ([]client.ExpiryClause, error) {
 	selected := func(c client.ExpiryClause) bool { return c.Prefix == opts["prefix"] }
+	if opts.On("after") { // a clause that only aborts uploads has no age to change
+		selected = func(c client.ExpiryClause) bool { return c.Prefix == opts["prefix"] && c.Age > 0 }
+	}
 	at, others := slices.IndexFunc(old, selected), slices.DeleteFunc(slices.Clone(old), selected)
 	switch {
 	case opts.On("after") && at >= 0: // S3 clients know the clause by its name
-		return slices.Insert(others, at, client.ExpiryClause{Name: old[at].Name, Prefix: opts["prefix"], Age: age}), nil
+		return slices.Insert(others, at, client.ExpiryClause{Name: old[at].Name, Prefix: opts["prefix"], Age: age, AbortUploads: old[at].AbortUploads}), nil
 	case opts.On("after"):
 		return append(others, client.ExpiryClause{Prefix: opts["prefix"], Age: age}), nil
 	case len(old) == 0 && (opts.On("remove") || opts.On("resume") || opts.On("plan")):
@@ -242,6 +245,17 @@ func planExpiry(ctx context.Context, sh *shell.Shell, dir shell.Operand, clauses
 	return err
 }
 
+func describeAges(c client.ExpiryClause) string {
+	var ages []string
+	if c.Age > 0 {
+		ages = append(ages, wording.Interval(c.Age))
+	}
+	if c.AbortUploads > 0 {
+		ages = append(ages, "uploads:"+wording.Interval(c.AbortUploads))
+	}
+	return strings.Join(ages, ",")
+}
+
 // printExpiry prints a line for each clause, or the message none.
 func printExpiry(sh *shell.Shell, none string, rules ...client.ExpiryRule) {
 	slices.SortFunc(rules, func(a, b client.ExpiryRule) int { return strings.Compare(a.Path, b.Path) })
@@ -258,11 +272,12 @@ func printExpiry(sh *shell.Shell, none string, rules ...client.ExpiryRule) {
 			case r.Failure != "":
 				state = "failing: " + r.Failure
 			}
-			t.Add(sh.Text(r.Path), cmp.Or(sh.Text(c.Prefix), "-"), wording.Interval(c.Age), sh.Env.Names.User(r.UID), sh.Text(state))
+			t.Add(sh.Text(r.Path), cmp.Or(sh.Text(c.Prefix), "-"), describeAges(c), sh.Env.Names.User(r.UID), sh.Text(state))
 			if lines++; sh.JSON {
 				sh.PrintJSON(shell.Object{
 					"name": c.Name, "after_seconds": int64(c.Age / time.Second), "disabled": c.Disabled, "uid": r.UID,
 					"set": r.Set.UTC().Format(time.RFC3339Nano), "paused": r.Paused, "failure": r.Failure,
+					"abort_uploads_seconds": int64(c.AbortUploads / time.Second),
 				}.WithPath("path", r.Path).WithPath("prefix", c.Prefix))
 			}
 		}
