@@ -25,6 +25,8 @@ var (
 	// ErrOverloaded is a request that has waited too long for a transfer slot, or lost too many
 	// races.
 	ErrOverloaded = errors.New("the gateway is overloaded")
+	// ErrRewritten is a download whose Check has failed.
+	ErrRewritten = errors.New("the file was written while it was being read")
 )
 
 // Status returns the status code for one of the errors above, and 0 for any other error.
@@ -40,7 +42,7 @@ func Status(err error) int {
 		return http.StatusConflict
 	case errors.Is(err, ErrRange):
 		return http.StatusRequestedRangeNotSatisfiable
-	case errors.Is(err, ErrOverloaded):
+	case errors.Is(err, ErrOverloaded), errors.Is(err, ErrRewritten):
 		return http.StatusServiceUnavailable
 	}
 	return 0

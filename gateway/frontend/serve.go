@@ -20,20 +20,22 @@ type Content struct {
 	Validators Validators
 	// Disposition is the value of Content-Disposition.
 	Disposition string
+
+	attr client.Attr
 }
 
 // Describe returns a whole open file as Content, and its attributes.
 func (p *Principal) Describe(ctx context.Context, f *client.File) (Content, *client.Attr, error) {
 	a, otherWriters, err := p.FS.Inodes().GetAttrShared(ctx, f.Inode())
-	c := Content{File: f, Size: a.Size, Validators: ValidatorsOf(&a), Disposition: "attachment"}
+	c := Content{File: f, Size: a.Size, Validators: ValidatorsOf(&a), Disposition: "attachment", attr: a}
 	c.Validators.Weak = otherWriters
 	return c, &a, err
 }
 
-// ServeFile answers a GET or HEAD with content, honouring the FileReads headers in h. If it returns
-// an error, it has sent nothing and the caller must answer. If a read fails later, it aborts the
-// connection by a panic with http.ErrAbortHandler, so that the client cannot mistake a partial body
-// for a complete one.
+// ServeFile answers a GET or HEAD with content from Describe, honouring the FileReads headers in h.
+// If it returns an error, it has sent nothing and the caller must answer. If a read or the Check
+// fails later, it aborts the connection by a panic with http.ErrAbortHandler, so that the client
+// cannot mistake a partial or mixed body for a complete one.
 func (p *Principal) ServeFile(w http.ResponseWriter, r *http.Request, h Headers, c Content) error {
 	current, err := h.Conditions.evaluate(&c.Validators)
 	if err != nil {
@@ -72,7 +74,11 @@ func (p *Principal) ServeFile(w http.ResponseWriter, r *http.Request, h Headers,
 		begin()
 		return nil
 	}
+	check := Check{FS: p.FS, File: c.File, Off: c.Off + off, N: n, Attr: &c.attr, Writing: c.attr.BeingWritten, MayGrow: true}
 	err = p.Read(r.Context(), w, c.File, c.Off+off, n, func(piece []byte) error {
+		if err := check.Pass(r.Context(), piece); err != nil {
+			return err
+		}
 		if !begun {
 			begin()
 		}

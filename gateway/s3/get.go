@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 
+	"dfs/gateway/frontend"
 	"dfs/gateway/s3/objects"
 	"dfs/gateway/s3/s3err"
 )
@@ -27,7 +28,7 @@ func (q *Request) getObject(b objects.Bucket) error {
 	}
 	const attempts = 3
 	for i := 1; i <= attempts; i++ {
-		if err := q.sendObject(b, i == attempts); !objects.IsRewritten(err) && !errors.Is(err, io.ErrUnexpectedEOF) {
+		if err := q.sendObject(b, i == attempts); !errors.Is(err, frontend.ErrRewritten) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			return err
 		}
 	}
@@ -83,9 +84,9 @@ func (q *Request) sendObject(b objects.Bucket, keepsChanging bool) error {
 		begin()
 		return nil
 	}
-	check := c.Check(ctx, selected.off, selected.n)
+	check := c.Check(selected.off, selected.n)
 	err = q.v.Read(ctx, q.w, c.File, selected.off, selected.n, func(p []byte) error {
-		if err := check.Pass(p); err != nil {
+		if err := check.Pass(ctx, p); err != nil {
 			return err
 		}
 		if !begun {

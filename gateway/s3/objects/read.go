@@ -91,7 +91,7 @@ type state struct {
 // time. Each of the two conditions can also hold for a file that nobody writes.
 func (s *state) writing() bool { return s.hasWriter && s.attr.BeingWritten }
 
-// sameTimes reports whether no writer has closed or truncated the file between two states.
+// sameTimes reports whether the file was neither closed, truncated nor dated between two states.
 func (s *state) sameTimes(other *state) bool {
 	return s.attr.Inode == other.attr.Inode && s.attr.Mtime.Equal(other.attr.Mtime) && s.attr.Ctime.Equal(other.attr.Ctime)
 }
@@ -185,9 +185,9 @@ func (c *Content) Body(ctx context.Context, off, n int64, algorithm payload.Algo
 	if c.File == nil {
 		return NewBody(io.MultiReader(), 0, algorithm)
 	}
-	check := c.Check(ctx, off, n)
-	check.exact = true
-	body := NewBody(checkedReader{io.NewSectionReader(c.File.WithContext(ctx), off, n), check}, n, algorithm)
+	check := c.Check(off, n)
+	check.MayGrow = false
+	body := NewBody(checkedReader{ctx, io.NewSectionReader(c.File.WithContext(ctx), off, n), check}, n, algorithm)
 	body.copied, body.readers = true, c.readers
 	return body
 }
