@@ -24,7 +24,7 @@ func (x *IO) Sync(ctx context.Context, l Location) error {
 
 // sync implements IO.Sync and Writer.Sync. req may name the last acknowledged mutation.
 func (x *IO) sync(ctx context.Context, l Location, req *dfsv1.SyncRequest) (last bool, err error) {
-	_, err = x.askPrimary(ctx, l, func(ctx context.Context, c dfsv1.ChunkClient, l *Location) (int64, dfs.ServerID, error) {
+	_, err = x.askPrimary(ctx, l, req.GetAckedSeq() != 0, func(ctx context.Context, c dfsv1.ChunkClient, l *Location) (int64, dfs.ServerID, error) {
 		req.Chunk, req.Version, req.Permit = uint64(l.Chunk), uint64(l.Version), []byte(l.Replicas[0].Permit)
 		reply, err := c.Sync(ctx, req)
 		last = reply.GetTail()
@@ -35,7 +35,7 @@ func (x *IO) sync(ctx context.Context, l Location, req *dfsv1.SyncRequest) (last
 
 // Length returns the chunk's committed length, from its primary. It fails as Read does.
 func (x *IO) Length(ctx context.Context, l Location) (int64, error) {
-	return x.askPrimary(ctx, l, func(ctx context.Context, c dfsv1.ChunkClient, l *Location) (int64, dfs.ServerID, error) {
+	return x.askPrimary(ctx, l, false, func(ctx context.Context, c dfsv1.ChunkClient, l *Location) (int64, dfs.ServerID, error) {
 		reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{
 			Chunk: uint64(l.Chunk), Version: uint64(l.Version), Exact: true, Permit: []byte(l.Replicas[0].Permit), AsOf: uint64(l.AsOf),
 		})
@@ -44,7 +44,11 @@ func (x *IO) Length(ctx context.Context, l Location) (int64, error) {
 }
 
 // askPrimary makes a unary call to the primary until it succeeds, through changes of configuration.
-func (x *IO) askPrimary(ctx context.Context, l Location, call func(context.Context, dfsv1.ChunkClient, *Location) (int64, dfs.ServerID, error)) (int64, error) {
+// A caller who may not write cannot have a chunk decoded, so a coded one will get no primary.
+// askPrimary then returns the stripe's length, or the refusal if only a replica has the answer.
+func (x *IO) askPrimary(
+	ctx context.Context, l Location, needsReplica bool, call func(context.Context, dfsv1.ChunkClient, *Location) (int64, dfs.ServerID, error),
+) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, x.cfg.OpTimeout)
 	defer cancel()
 	p := newBackoff()
@@ -57,8 +61,13 @@ func (x *IO) askPrimary(ctx context.Context, l Location, call func(context.Conte
 			return 0, dfserr.Errorf(ctx.Err(), "chunk %s: %v", l.Chunk, err)
 		}
 		next, lerr := x.renew(ctx, l, failed, err)
-		if isWriteDenied(lerr) {
+		if denial := lerr; isWriteDenied(denial) {
 			next, lerr = x.src.Locate(ctx, l, false) // a read-only caller may sync too
+			if next.Coded() && needsReplica {
+				return 0, dfserr.Errorf(denial, "chunk %s has been coded, and only a writer can confirm that it has the last writes", l.Chunk)
+			} else if next.Coded() {
+				return next.Stripe.Length, nil
+			}
 		}
 		if lerr != nil {
 			return 0, lerr
