@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"bazil.org/fuse"
+	"golang.org/x/sys/unix"
 
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
@@ -95,6 +96,12 @@ func (s *Server) reportLoss(ctx context.Context, r fuse.Request) (forgotten dfs.
 		inode = named(r.OldName)
 	case *wire.Rename2Request:
 		inode = named(r.OldName)
+		if r.Flags&unix.RENAME_EXCHANGE != 0 {
+			// If both files have losses, each fails one attempt.
+			if a, _ := s.backend.Lookup(ctx, s.caller(r.Hdr()), s.inodeOf(r.NewDir), []byte(r.NewName)); s.losses.take(a.Inode) {
+				return 0, s.lossError(r, a.Inode)
+			}
+		}
 	case *fuse.RemoveRequest:
 		inode, discards = named(r.Name), true
 	default:
@@ -106,8 +113,12 @@ func (s *Server) reportLoss(ctx context.Context, r fuse.Request) (forgotten dfs.
 	if discards {
 		return inode, nil
 	}
+	return 0, s.lossError(r, inode)
+}
+
+func (s *Server) lossError(r fuse.Request, inode dfs.InodeID) error {
 	s.log.Warn("a call fails to report that writes to its file have died with a worker", "request", describe(kindOf(r), r), "inode", inode)
-	return 0, dfserr.Errorf(dfserr.ErrBehindLost, "inode %d", inode)
+	return dfserr.Errorf(dfserr.ErrBehindLost, "inode %d", inode)
 }
 
 // writeFailed notes the error of a write, which the program cannot miss.

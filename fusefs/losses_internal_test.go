@@ -80,6 +80,7 @@ func (r lossRig) wantUnreported(want int) {
 func TestRequestsReportLostWrites(t *testing.T) {
 	file, dir := fuse.Header{Node: lossFile}, fuse.Header{Node: lossDir}
 	rename := fuse.RenameRequest{Header: dir, OldName: "f", NewDir: fuse.RootID, NewName: "new"}
+	onto := fuse.RenameRequest{Header: fuse.Header{Node: fuse.RootID}, OldName: "old", NewDir: lossDir, NewName: "f"}
 	for name, c := range map[string]struct {
 		request    fuse.Request
 		otherNames uint32
@@ -93,6 +94,7 @@ func TestRequestsReportLostWrites(t *testing.T) {
 		"rename2": {request: &wire.Rename2Request{RenameRequest: rename, Flags: unix.RENAME_NOREPLACE}, want: dfserr.ErrBehindLost},
 
 		"rename of one of two names": {request: &rename, otherNames: 1, want: dfserr.ErrBehindLost},
+		"second name of an exchange": {request: &wire.Rename2Request{RenameRequest: onto, Flags: unix.RENAME_EXCHANGE}, want: dfserr.ErrBehindLost},
 		"open with O_TRUNC":          {request: &fuse.OpenRequest{Header: file, Flags: fuse.OpenWriteOnly | fuse.OpenTruncate}},
 		"unlink of the last name":    {request: &fuse.RemoveRequest{Header: dir, Name: "f"}},
 		"unlink of one of two names": {request: &fuse.RemoveRequest{Header: dir, Name: "f"}, otherNames: 1, unreported: 1},
