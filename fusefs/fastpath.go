@@ -104,7 +104,7 @@ func (s *Server) finishWrite(ctx context.Context, r *fuse.WriteRequest, begun ti
 		if err == nil {
 			s.wrote(r)
 		} else {
-			s.discardWritten(r)
+			s.discardWritten(r, false)
 			s.sendError(r, errno(err))
 		}
 		s.stats.count(opWrite, time.Since(begun), err)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"testing"
@@ -91,19 +90,14 @@ func TestSharedAppendsSpareTheGuard(t *testing.T) {
 	reader, err := unix.Open(filepath.Join(a, name), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	must(t, err)
 	defer unix.Close(reader)
-	// An invalidation in the background can cut a read short (docs/known-problems.md).
-	readAll := func() error {
-		got := make([]byte, 1000)
+	readAll := func() {
+		got := make([]byte, len(want)+1000)
 		n, err := unix.Pread(reader, got, 0)
-		if must(t, err); !bytes.HasPrefix(want, got[:n]) {
-			t.Fatalf("read %q, want %q", got[:n], want)
+		if must(t, err); !bytes.Equal(got[:n], want) {
+			t.Fatalf("read %d bytes that end with %q, want %d", n, got[max(0, n-20):n], len(want))
 		}
-		if n < len(want) {
-			return io.ErrUnexpectedEOF
-		}
-		return nil
 	}
-	eventually(t, "the reader gets all appends", readAll)
+	readAll()
 	appendInTurn()
 	eventually(t, "the appends invalidate the reader's pages", func() error {
 		if guardOf(process) == 0 {
@@ -111,5 +105,10 @@ func TestSharedAppendsSpareTheGuard(t *testing.T) {
 		}
 		return nil
 	})
-	eventually(t, "the reader gets the further appends", readAll)
+	readAll()
+	// The invalidation after an append used to make the kernel discard the length for the next read.
+	for range suite.Effort(30, 1000) {
+		appendInTurn()
+		readAll()
+	}
 }

@@ -217,7 +217,7 @@ func mayGiveUp(r fuse.Request) bool {
 func (s *Server) abandon(ctx context.Context, r fuse.Request) {
 	switch r := r.(type) {
 	case *fuse.WriteRequest:
-		s.discardWritten(r)
+		s.discardWritten(r, false)
 	case *fuse.FlushRequest:
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -3,6 +3,7 @@ package fusefs
 import (
 	"context"
 	"syscall"
+	"time"
 
 	"bazil.org/fuse"
 
@@ -50,7 +51,7 @@ func (s *Server) writeFile(ctx context.Context, r *fuse.WriteRequest) error {
 	}
 	at, err := s.write(ctx, h, r)
 	if err != nil || at != r.Offset {
-		s.discardWritten(r)
+		s.discardWritten(r, s.rulesFor(h, r).direct)
 	}
 	if err != nil {
 		s.writeFailed(r, err)
@@ -122,11 +123,35 @@ func (s *Server) wrote(r *fuse.WriteRequest) {
 	s.send(&r.Header, wire.WriteReply(len(r.Data)))
 }
 
+// How long the reply to a write waits for discardWritten.
+const (
+	// The kernel may keep the pages of a buffered write locked until it has the reply. The
+	// invalidation then cannot end, but it need only have begun.
+	bufferedDiscardWait = 2 * time.Millisecond
+	// A direct write locks no pages, but read-ahead that has locked some may be queued behind it.
+	directDiscardWait = 2 * time.Second
+)
+
 // discardWritten is called before the reply to a write that has failed, or whose bytes went to
-// another offset. The kernel has already copied them into its pages. It may keep those locked until
-// it has the reply, so they are dropped in the background, and at the latest before the next read.
-func (s *Server) discardWritten(r *fuse.WriteRequest) {
+// another offset. The kernel's pages are wrong then, so they are dropped, at the latest before the
+// next read. The invalidation should begin before the reply. Otherwise:
+//
+//  1. The program reads, and the kernel sends a GETATTR.
+//  2. The invalidation makes the kernel discard the reply to that.
+//  3. The read ends at the old length.
+func (s *Server) discardWritten(r *fuse.WriteRequest, direct bool) {
 	node, inode := r.Node, s.inodeOf(r.Node)
 	s.pages.Distrust(inode)
-	s.wg.Go(func() { s.dropPages(node, inode) })
+	dropped, wait := make(chan struct{}), bufferedDiscardWait
+	if direct {
+		wait = directDiscardWait
+	}
+	s.wg.Go(func() {
+		defer close(dropped)
+		s.dropPages(node, inode)
+	})
+	select {
+	case <-dropped:
+	case <-time.After(wait):
+	}
 }
