@@ -245,7 +245,8 @@ const (
 	BatchMax   = 256                    // changes in a batch, and also conditions
 	BatchBytes = MaxEntrySize - 128*KiB // total size of a batch
 	// BatchRewrites is how many bytes of new and existing inline data and extended attributes a
-	// batch can always touch. Their new and old values must fit into one transaction.
+	// batch can touch, counted as client.MaxBatchRewrites says. Their new and old values must fit
+	// into one transaction.
 	BatchRewrites = 384 * KiB
 	WatchMax      = 10_000 // entries in a watched directory
 )
