@@ -64,7 +64,7 @@ func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv
 func (c *chunk) makeExact(ctx context.Context, req *dfsv1.ChunkStatRequest) error {
 	version := dfs.Version(req.GetVersion())
 	if req.GetHoldWrites() {
-		if err := c.holdWrites(ctx, version); err != nil || !req.GetHoldAppends() {
+		if err := c.holdWrites(ctx, version, req.GetSkipSync()); err != nil || !req.GetHoldAppends() {
 			return err
 		}
 	}

@@ -84,8 +84,8 @@ func (c *chunk) awaitWritableLocked(w *work) {
 }
 
 // holdWrites makes the lease read-only, and waits until all mutations that this primary has ordered
-// are committed and on stable storage on every replica.
-func (c *chunk) holdWrites(ctx context.Context, version dfs.Version) (err error) {
+// are committed and, unless skipSync is set, on stable storage on every replica.
+func (c *chunk) holdWrites(ctx context.Context, version dfs.Version, skipSync bool) (err error) {
 	for range maxTries {
 		c.mu.Lock()
 		c.primary.gate.holds++
@@ -95,21 +95,21 @@ func (c *chunk) holdWrites(ctx context.Context, version dfs.Version) (err error)
 		if v, err = c.primaryView(ctx, version); err != nil {
 			return err
 		}
-		if err = c.settle(ctx, v); err == nil || ctx.Err() != nil {
+		if err = c.settle(ctx, v, skipSync); err == nil || ctx.Err() != nil {
 			break
 		}
 	}
 	return err
 }
 
-// settle waits until everything in the log of the view's primary is committed and synced.
+// settle is the wait of holdWrites, for everything in the log of the view's primary.
 //
 // It takes the token before it reads the end of the log. Otherwise:
 //  1. orderLocked finds the gate open, and releases mu to verify the checksums.
 //  2. holdWrites closes the gate, and settle waits for a log that lacks this mutation.
 //  3. The master takes the snapshot. The mutation is then appended under the old version, and
 //     changes it.
-func (c *chunk) settle(ctx context.Context, v view) error {
+func (c *chunk) settle(ctx context.Context, v view, skipSync bool) error {
 	if err := c.lock(ctx); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (c *chunk) settle(ctx context.Context, v view) error {
 	last := c.localSeq
 	c.mu.Unlock()
 	c.unlock()
-	if err := c.awaitCommit(ctx, v, last); err != nil {
+	if err := c.awaitCommit(ctx, v, last); err != nil || skipSync {
 		return err
 	}
 	return c.syncAll(ctx, v, true)

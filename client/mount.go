@@ -15,8 +15,12 @@ import (
 // syncing the chunks of earlier handles, and detecting other writers.
 
 // GetAttrShared returns an inode's attributes, and reports whether other sessions may have it open
-// for writing. If so, its bytes can change before its modification time does.
+// for writing. If so, its bytes can change before the modification time that this call returns.
 func (i Inodes) GetAttrShared(ctx context.Context, inode InodeID) (a Attr, others bool, err error) {
+	return i.getAttr(ctx, inode, true)
+}
+
+func (i Inodes) getAttr(ctx context.Context, inode InodeID, ignoresTime bool) (a Attr, others bool, err error) {
 	if a, ok := i.Known(inode); ok {
 		return a, false, nil // another writer would have caused a recall
 	}
@@ -26,6 +30,7 @@ func (i Inodes) GetAttrShared(ctx context.Context, inode InodeID) (a Attr, other
 	session, mark := i.c.lease()
 	asked := i.c.boot.Now()
 	req := &dfsv1.GetAttrRequest{Caller: i.c.caller, Ref: inodeRef(inode), MinIndex: i.c.masters.Seen(), Lease: session != 0, Session: i.c.masters.SessionID()}
+	req.IgnoresTime = ignoresTime
 	reply, err := masters.Ask(ctx, i.c.masters, masters.Committed, dfsv1.MasterClient.GetAttr, req, inode)
 	attr := metacache.AttrOf(reply.GetAttr())
 	if reply.GetLeased() {

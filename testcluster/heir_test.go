@@ -301,8 +301,9 @@ func TestHeirOfAWriter(t *testing.T) {
 			t.Error("the heir has no write-back")
 		}
 		check(t, f.Sync(l.ctx))
-		if at := l.mtime("/d/f"); at.After(recorded.Add(time.Second)) {
-			t.Errorf("the restart has moved the time by %v", at.Sub(recorded))
+		// Unlike another client's stat, this call does not date the new writes.
+		if a, _, err := l.Inodes().GetAttrShared(l.ctx, f.Inode()); err != nil || a.Mtime.After(recorded.Add(time.Second)) {
+			t.Errorf("the restart has moved the time by %v: %v", a.Mtime.Sub(recorded), err)
 		}
 		written := time.Now()
 		check(t, l.crash()[1].Err)

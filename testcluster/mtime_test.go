@@ -174,6 +174,9 @@ func TestTimeAfterTheWriterHasGone(t *testing.T) {
 	}{
 		{"death", nil, steps{(*r).die}, false},
 		{"death with the leader", nil, steps{(*r).dieWithLeader}, false},
+		{"another close, death with the leader", steps{(*r).otherCloses}, steps{(*r).dieWithLeader}, false},
+		{"close, open, death with the leader", steps{(*r).otherCloses, (*r).close, (*r).open}, steps{(*r).dieWithLeader}, false},
+		{"stat, write, set, stat, close", steps{(*r).look}, steps{(*r).set, (*r).look, (*r).close}, true},
 		{"records, write, death", steps{(*r).record, (*r).write, (*r).record}, steps{(*r).die}, false},
 		{"set, write, death", steps{(*r).set}, steps{(*r).die}, false},
 		{"set, new leader, write, death", steps{(*r).set, (*r).restartMaster}, steps{(*r).die}, false},

@@ -29,7 +29,7 @@ func (s *sum) pad(n int64) {
 // Checksum returns the CRC-32C of the file's bytes. It combines the checksums that chunkservers
 // store, and reads data only where none of those fits.
 func (f *File) Checksum(ctx context.Context) (uint32, error) {
-	a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref()})
+	a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref(), IgnoresTime: true})
 	if err != nil {
 		return 0, err
 	}

@@ -25,7 +25,7 @@ func (f *File) Digest(ctx context.Context) (digest.Sum, error) {
 	if err := f.awaitReplicated(ctx); err != nil {
 		return digest.Sum{}, err
 	}
-	a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref()})
+	a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref(), IgnoresTime: true})
 	if err != nil {
 		return digest.Sum{}, err
 	}

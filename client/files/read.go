@@ -160,7 +160,7 @@ func (f *File) attrNow(ctx context.Context) (metacache.Attr, error) {
 	if a, ok := f.t.Tree.Attr(f.id); ok {
 		return a, nil
 	}
-	a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref()})
+	a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref(), IgnoresTime: true})
 	return metacache.AttrOf(a), err
 }
 

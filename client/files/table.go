@@ -95,9 +95,7 @@ func (t *Table) Forget(id dfs.InodeID) { t.located.InvalidateFrom(id, 0) }
 // session that asks, so Stat first waits for the Flushed barrier.
 func (t *Table) Stat(ctx context.Context, req *dfsv1.GetAttrRequest) (*dfsv1.Attr, error) {
 	req.Caller, req.MinIndex = cmp.Or(req.Caller, t.Caller), t.Masters.Seen()
-	if t.Caches {
-		req.Session = t.Masters.SessionID()
-	}
+	req.Session = t.Masters.SessionID() // the leader dates no file for its own writer
 	reply, err := masters.Ask(ctx, t.Masters, masters.Flushed, dfsv1.MasterClient.GetAttr, req)
 	return reply.GetAttr(), err
 }

@@ -26,7 +26,7 @@ var errAppendOnly = dfserr.Errorf(dfserr.ErrNotPermitted, "the file is append-on
 
 func (f *File) zero(ctx context.Context, off, n int64) error {
 	for range vanishedTries {
-		a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref()})
+		a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref(), IgnoresTime: true})
 		if err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -75,16 +76,28 @@ func TestSyncChecksumMovesNoData(t *testing.T) {
 	}
 }
 
-// A database overwrites its pages, and its file keeps its size and time.
+// A database overwrites its pages, and its file keeps its size.
 func TestSyncOfOpenFile(t *testing.T) {
 	r := newSyncRig(t)
 	r.place("/a/", "", recordedAt)
 	r.place("/a/db", bytesOf(2*dfs.InlineMax), recordedAt)
+	// For up to a second after a write, a listing shows the present time instead of the stored one.
+	dated := func() error {
+		entries, err := r.root().ReadDir(t.Context(), "/a")
+		r.succeed(err)
+		stored, _, err := r.root().Inodes().GetAttrShared(t.Context(), entries[0].Attr.Inode)
+		if err == nil && !stored.Mtime.Equal(entries[0].ModTime()) {
+			err = errors.New("the file is not dated yet")
+		}
+		return err
+	}
 	r.overwrite("/a/db", "one")
+	eventually(t, dated)
 	r.ok("sync", "/a", "/b")
 	r.ok("sync", "/a/db", "/single")
 	r.expect("sync /a /b", 0, "skipped 1")
 	r.overwrite("/a/db", "two")
+	eventually(t, dated)
 	r.syncs("Copied 1 file ", "/a", "/b")
 	r.syncs("Copied 1 file ", "/a/db", "/single")
 	r.overwrite("/b/db", "bad")

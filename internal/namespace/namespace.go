@@ -179,6 +179,7 @@ type Inode struct {
 	TimeSet       bool      // a program has set Mtime while TailOpen, and no later write is known
 	WritesWatched bool      // with TimeSet: the leases are read-only, so the leader learns of the next write
 	Unclosed      bool      // a writer has opened the tail, and no writer has closed the file since
+	Shared        bool      // while TailOpen: the file was dated for another client, or reopened; it stays Unclosed
 
 	Home dfs.InodeID // for all but directories: whose sums include the file; package fsm maintains it
 

@@ -396,6 +396,8 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	case *dfsv1.Command_TakeSnapshot, *dfsv1.Command_DeleteSnapshot, *dfsv1.Command_RenameSnapshot, *dfsv1.Command_Purge,
 		*dfsv1.Command_AllowSnapshots, *dfsv1.Command_Schedule, *dfsv1.Command_Keep, *dfsv1.Command_Adopt:
 		return o.dispatchSnapshot()
+	case *dfsv1.Command_Date:
+		return &dfsv1.Result{}, o.dateSeen(c.Date)
 	case *dfsv1.Command_Born:
 		return o.markBorn(c.Born)
 	case *dfsv1.Command_GiveUp:
@@ -560,7 +562,7 @@ func (o op) putFile(id dfs.InodeID, n namespace.Inode, f chunks.File) (namespace
 	keepsSetTime := n.TimeSet && !n.TailOpen
 	if !n.TailOpen {
 		n.DelegatedTo, n.DelegationIndex = 0, 0
-		n.TimeSet, n.WritesWatched = false, false
+		n.TimeSet, n.WritesWatched, n.Shared = false, false, false
 	}
 	n.Version = o.env.Index
 	if err = namespace.SetFile(o.t, o.env, id, old, n); err == nil && keepsSetTime {

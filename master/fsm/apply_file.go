@@ -148,7 +148,7 @@ func (o op) commitLength(r *dfsv1.CommitLengthRequest) (*dfsv1.Result, error) {
 	if err := chunks.Counted(o.t, &f, counts); err != nil {
 		return nil, err
 	}
-	if f.TailOpen {
+	if f.TailOpen && r.GetModified() {
 		o.t.recorded = append(o.t.recorded, id)
 	}
 	if r.GetModified() {
@@ -157,6 +157,7 @@ func (o op) commitLength(r *dfsv1.CommitLengthRequest) (*dfsv1.Result, error) {
 		}
 	}
 	closes := (r.GetClosing() || r.GetRelease()) && n.Unclosed // the tail may stay open until the leader finalizes it
+	closes = closes && !n.Shared && !o.cmd.GetOthersWrite()
 	n.Unclosed = n.Unclosed && !closes
 	if closes || r.GetModified() || f.Length != n.Length || f.TailOpen != n.TailOpen || f.Holes != n.Holes {
 		if n, err = o.putFile(id, n, f); err != nil {
@@ -180,7 +181,11 @@ func (o op) openTail(r *dfsv1.OpenTailCommand) (*dfsv1.Result, error) {
 	}
 	f := fileOf(id, &n)
 	chunks.OpenTail(&f)
-	if r.GetBehind() != 0 || f.TailOpen != n.TailOpen {
+	reopens := r.GetReopens() && n.TailOpen
+	if reopens {
+		n.Unclosed, n.Shared = true, true
+	}
+	if reopens || r.GetBehind() != 0 || f.TailOpen != n.TailOpen {
 		if r.GetBehind() != 0 {
 			n.DelegatedTo, n.DelegationIndex = dfs.SessionID(r.GetBehind()), o.env.Index
 		}

@@ -108,6 +108,7 @@ type rules struct {
 	sums        bool // commands update the directories' sums, and quotas limit them
 	snapshots   bool // there may be snapshots
 	times       bool // commands maintain Inode.DatedAt and Inode.TimeSet
+	seenTimes   bool // a file may be dated for a client that sees its time
 	giveUp      bool // chunks of snapshots may be given up
 	born        bool // a command may mark many chunks born
 	pinFactors  bool // a change of a file's replication factor leaves that of its snapshots alone
@@ -142,6 +143,7 @@ func rulesOf(level uint32) rules {
 	}
 	r.terms = level >= LevelTerms
 	r.times = level >= LevelTimes
+	r.seenTimes = level >= LevelLosses
 	r.giveUp = level >= LevelGiveUp
 	r.born = level >= LevelBorn
 	r.trashNames, r.arrivals = level >= LevelTrashNames, level >= LevelArrivals

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -64,10 +65,41 @@ func (o op) dateWrite(id dfs.InodeID) error {
 	default:
 		return nil
 	}
-	n.Ctime, n.Version, n.TimeSet, n.WritesWatched = max(n.Ctime, o.env.Now), o.env.Index, false, false
-	o.t.SetInode(id, n)
+	o.putDated(id, n)
 	o.t.dated = id
 	return nil
+}
+
+// dateSeen applies a DateCommand.
+func (o op) dateSeen(r *dfsv1.DateCommand) error {
+	if !o.t.rules.seenTimes {
+		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters cannot date an open file: upgrade them")
+	}
+	id := dfs.InodeID(r.GetInode())
+	n, err := namespace.GetFile(o.t, id)
+	if err != nil || !n.TailOpen || n.TimeSet && !r.GetForWrite() {
+		return err
+	}
+	switch {
+	case uint64(n.DatedAt) < o.t.snapshots.GetNewest():
+		n.Mtime = laterSecond(o.env.Now, n.Mtime)
+	case n.Mtime >= o.env.Now && n.Mtime-o.env.Now <= int64(maxLead):
+		n.Mtime += int64(time.Microsecond)
+	default:
+		n.Mtime = o.env.Now
+	}
+	n.Unclosed, n.Shared = true, true
+	o.putDated(id, n)
+	if r.GetForWrite() { // the writer keeps its cache lease, because no client is being shown this date
+		o.t.dated = id
+	}
+	return nil
+}
+
+// putDated stores a file that has a new date.
+func (o op) putDated(id dfs.InodeID, n namespace.Inode) {
+	n.Ctime, n.Version, n.TimeSet, n.WritesWatched = max(n.Ctime, o.env.Now), o.env.Index, false, false
+	o.t.SetInode(id, n)
 }
 
 // dateAbandoned dates a file for writes that may have happened at any time until now.
@@ -130,6 +162,9 @@ func (o op) recordTime(id dfs.InodeID, n *namespace.Inode, r *dfsv1.CommitLength
 		// A client that records by write-back has cached its own time, so that one must stand.
 		if !n.TimeSet && o.cmd.GetChangeNames() == nil && uint64(n.DatedAt) > o.t.snapshots.GetNewest() {
 			n.Mtime = keepSecond(n.Mtime, mtime)
+		}
+		if n.Shared && !n.TimeSet && o.cmd.GetNotSoleWriter() && mtime <= o.env.Now { // another writer may have come later
+			n.Mtime = max(n.Mtime, mtime)
 		}
 		n.TimeSet = false
 	}

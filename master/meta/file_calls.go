@@ -100,7 +100,7 @@ func (s *Service) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksReques
 		grant = s.beginWriteGrant(id, reply.GetChunks()[0], session, r.GetBehind())
 		defer grant.end(false)
 	}
-	if !opened || grant.asked() {
+	if !opened || grant.asked() || s.reopens(id) {
 		// The tail must be open before the client uses the reply, and the chunks may change until
 		// then.
 		if err = s.openTail(ctx, id, grant, r.GetObeysLimit()); err == nil {
@@ -174,7 +174,7 @@ func (s *Service) openTail(ctx context.Context, id dfs.InodeID, grant writeGrant
 	if v.Close(); err != nil {
 		return err
 	}
-	cmd := &dfsv1.OpenTailCommand{Inode: uint64(id)}
+	cmd := &dfsv1.OpenTailCommand{Inode: uint64(id), Reopens: s.reopens(id)}
 	if grant.asked() {
 		cmd.Behind = uint64(grant.session)
 	}
@@ -257,7 +257,7 @@ func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv
 	if len(res.GetChunks()) != 1 {
 		return nil, dfserr.Errorf(dfserr.ErrStaleInode, "chunk %d of inode %d", r.GetIndex(), id)
 	}
-	if !res.GetAttr().GetTailOpen() || grant.asked() && r.GetBehind() == 0 {
+	if !res.GetAttr().GetTailOpen() || grant.asked() && r.GetBehind() == 0 || s.reopens(id) {
 		// The length was finalized, and the chunk existed already or is not the last one.
 		if err := s.openTail(ctx, id, grant, obeysLimit); err != nil {
 			return nil, err
@@ -317,6 +317,10 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 		r.Modified = false
 	}
 	cmd := &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_CommitLength{CommitLength: r}}
+	if s.Level >= fsm.LevelLosses {
+		cmd.OthersWrite = s.sessions.Writers(id) > 1 || s.sessions.OthersWrite(session, id)
+		cmd.NotSoleWriter = s.sessions.SoleWriter(id) != session
+	}
 	res, err := s.watchingWrites(ctx, fsm.SetsCloseTime(r), s.proposeUnnaming, cmd)
 	if err != nil {
 		return nil, err
@@ -325,6 +329,9 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 		if n, err := s.Inode(id); err == nil {
 			s.Coherence.DropStale(id, session, n.DelegationIndex, time.Now())
 		}
+	}
+	if r.GetModified() && !r.GetRelease() && !cmd.GetNotSoleWriter() && res.GetAttr().GetTailOpen() {
+		s.replicas.Configs.TimeRecorded(id)
 	}
 	if r.GetRename() != nil {
 		s.gc.Wake()

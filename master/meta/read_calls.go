@@ -62,6 +62,9 @@ func (s *Service) getAttrOnce(ctx context.Context, r *dfsv1.GetAttrRequest) (rep
 	if err != nil {
 		return nil, errors.Is(err, dfserr.ErrStaleInode), err
 	}
+	if !r.GetIgnoresTime() {
+		s.showTime(ctx, a)
+	}
 	reply = &dfsv1.AttrReply{Attr: a, Index: uint64(index)}
 	session := dfs.SessionID(r.GetSession())
 	if r.GetLease() {
@@ -180,19 +183,20 @@ func (s *Service) completeOrBound(ctx context.Context, a *dfsv1.Attr) (*dfsv1.At
 	return nil, err
 }
 
-// completeEntries fills in the exact lengths of files with open tails, within ExactLengthTimeout.
+// completeEntries fills in the exact lengths and the times of files with open tails, within
+// ExactLengthTimeout.
 func (s *Service) completeEntries(ctx context.Context, page *listing.Page) error {
 	if len(page.Open) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, ExactLengthTimeout)
 	defer cancel()
-	g, ctx := errgroup.WithContext(ctx)
+	g, asking := errgroup.WithContext(ctx)
 	g.SetLimit(tailParallel)
 	for i := range page.Open {
 		e := &page.Open[i]
 		g.Go(func() error {
-			a, err := s.completeOrBound(ctx, e.Attr)
+			a, err := s.completeOrBound(asking, e.Attr)
 			if errors.Is(err, dfserr.ErrStaleInode) { // removed since it was listed
 				e.Attr.LengthIsBound = true
 				return nil
@@ -207,6 +211,7 @@ func (s *Service) completeEntries(ctx context.Context, page *listing.Page) error
 	if err := g.Wait(); err != nil {
 		return err
 	}
+	s.showTimes(ctx, page)
 	for _, e := range page.Open {
 		listing.SetEntry(page.Entries, e.At, e.Attr)
 	}

@@ -80,6 +80,7 @@ type Coordinator struct {
 	verdicts        verdicts
 	livenessChecks  livenessChecks
 	pauses          pauses
+	watches         timeWatches
 	keptLogThrottle replicaenv.Throttle // limits log messages that a reported replica is kept
 }
 

@@ -200,8 +200,12 @@ func (p *Pause) Drain(ctx context.Context) error {
 
 // holdWrites is the primaryCall that makes a lease read-only.
 func holdWrites(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
-	_, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(id), Version: uint64(version), Exact: true, HoldWrites: true})
+	_, err := c.Stat(ctx, holdRequest(id, version))
 	return err
+}
+
+func holdRequest(id dfs.ChunkID, version dfs.Version) *dfsv1.ChunkStatRequest {
+	return &dfsv1.ChunkStatRequest{Chunk: uint64(id), Version: uint64(version), Exact: true, HoldWrites: true}
 }
 
 // HoldWrites makes the primaries of a file's chunks ask the leader before their next mutations.
@@ -215,7 +219,12 @@ func (co *Coordinator) HoldWrites(ctx context.Context, inode dfs.InodeID) error 
 			files[id] = inode
 		}
 	}
-	return co.forEachPrimary(ctx, files, holdWrites)
+	return co.forEachPrimary(ctx, files, func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
+		req := holdRequest(id, version)
+		req.SkipSync = true
+		_, err := c.Stat(ctx, req)
+		return err
+	})
 }
 
 // Drained reports whether no chunk below the directory can be written. It is false if a file has

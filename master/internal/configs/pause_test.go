@@ -99,7 +99,7 @@ func TestHoldWrites(t *testing.T) {
 	run(t, func(r *rig) {
 		r.do(leased)
 		r.Must(r.holdWrites())
-		r.wantStat(&dfsv1.ChunkStatRequest{HoldWrites: true})
+		r.wantStat(&dfsv1.ChunkStatRequest{HoldWrites: true, SkipSync: true})
 		r.do(fail("Stat", dfserr.ErrBusy))
 		r.wantErr(r.within(time.Second, r.holdWrites), dfserr.ErrBusy)
 		r.Sleep(r.WriteLease) // the primary must now ask anyway

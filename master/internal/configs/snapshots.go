@@ -65,7 +65,7 @@ func (co *Coordinator) accessOf(ctx context.Context, id dfs.ChunkID, r *chunks.R
 	case now.Version != r.Version || now.Inode != r.Inode: // the old version lacks the pin, even if the chunk is no longer held
 		return askAgain, nil
 	case !held:
-		return writable, nil
+		return co.watchedAccess(r.Inode, forWrite), nil
 	case !forWrite:
 		return readOnly, nil
 	}

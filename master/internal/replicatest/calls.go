@@ -17,7 +17,7 @@ import (
 // Records.Barrier. Ping and Verify are kinds of the RPC Stat. Delete, Discard (lazily), Fence and
 // ReleasePins are the kinds of DeleteReplicas. Report is the fleet's request for a chunk report.
 const (
-	metadataMethods = "View ReadBarrier AwaitCheck Barrier Reconfigure CutDone GarbageDone Keep Drain Renew " +
+	metadataMethods = "View ReadBarrier AwaitCheck Barrier Reconfigure CutDone GarbageDone Keep Date Drain Renew " +
 		"BeginEncode FinishEncode FinishDecode FinishRebuild"
 	serverMethods = "Ping Stat Verify Sync Probe Activate CopyReplica Delete Discard Fence ReleasePins " +
 		"DescribeStripe BuildFragment DecodeChunk Report"

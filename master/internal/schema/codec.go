@@ -228,6 +228,7 @@ func inodeProto(n *namespace.Inode) *dfsv1.Inode {
 		BehindSession: uint64(n.DelegatedTo), BehindNumber: uint64(n.DelegationIndex), FencedAt: uint64(n.FencedAt), Awaits: n.Awaits,
 		Acl: bytesOf(n.ACL), DefaultAcl: bytesOf(n.DefaultACL), Flags: uint32(n.Flags), Guarded: n.Guarded, Home: uint64(n.Home),
 		DatedAt: uint64(n.DatedAt), TimeSet: n.TimeSet, WritesWatched: n.WritesWatched, Unclosed: n.Unclosed, MovedNs: n.MovedAt,
+		Shared: n.Shared,
 	}
 	if n.Moves != nil {
 		m.PlacedAt = uint64(n.Moves.PlacedAt)
@@ -249,6 +250,7 @@ func inodeOf(m *dfsv1.Inode) *namespace.Inode {
 		ACL: namespace.ACL(m.GetAcl()), DefaultACL: namespace.ACL(m.GetDefaultAcl()), Flags: namespace.Flags(m.GetFlags()), Guarded: m.GetGuarded(),
 		Home: dfs.InodeID(m.GetHome()), Moves: movesOf(m),
 		DatedAt: dfs.Index(m.GetDatedAt()), TimeSet: m.GetTimeSet(), WritesWatched: m.GetWritesWatched(), Unclosed: m.GetUnclosed(),
+		Shared:  m.GetShared(),
 		MovedAt: m.GetMovedNs(),
 	}
 }

@@ -1673,6 +1673,7 @@ type ChunkStatRequest struct {
 	// before this call as read-only too. So it orders no mutation until a later AcquireLease grants a writable lease.
 	// The primary may need a lease to answer, so the master must not delay a request without for_write meanwhile.
 	HoldWrites    bool `protobuf:"varint,9,opt,name=hold_writes,json=holdWrites,proto3" json:"hold_writes,omitempty"`
+	SkipSync      bool `protobuf:"varint,10,opt,name=skip_sync,json=skipSync,proto3" json:"skip_sync,omitempty"` // with hold_writes: the mutations need only be committed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1766,6 +1767,13 @@ func (x *ChunkStatRequest) GetAsOf() uint64 {
 func (x *ChunkStatRequest) GetHoldWrites() bool {
 	if x != nil {
 		return x.HoldWrites
+	}
+	return false
+}
+
+func (x *ChunkStatRequest) GetSkipSync() bool {
+	if x != nil {
+		return x.SkipSync
 	}
 	return false
 }
@@ -3846,7 +3854,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\tSyncReply\x12#\n" +
 	"\rfailed_server\x18\x01 \x01(\x04R\ffailedServer\x12!\n" +
 	"\fchunk_length\x18\x02 \x01(\x03R\vchunkLength\x12\x12\n" +
-	"\x04tail\x18\x03 \x01(\bR\x04tail\"\xf5\x01\n" +
+	"\x04tail\x18\x03 \x01(\bR\x04tail\"\x92\x02\n" +
 	"\x10ChunkStatRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
@@ -3857,7 +3865,9 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x06permit\x18\a \x01(\fR\x06permit\x12\x13\n" +
 	"\x05as_of\x18\b \x01(\x04R\x04asOf\x12\x1f\n" +
 	"\vhold_writes\x18\t \x01(\bR\n" +
-	"holdWrites\"@\n" +
+	"holdWrites\x12\x1b\n" +
+	"\tskip_sync\x18\n" +
+	" \x01(\bR\bskipSync\"@\n" +
 	"\x0eChunkStatReply\x12.\n" +
 	"\areplica\x18\x01 \x01(\v2\x14.dfs.v1.ReplicaStateR\areplica\"-\n" +
 	"\x13StatReplicasRequest\x12\x16\n" +

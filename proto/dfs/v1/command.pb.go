@@ -88,6 +88,7 @@ type Command struct {
 	//	*Command_Expiry
 	//	*Command_Policy
 	//	*Command_Class
+	//	*Command_Date
 	//	*Command_Renew
 	//	*Command_BeginEncode
 	//	*Command_FinishEncode
@@ -114,6 +115,10 @@ type Command struct {
 	Term uint64 `protobuf:"varint,9,opt,name=term,proto3" json:"term,omitempty"`
 	// From apply level 15: the proposer will make the leases of the files in Result.watched read-only.
 	WatchesWrites bool `protobuf:"varint,100,opt,name=watches_writes,json=watchesWrites,proto3" json:"watches_writes,omitempty"`
+	// For a commit_length, from apply level 21: the file may have other write handles, so it stays Inode.unclosed.
+	OthersWrite bool `protobuf:"varint,101,opt,name=others_write,json=othersWrite,proto3" json:"others_write,omitempty"`
+	// For a commit_length, from apply level 21: the session is not the file's sole writer, so another may have written later.
+	NotSoleWriter bool `protobuf:"varint,102,opt,name=not_sole_writer,json=notSoleWriter,proto3" json:"not_sole_writer,omitempty"`
 	// From apply level 17: the batch removes expired files, or moves them into a trash.
 	Expires       *ExpiryGuard `protobuf:"bytes,121,opt,name=expires,proto3" json:"expires,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -693,6 +698,15 @@ func (x *Command) GetClass() *ClassCommand {
 	return nil
 }
 
+func (x *Command) GetDate() *DateCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Date); ok {
+			return x.Date
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetRenew() *RenewCommand {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Renew); ok {
@@ -790,6 +804,20 @@ func (x *Command) GetTerm() uint64 {
 func (x *Command) GetWatchesWrites() bool {
 	if x != nil {
 		return x.WatchesWrites
+	}
+	return false
+}
+
+func (x *Command) GetOthersWrite() bool {
+	if x != nil {
+		return x.OthersWrite
+	}
+	return false
+}
+
+func (x *Command) GetNotSoleWriter() bool {
+	if x != nil {
+		return x.NotSoleWriter
 	}
 	return false
 }
@@ -1038,6 +1066,10 @@ type Command_Class struct {
 	Class *ClassCommand `protobuf:"bytes,141,opt,name=class,proto3,oneof"` // from apply level 20
 }
 
+type Command_Date struct {
+	Date *DateCommand `protobuf:"bytes,142,opt,name=date,proto3,oneof"` // from apply level 21
+}
+
 type Command_Renew struct {
 	// From apply level 20. Each of these is refused with STALE_VERSION unless its chunk or stripe has expect_version.
 	Renew *RenewCommand `protobuf:"bytes,130,opt,name=renew,proto3,oneof"`
@@ -1174,6 +1206,8 @@ func (*Command_Expiry) isCommand_Op() {}
 func (*Command_Policy) isCommand_Op() {}
 
 func (*Command_Class) isCommand_Op() {}
+
+func (*Command_Date) isCommand_Op() {}
 
 func (*Command_Renew) isCommand_Op() {}
 
@@ -1361,7 +1395,8 @@ func (x *EndSessionCommand) GetHeir() uint64 {
 type OpenTailCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Behind        uint64                 `protobuf:"varint,2,opt,name=behind,proto3" json:"behind,omitempty"` // the session that gets the write-back delegation; 0 if none
+	Behind        uint64                 `protobuf:"varint,2,opt,name=behind,proto3" json:"behind,omitempty"`   // the session that gets the write-back delegation; 0 if none
+	Reopens       bool                   `protobuf:"varint,3,opt,name=reopens,proto3" json:"reopens,omitempty"` // from apply level 21: a writer comes to a tail that is still open after the last close
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1408,6 +1443,13 @@ func (x *OpenTailCommand) GetBehind() uint64 {
 		return x.Behind
 	}
 	return 0
+}
+
+func (x *OpenTailCommand) GetReopens() bool {
+	if x != nil {
+		return x.Reopens
+	}
+	return false
 }
 
 // EndBehindCommand revokes a file delegation that its holder has not returned.
@@ -3055,6 +3097,59 @@ func (x *KeepCommand) GetChunk() uint64 {
 	return 0
 }
 
+// DateCommand gives a file with an open tail the present time, because a client is about to see its time or has seen it.
+type DateCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	ForWrite      bool                   `protobuf:"varint,2,opt,name=for_write,json=forWrite,proto3" json:"for_write,omitempty"` // a write is about to follow, so the date replaces even a time that a program has set
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DateCommand) Reset() {
+	*x = DateCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DateCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DateCommand) ProtoMessage() {}
+
+func (x *DateCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DateCommand.ProtoReflect.Descriptor instead.
+func (*DateCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *DateCommand) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *DateCommand) GetForWrite() bool {
+	if x != nil {
+		return x.ForWrite
+	}
+	return false
+}
+
 // AdoptCommand gives a file those of the chunks [first, first+count) of a file in a snapshot that are ownerless and
 // were not written after the snapshot. They keep their indexes and get new versions. Result.chunks lists them, and
 // Result.attr is the file, whose length now covers them. The command adopts nothing unless the caller is root or owns
@@ -3073,7 +3168,7 @@ type AdoptCommand struct {
 
 func (x *AdoptCommand) Reset() {
 	*x = AdoptCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[35]
+	mi := &file_dfs_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3085,7 +3180,7 @@ func (x *AdoptCommand) String() string {
 func (*AdoptCommand) ProtoMessage() {}
 
 func (x *AdoptCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[35]
+	mi := &file_dfs_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3098,7 +3193,7 @@ func (x *AdoptCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptCommand.ProtoReflect.Descriptor instead.
 func (*AdoptCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AdoptCommand) GetInode() uint64 {
@@ -3148,7 +3243,7 @@ type RenewCommand struct {
 
 func (x *RenewCommand) Reset() {
 	*x = RenewCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[36]
+	mi := &file_dfs_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3160,7 +3255,7 @@ func (x *RenewCommand) String() string {
 func (*RenewCommand) ProtoMessage() {}
 
 func (x *RenewCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[36]
+	mi := &file_dfs_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3173,7 +3268,7 @@ func (x *RenewCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCommand.ProtoReflect.Descriptor instead.
 func (*RenewCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RenewCommand) GetChunk() uint64 {
@@ -3206,7 +3301,7 @@ type BeginEncodeCommand struct {
 
 func (x *BeginEncodeCommand) Reset() {
 	*x = BeginEncodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[37]
+	mi := &file_dfs_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3218,7 +3313,7 @@ func (x *BeginEncodeCommand) String() string {
 func (*BeginEncodeCommand) ProtoMessage() {}
 
 func (x *BeginEncodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[37]
+	mi := &file_dfs_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3231,7 +3326,7 @@ func (x *BeginEncodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginEncodeCommand.ProtoReflect.Descriptor instead.
 func (*BeginEncodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *BeginEncodeCommand) GetChunk() uint64 {
@@ -3287,7 +3382,7 @@ type FinishEncodeCommand struct {
 
 func (x *FinishEncodeCommand) Reset() {
 	*x = FinishEncodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[38]
+	mi := &file_dfs_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3299,7 +3394,7 @@ func (x *FinishEncodeCommand) String() string {
 func (*FinishEncodeCommand) ProtoMessage() {}
 
 func (x *FinishEncodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[38]
+	mi := &file_dfs_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3312,7 +3407,7 @@ func (x *FinishEncodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishEncodeCommand.ProtoReflect.Descriptor instead.
 func (*FinishEncodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FinishEncodeCommand) GetStripe() *Stripe {
@@ -3342,7 +3437,7 @@ type FinishDecodeCommand struct {
 
 func (x *FinishDecodeCommand) Reset() {
 	*x = FinishDecodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[39]
+	mi := &file_dfs_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3354,7 +3449,7 @@ func (x *FinishDecodeCommand) String() string {
 func (*FinishDecodeCommand) ProtoMessage() {}
 
 func (x *FinishDecodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[39]
+	mi := &file_dfs_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3367,7 +3462,7 @@ func (x *FinishDecodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishDecodeCommand.ProtoReflect.Descriptor instead.
 func (*FinishDecodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *FinishDecodeCommand) GetChunk() uint64 {
@@ -3411,7 +3506,7 @@ type FinishRebuildCommand struct {
 
 func (x *FinishRebuildCommand) Reset() {
 	*x = FinishRebuildCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[40]
+	mi := &file_dfs_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3423,7 +3518,7 @@ func (x *FinishRebuildCommand) String() string {
 func (*FinishRebuildCommand) ProtoMessage() {}
 
 func (x *FinishRebuildCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[40]
+	mi := &file_dfs_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3436,7 +3531,7 @@ func (x *FinishRebuildCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRebuildCommand.ProtoReflect.Descriptor instead.
 func (*FinishRebuildCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FinishRebuildCommand) GetStripe() uint64 {
@@ -3478,7 +3573,7 @@ type TokenCommand struct {
 
 func (x *TokenCommand) Reset() {
 	*x = TokenCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[41]
+	mi := &file_dfs_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3490,7 +3585,7 @@ func (x *TokenCommand) String() string {
 func (*TokenCommand) ProtoMessage() {}
 
 func (x *TokenCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[41]
+	mi := &file_dfs_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3503,7 +3598,7 @@ func (x *TokenCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenCommand.ProtoReflect.Descriptor instead.
 func (*TokenCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TokenCommand) GetSecretHash() []byte {
@@ -3534,7 +3629,7 @@ type JoinCommand struct {
 
 func (x *JoinCommand) Reset() {
 	*x = JoinCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[42]
+	mi := &file_dfs_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3546,7 +3641,7 @@ func (x *JoinCommand) String() string {
 func (*JoinCommand) ProtoMessage() {}
 
 func (x *JoinCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[42]
+	mi := &file_dfs_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3559,7 +3654,7 @@ func (x *JoinCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinCommand.ProtoReflect.Descriptor instead.
 func (*JoinCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *JoinCommand) GetSecretHash() []byte {
@@ -3602,7 +3697,7 @@ type ExpelCommand struct {
 
 func (x *ExpelCommand) Reset() {
 	*x = ExpelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[43]
+	mi := &file_dfs_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3614,7 +3709,7 @@ func (x *ExpelCommand) String() string {
 func (*ExpelCommand) ProtoMessage() {}
 
 func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[43]
+	mi := &file_dfs_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3627,7 +3722,7 @@ func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpelCommand.ProtoReflect.Descriptor instead.
 func (*ExpelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ExpelCommand) GetRole() string {
@@ -3654,7 +3749,7 @@ type RevokeCommand struct {
 
 func (x *RevokeCommand) Reset() {
 	*x = RevokeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[44]
+	mi := &file_dfs_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3666,7 +3761,7 @@ func (x *RevokeCommand) String() string {
 func (*RevokeCommand) ProtoMessage() {}
 
 func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[44]
+	mi := &file_dfs_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3679,7 +3774,7 @@ func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCommand.ProtoReflect.Descriptor instead.
 func (*RevokeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RevokeCommand) GetSecretHash() []byte {
@@ -3702,7 +3797,7 @@ type LockCommand struct {
 
 func (x *LockCommand) Reset() {
 	*x = LockCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[45]
+	mi := &file_dfs_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3714,7 +3809,7 @@ func (x *LockCommand) String() string {
 func (*LockCommand) ProtoMessage() {}
 
 func (x *LockCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[45]
+	mi := &file_dfs_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3727,7 +3822,7 @@ func (x *LockCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockCommand.ProtoReflect.Descriptor instead.
 func (*LockCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LockCommand) GetRequest() *LockRequest {
@@ -3783,7 +3878,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_dfs_v1_command_proto_msgTypes[46]
+	mi := &file_dfs_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3795,7 +3890,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[46]
+	mi := &file_dfs_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3808,7 +3903,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Result) GetErrorReason() string {
@@ -4003,7 +4098,7 @@ type GarbageDoneCommand_Item struct {
 
 func (x *GarbageDoneCommand_Item) Reset() {
 	*x = GarbageDoneCommand_Item{}
-	mi := &file_dfs_v1_command_proto_msgTypes[47]
+	mi := &file_dfs_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4015,7 +4110,7 @@ func (x *GarbageDoneCommand_Item) String() string {
 func (*GarbageDoneCommand_Item) ProtoMessage() {}
 
 func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[47]
+	mi := &file_dfs_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4055,7 +4150,7 @@ type NotedCommand_Note struct {
 
 func (x *NotedCommand_Note) Reset() {
 	*x = NotedCommand_Note{}
-	mi := &file_dfs_v1_command_proto_msgTypes[48]
+	mi := &file_dfs_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4067,7 +4162,7 @@ func (x *NotedCommand_Note) String() string {
 func (*NotedCommand_Note) ProtoMessage() {}
 
 func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[48]
+	mi := &file_dfs_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4107,7 +4202,7 @@ type SettingsCommand_Change struct {
 
 func (x *SettingsCommand_Change) Reset() {
 	*x = SettingsCommand_Change{}
-	mi := &file_dfs_v1_command_proto_msgTypes[49]
+	mi := &file_dfs_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4119,7 +4214,7 @@ func (x *SettingsCommand_Change) String() string {
 func (*SettingsCommand_Change) ProtoMessage() {}
 
 func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[49]
+	mi := &file_dfs_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4153,7 +4248,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/expiry.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\x9c\x1e\n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/expiry.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\x93\x1f\n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -4222,7 +4317,8 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x04born\x18s \x01(\v2\x13.dfs.v1.BornCommandH\x00R\x04born\x12/\n" +
 	"\x06expiry\x18x \x01(\v2\x15.dfs.v1.ExpiryCommandH\x00R\x06expiry\x120\n" +
 	"\x06policy\x18\x8c\x01 \x01(\v2\x15.dfs.v1.PolicyCommandH\x00R\x06policy\x12-\n" +
-	"\x05class\x18\x8d\x01 \x01(\v2\x14.dfs.v1.ClassCommandH\x00R\x05class\x12-\n" +
+	"\x05class\x18\x8d\x01 \x01(\v2\x14.dfs.v1.ClassCommandH\x00R\x05class\x12*\n" +
+	"\x04date\x18\x8e\x01 \x01(\v2\x13.dfs.v1.DateCommandH\x00R\x04date\x12-\n" +
 	"\x05renew\x18\x82\x01 \x01(\v2\x14.dfs.v1.RenewCommandH\x00R\x05renew\x12@\n" +
 	"\fbegin_encode\x18\x83\x01 \x01(\v2\x1a.dfs.v1.BeginEncodeCommandH\x00R\vbeginEncode\x12C\n" +
 	"\rfinish_encode\x18\x84\x01 \x01(\v2\x1b.dfs.v1.FinishEncodeCommandH\x00R\ffinishEncode\x12C\n" +
@@ -4236,7 +4332,9 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\aunnamed\x18\a \x01(\v2\x13.dfs.v1.DirectoriesR\aunnamed\x12\x16\n" +
 	"\x06grants\x18\b \x03(\x04R\x06grants\x12\x12\n" +
 	"\x04term\x18\t \x01(\x04R\x04term\x12%\n" +
-	"\x0ewatches_writes\x18d \x01(\bR\rwatchesWrites\x12-\n" +
+	"\x0ewatches_writes\x18d \x01(\bR\rwatchesWrites\x12!\n" +
+	"\fothers_write\x18e \x01(\bR\vothersWrite\x12&\n" +
+	"\x0fnot_sole_writer\x18f \x01(\bR\rnotSoleWriter\x12-\n" +
 	"\aexpires\x18y \x01(\v2\x13.dfs.v1.ExpiryGuardR\aexpiresB\x04\n" +
 	"\x02op\"%\n" +
 	"\vDirectories\x12\x16\n" +
@@ -4250,10 +4348,11 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x06member\x18\v \x01(\tR\x06member\"A\n" +
 	"\x11EndSessionCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
-	"\x04heir\x18\x02 \x01(\x04R\x04heir\"?\n" +
+	"\x04heir\x18\x02 \x01(\x04R\x04heir\"Y\n" +
 	"\x0fOpenTailCommand\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
-	"\x06behind\x18\x02 \x01(\x04R\x06behind\"@\n" +
+	"\x06behind\x18\x02 \x01(\x04R\x06behind\x12\x18\n" +
+	"\areopens\x18\x03 \x01(\bR\areopens\"@\n" +
 	"\x10EndBehindCommand\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\">\n" +
@@ -4363,7 +4462,10 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12,\n" +
 	"\bschedule\x18\x02 \x01(\v2\x10.dfs.v1.ScheduleR\bschedule\"#\n" +
 	"\vKeepCommand\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"\x84\x01\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"@\n" +
+	"\vDateCommand\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1b\n" +
+	"\tfor_write\x18\x02 \x01(\bR\bforWrite\"\x84\x01\n" +
 	"\fAdoptCommand\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\x04R\bsnapshot\x12\x16\n" +
@@ -4457,7 +4559,7 @@ func file_dfs_v1_command_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_command_proto_rawDescData
 }
 
-var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_dfs_v1_command_proto_goTypes = []any{
 	(*Command)(nil),                 // 0: dfs.v1.Command
 	(*Directories)(nil),             // 1: dfs.v1.Directories
@@ -4494,70 +4596,71 @@ var file_dfs_v1_command_proto_goTypes = []any{
 	(*AllowSnapshotsCommand)(nil),   // 32: dfs.v1.AllowSnapshotsCommand
 	(*ScheduleCommand)(nil),         // 33: dfs.v1.ScheduleCommand
 	(*KeepCommand)(nil),             // 34: dfs.v1.KeepCommand
-	(*AdoptCommand)(nil),            // 35: dfs.v1.AdoptCommand
-	(*RenewCommand)(nil),            // 36: dfs.v1.RenewCommand
-	(*BeginEncodeCommand)(nil),      // 37: dfs.v1.BeginEncodeCommand
-	(*FinishEncodeCommand)(nil),     // 38: dfs.v1.FinishEncodeCommand
-	(*FinishDecodeCommand)(nil),     // 39: dfs.v1.FinishDecodeCommand
-	(*FinishRebuildCommand)(nil),    // 40: dfs.v1.FinishRebuildCommand
-	(*TokenCommand)(nil),            // 41: dfs.v1.TokenCommand
-	(*JoinCommand)(nil),             // 42: dfs.v1.JoinCommand
-	(*ExpelCommand)(nil),            // 43: dfs.v1.ExpelCommand
-	(*RevokeCommand)(nil),           // 44: dfs.v1.RevokeCommand
-	(*LockCommand)(nil),             // 45: dfs.v1.LockCommand
-	(*Result)(nil),                  // 46: dfs.v1.Result
-	(*GarbageDoneCommand_Item)(nil), // 47: dfs.v1.GarbageDoneCommand.Item
-	(*NotedCommand_Note)(nil),       // 48: dfs.v1.NotedCommand.Note
-	(*SettingsCommand_Change)(nil),  // 49: dfs.v1.SettingsCommand.Change
-	(*MutationHeader)(nil),          // 50: dfs.v1.MutationHeader
-	(*CreateRequest)(nil),           // 51: dfs.v1.CreateRequest
-	(*RemoveRequest)(nil),           // 52: dfs.v1.RemoveRequest
-	(*RenameRequest)(nil),           // 53: dfs.v1.RenameRequest
-	(*LinkRequest)(nil),             // 54: dfs.v1.LinkRequest
-	(*SetAttrRequest)(nil),          // 55: dfs.v1.SetAttrRequest
-	(*TruncateRequest)(nil),         // 56: dfs.v1.TruncateRequest
-	(*SetXattrRequest)(nil),         // 57: dfs.v1.SetXattrRequest
-	(*RemoveXattrRequest)(nil),      // 58: dfs.v1.RemoveXattrRequest
-	(*WriteInlineRequest)(nil),      // 59: dfs.v1.WriteInlineRequest
-	(*AddChunkRequest)(nil),         // 60: dfs.v1.AddChunkRequest
-	(*CommitLengthRequest)(nil),     // 61: dfs.v1.CommitLengthRequest
-	(*AccessedRequest)(nil),         // 62: dfs.v1.AccessedRequest
-	(*ChangeNamesRequest)(nil),      // 63: dfs.v1.ChangeNamesRequest
-	(*BatchRequest)(nil),            // 64: dfs.v1.BatchRequest
-	(*KeyCommand)(nil),              // 65: dfs.v1.KeyCommand
-	(*RemoveKeyCommand)(nil),        // 66: dfs.v1.RemoveKeyCommand
-	(*ExpiryCommand)(nil),           // 67: dfs.v1.ExpiryCommand
-	(*PolicyCommand)(nil),           // 68: dfs.v1.PolicyCommand
-	(*ClassCommand)(nil),            // 69: dfs.v1.ClassCommand
-	(*ExpiryGuard)(nil),             // 70: dfs.v1.ExpiryGuard
-	(*BehindRight)(nil),             // 71: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 72: dfs.v1.MasterRecord
-	(*QuotaLimits)(nil),             // 73: dfs.v1.QuotaLimits
-	(*Schedule)(nil),                // 74: dfs.v1.Schedule
-	(*Stripe)(nil),                  // 75: dfs.v1.Stripe
-	(*TokenRecord)(nil),             // 76: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 77: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 78: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 79: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 80: dfs.v1.RefusedChange
-	(*SettingRecord)(nil),           // 81: dfs.v1.SettingRecord
+	(*DateCommand)(nil),             // 35: dfs.v1.DateCommand
+	(*AdoptCommand)(nil),            // 36: dfs.v1.AdoptCommand
+	(*RenewCommand)(nil),            // 37: dfs.v1.RenewCommand
+	(*BeginEncodeCommand)(nil),      // 38: dfs.v1.BeginEncodeCommand
+	(*FinishEncodeCommand)(nil),     // 39: dfs.v1.FinishEncodeCommand
+	(*FinishDecodeCommand)(nil),     // 40: dfs.v1.FinishDecodeCommand
+	(*FinishRebuildCommand)(nil),    // 41: dfs.v1.FinishRebuildCommand
+	(*TokenCommand)(nil),            // 42: dfs.v1.TokenCommand
+	(*JoinCommand)(nil),             // 43: dfs.v1.JoinCommand
+	(*ExpelCommand)(nil),            // 44: dfs.v1.ExpelCommand
+	(*RevokeCommand)(nil),           // 45: dfs.v1.RevokeCommand
+	(*LockCommand)(nil),             // 46: dfs.v1.LockCommand
+	(*Result)(nil),                  // 47: dfs.v1.Result
+	(*GarbageDoneCommand_Item)(nil), // 48: dfs.v1.GarbageDoneCommand.Item
+	(*NotedCommand_Note)(nil),       // 49: dfs.v1.NotedCommand.Note
+	(*SettingsCommand_Change)(nil),  // 50: dfs.v1.SettingsCommand.Change
+	(*MutationHeader)(nil),          // 51: dfs.v1.MutationHeader
+	(*CreateRequest)(nil),           // 52: dfs.v1.CreateRequest
+	(*RemoveRequest)(nil),           // 53: dfs.v1.RemoveRequest
+	(*RenameRequest)(nil),           // 54: dfs.v1.RenameRequest
+	(*LinkRequest)(nil),             // 55: dfs.v1.LinkRequest
+	(*SetAttrRequest)(nil),          // 56: dfs.v1.SetAttrRequest
+	(*TruncateRequest)(nil),         // 57: dfs.v1.TruncateRequest
+	(*SetXattrRequest)(nil),         // 58: dfs.v1.SetXattrRequest
+	(*RemoveXattrRequest)(nil),      // 59: dfs.v1.RemoveXattrRequest
+	(*WriteInlineRequest)(nil),      // 60: dfs.v1.WriteInlineRequest
+	(*AddChunkRequest)(nil),         // 61: dfs.v1.AddChunkRequest
+	(*CommitLengthRequest)(nil),     // 62: dfs.v1.CommitLengthRequest
+	(*AccessedRequest)(nil),         // 63: dfs.v1.AccessedRequest
+	(*ChangeNamesRequest)(nil),      // 64: dfs.v1.ChangeNamesRequest
+	(*BatchRequest)(nil),            // 65: dfs.v1.BatchRequest
+	(*KeyCommand)(nil),              // 66: dfs.v1.KeyCommand
+	(*RemoveKeyCommand)(nil),        // 67: dfs.v1.RemoveKeyCommand
+	(*ExpiryCommand)(nil),           // 68: dfs.v1.ExpiryCommand
+	(*PolicyCommand)(nil),           // 69: dfs.v1.PolicyCommand
+	(*ClassCommand)(nil),            // 70: dfs.v1.ClassCommand
+	(*ExpiryGuard)(nil),             // 71: dfs.v1.ExpiryGuard
+	(*BehindRight)(nil),             // 72: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 73: dfs.v1.MasterRecord
+	(*QuotaLimits)(nil),             // 74: dfs.v1.QuotaLimits
+	(*Schedule)(nil),                // 75: dfs.v1.Schedule
+	(*Stripe)(nil),                  // 76: dfs.v1.Stripe
+	(*TokenRecord)(nil),             // 77: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 78: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 79: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 80: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 81: dfs.v1.RefusedChange
+	(*SettingRecord)(nil),           // 82: dfs.v1.SettingRecord
 }
 var file_dfs_v1_command_proto_depIdxs = []int32{
-	50, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
-	51, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
-	52, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
-	53, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
-	54, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
-	55, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
-	56, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
-	57, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
-	58, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
-	59, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
-	60, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
-	61, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
-	62, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
-	63, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
-	64, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
+	51, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
+	52, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
+	53, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
+	54, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
+	55, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
+	56, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
+	57, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
+	58, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
+	59, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
+	60, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
+	61, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
+	62, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
+	63, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
+	64, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
+	65, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
 	2,  // 15: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
 	3,  // 16: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
 	4,  // 17: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
@@ -4578,17 +4681,17 @@ var file_dfs_v1_command_proto_depIdxs = []int32{
 	9,  // 32: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
 	20, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
 	21, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
-	45, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
+	46, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
 	19, // 36: dfs.v1.Command.used:type_name -> dfs.v1.UsedCommand
 	25, // 37: dfs.v1.Command.index_chunks:type_name -> dfs.v1.IndexChunksCommand
 	26, // 38: dfs.v1.Command.count_names:type_name -> dfs.v1.CountNamesCommand
 	27, // 39: dfs.v1.Command.quota:type_name -> dfs.v1.QuotaCommand
-	41, // 40: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
-	42, // 41: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
-	43, // 42: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
-	44, // 43: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
-	65, // 44: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
-	66, // 45: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
+	42, // 40: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
+	43, // 41: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
+	44, // 42: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
+	45, // 43: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
+	66, // 44: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
+	67, // 45: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
 	28, // 46: dfs.v1.Command.take_snapshot:type_name -> dfs.v1.TakeSnapshotCommand
 	29, // 47: dfs.v1.Command.delete_snapshot:type_name -> dfs.v1.DeleteSnapshotCommand
 	30, // 48: dfs.v1.Command.rename_snapshot:type_name -> dfs.v1.RenameSnapshotCommand
@@ -4596,40 +4699,41 @@ var file_dfs_v1_command_proto_depIdxs = []int32{
 	32, // 50: dfs.v1.Command.allow_snapshots:type_name -> dfs.v1.AllowSnapshotsCommand
 	33, // 51: dfs.v1.Command.schedule:type_name -> dfs.v1.ScheduleCommand
 	34, // 52: dfs.v1.Command.keep:type_name -> dfs.v1.KeepCommand
-	35, // 53: dfs.v1.Command.adopt:type_name -> dfs.v1.AdoptCommand
+	36, // 53: dfs.v1.Command.adopt:type_name -> dfs.v1.AdoptCommand
 	12, // 54: dfs.v1.Command.give_up:type_name -> dfs.v1.GiveUpCommand
 	14, // 55: dfs.v1.Command.born:type_name -> dfs.v1.BornCommand
-	67, // 56: dfs.v1.Command.expiry:type_name -> dfs.v1.ExpiryCommand
-	68, // 57: dfs.v1.Command.policy:type_name -> dfs.v1.PolicyCommand
-	69, // 58: dfs.v1.Command.class:type_name -> dfs.v1.ClassCommand
-	36, // 59: dfs.v1.Command.renew:type_name -> dfs.v1.RenewCommand
-	37, // 60: dfs.v1.Command.begin_encode:type_name -> dfs.v1.BeginEncodeCommand
-	38, // 61: dfs.v1.Command.finish_encode:type_name -> dfs.v1.FinishEncodeCommand
-	39, // 62: dfs.v1.Command.finish_decode:type_name -> dfs.v1.FinishDecodeCommand
-	40, // 63: dfs.v1.Command.finish_rebuild:type_name -> dfs.v1.FinishRebuildCommand
-	1,  // 64: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
-	70, // 65: dfs.v1.Command.expires:type_name -> dfs.v1.ExpiryGuard
-	71, // 66: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	47, // 67: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	48, // 68: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	72, // 69: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	49, // 70: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	73, // 71: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
-	74, // 72: dfs.v1.ScheduleCommand.schedule:type_name -> dfs.v1.Schedule
-	75, // 73: dfs.v1.FinishEncodeCommand.stripe:type_name -> dfs.v1.Stripe
-	76, // 74: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	77, // 75: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	78, // 76: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	79, // 77: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	78, // 78: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	71, // 79: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	80, // 80: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	81, // 81: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	82, // [82:82] is the sub-list for method output_type
-	82, // [82:82] is the sub-list for method input_type
-	82, // [82:82] is the sub-list for extension type_name
-	82, // [82:82] is the sub-list for extension extendee
-	0,  // [0:82] is the sub-list for field type_name
+	68, // 56: dfs.v1.Command.expiry:type_name -> dfs.v1.ExpiryCommand
+	69, // 57: dfs.v1.Command.policy:type_name -> dfs.v1.PolicyCommand
+	70, // 58: dfs.v1.Command.class:type_name -> dfs.v1.ClassCommand
+	35, // 59: dfs.v1.Command.date:type_name -> dfs.v1.DateCommand
+	37, // 60: dfs.v1.Command.renew:type_name -> dfs.v1.RenewCommand
+	38, // 61: dfs.v1.Command.begin_encode:type_name -> dfs.v1.BeginEncodeCommand
+	39, // 62: dfs.v1.Command.finish_encode:type_name -> dfs.v1.FinishEncodeCommand
+	40, // 63: dfs.v1.Command.finish_decode:type_name -> dfs.v1.FinishDecodeCommand
+	41, // 64: dfs.v1.Command.finish_rebuild:type_name -> dfs.v1.FinishRebuildCommand
+	1,  // 65: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	71, // 66: dfs.v1.Command.expires:type_name -> dfs.v1.ExpiryGuard
+	72, // 67: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	48, // 68: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	49, // 69: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	73, // 70: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	50, // 71: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	74, // 72: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
+	75, // 73: dfs.v1.ScheduleCommand.schedule:type_name -> dfs.v1.Schedule
+	76, // 74: dfs.v1.FinishEncodeCommand.stripe:type_name -> dfs.v1.Stripe
+	77, // 75: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	78, // 76: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	79, // 77: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	80, // 78: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	79, // 79: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	72, // 80: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	81, // 81: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	82, // 82: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	83, // [83:83] is the sub-list for method output_type
+	83, // [83:83] is the sub-list for method input_type
+	83, // [83:83] is the sub-list for extension type_name
+	83, // [83:83] is the sub-list for extension extendee
+	0,  // [0:83] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -4703,6 +4807,7 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_Expiry)(nil),
 		(*Command_Policy)(nil),
 		(*Command_Class)(nil),
+		(*Command_Date)(nil),
 		(*Command_Renew)(nil),
 		(*Command_BeginEncode)(nil),
 		(*Command_FinishEncode)(nil),
@@ -4716,7 +4821,7 @@ func file_dfs_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_command_proto_rawDesc), len(file_dfs_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   50,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -129,7 +129,10 @@ type Inode struct {
 	// From apply level 15, while tail_open is set: a writer has opened the tail, and no writer has closed the file since.
 	Unclosed bool `protobuf:"varint,43,opt,name=unclosed,proto3" json:"unclosed,omitempty"`
 	// From apply level 17, for a directory: when it was last moved or renamed, or came under the expiry rule of an ancestor.
-	MovedNs       int64 `protobuf:"varint,44,opt,name=moved_ns,json=movedNs,proto3" json:"moved_ns,omitempty"`
+	MovedNs int64 `protobuf:"varint,44,opt,name=moved_ns,json=movedNs,proto3" json:"moved_ns,omitempty"`
+	// From apply level 21, while tail_open is set: the file has had a DateCommand, or a writer has reopened its tail. No
+	// close clears unclosed any more, and only a sole writer's record moves mtime_ns back.
+	Shared        bool `protobuf:"varint,45,opt,name=shared,proto3" json:"shared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -435,6 +438,13 @@ func (x *Inode) GetMovedNs() int64 {
 		return x.MovedNs
 	}
 	return 0
+}
+
+func (x *Inode) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
 }
 
 // SnapshotRange is the snapshots of one directory whose indexes are from first to last.
@@ -3379,7 +3389,7 @@ var File_dfs_v1_state_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\"\xbd\b\n" +
+	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\"\xd5\b\n" +
 	"\x05Inode\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -3423,7 +3433,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\btime_set\x18) \x01(\bR\atimeSet\x12%\n" +
 	"\x0ewrites_watched\x18* \x01(\bR\rwritesWatched\x12\x1a\n" +
 	"\bunclosed\x18+ \x01(\bR\bunclosed\x12\x19\n" +
-	"\bmoved_ns\x18, \x01(\x03R\amovedNs\"W\n" +
+	"\bmoved_ns\x18, \x01(\x03R\amovedNs\x12\x16\n" +
+	"\x06shared\x18- \x01(\bR\x06shared\"W\n" +
 	"\rSnapshotRange\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +

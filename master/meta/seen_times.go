@@ -1,0 +1,67 @@
+package meta
+
+import (
+	"context"
+
+	"golang.org/x/sync/errgroup"
+
+	"dfs/internal/dfs"
+	"dfs/internal/namespace"
+	"dfs/master/fsm"
+	"dfs/master/internal/listing"
+	"dfs/master/term"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// This file gives a client times that the next write of any other client changes
+// (docs/design/write-path.md).
+
+// showTime updates the times in attributes that have been through completeAttr, which has waited
+// for other sessions' write-back.
+func (s *Service) showTime(ctx context.Context, a *dfsv1.Attr) {
+	if !a.GetTailOpen() || a.GetLength() == 0 || s.Level < fsm.LevelLosses {
+		return
+	}
+	id := dfs.InodeID(a.GetInode())
+	n, err := s.Inode(id)
+	if err != nil || n.WritesWatched || !s.othersMayHaveWritten(term.DepsOf(ctx).Caller(), id, &n) || s.replicas.Fleet.CheckSnapshotSupport() != nil {
+		return
+	}
+	watched := ctx.Err() == nil && !a.GetLengthIsBound() && s.replicas.Configs.WatchTime(ctx, id)
+	if n, err = s.Inode(id); err != nil {
+		return
+	}
+	a.MtimeNs, a.CtimeNs = n.Mtime, n.Ctime
+	if now := s.Now().UnixNano(); !watched && n.TailOpen && !n.TimeSet {
+		a.MtimeNs, a.CtimeNs = now, max(n.Ctime, now)
+	}
+}
+
+// showTimes is showTime for the files of a page.
+func (s *Service) showTimes(ctx context.Context, page *listing.Page) {
+	var g errgroup.Group
+	g.SetLimit(tailParallel)
+	for _, e := range page.Open {
+		g.Go(func() error {
+			s.showTime(ctx, e.Attr)
+			return nil
+		})
+	}
+	_ = g.Wait() // its functions return no errors
+}
+
+// othersMayHaveWritten reports whether a file with an open tail may have unrecorded writes of other
+// sessions than the caller. It is false for an abandoned file, which anticipateDate covers.
+func (s *Service) othersMayHaveWritten(caller dfs.SessionID, id dfs.InodeID, n *namespace.Inode) bool {
+	if !s.sessions.AllAnnounced() {
+		return n.Unclosed
+	}
+	return s.sessions.OthersWrite(caller, id) || s.sessions.Writers(id) > 0 && s.fates.of(id) == writerGone
+}
+
+// reopens reports whether a writer has come to a tail that is still open after the last close. The
+// next leader must know that, in case the writer dies with this one.
+func (s *Service) reopens(id dfs.InodeID) bool {
+	n, err := s.Inode(id)
+	return err == nil && n.TailOpen && !n.Unclosed && s.Level >= fsm.LevelLosses && s.sessions.Writers(id) > 0
+}
