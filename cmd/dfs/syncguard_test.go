@@ -137,6 +137,26 @@ func TestSyncToTrash(t *testing.T) {
 	r.expect("sync --delete --trash /d file://src", 255, "needs a destination in the cluster")
 }
 
+// The trash got the files one by one, and lost the owners and modes of their directories.
+func TestSyncMovesWholeDirectoriesToTrash(t *testing.T) {
+	r := newSyncRig(t)
+	r.placeAll("/d/old/sub/f", "/d/mixed/sub/f", "/d/mixed/deep/keep.o")
+	r.local("src/new", "new")
+	r.ok("mkdir", "/d/old/empty")
+	modes := map[string]string{"/d/old": "555", "/d/old/sub": "751", "/d/old/empty": "770", "/d/mixed/sub": "750"}
+	for dir, mode := range modes {
+		r.ok("chown", "4321", dir)
+		r.ok("chmod", mode, dir)
+	}
+	r.changesNothing("/d", typed{"sync --plan --delete --trash --exclude *.o file://src /d", 0, "/d/old/sub/f"})
+	r.expect("sync --delete --trash --max-delete 6 --exclude *.o file://src /d", 0, "deleted 6,")
+	for dir, mode := range modes {
+		r.expect("stat %u:%a /user/root/.Trash/Current"+dir, 0, "4321:"+mode)
+	}
+	r.wantContent("/user/root/.Trash/Current/d/old/sub/f", "/d/old/sub/f")
+	r.wantContent("/d/mixed/deep/keep.o", "/d/mixed/deep/keep.o")
+}
+
 // bindMount shows one directory in the place of another until the test ends.
 func bindMount(t *testing.T, dir, on string) {
 	t.Helper()

@@ -93,6 +93,9 @@ func (s *syncJob) deleteDir(ctx context.Context, parent *syncedDir, e transfer.D
 	if err := s.checkKeepsSettings(ctx, e); err != nil {
 		return false, err
 	}
+	if s.trashWhole(ctx, parent, e) {
+		return true, nil
+	}
 	dir, entries, err := s.open(ctx, parent, e)
 	if err != nil {
 		return false, err
@@ -135,16 +138,20 @@ func (s *syncJob) deleteOne(ctx context.Context, dir *syncedDir, e transfer.Dest
 		s.abort(err)
 		return err
 	}
-	a := action{Action: "delete", Path: e.Shown()}
-	if info := e.Info(); info.Mode.IsRegular() {
-		a.Bytes = info.Size
-	}
-	return s.change(ctx, dir, a, func() error {
+	return s.change(ctx, dir, deletionOf(e), func() error {
 		if err := s.discardEntry(ctx, e); !cli.IsGone(err) {
 			return err
 		}
 		return nil
 	})
+}
+
+func deletionOf(e transfer.DestEntry) action {
+	a := action{Action: "delete", Path: e.Shown()}
+	if info := e.Info(); info.Mode.IsRegular() {
+		a.Bytes = info.Size
+	}
+	return a
 }
 
 // openTrash prepares for --trash.
@@ -162,8 +169,8 @@ func (s *syncJob) openTrash(ctx context.Context) error {
 	return err
 }
 
-// discardEntry removes e or, with --trash, moves it there. Empty directories and incomplete copies
-// are not worth keeping.
+// discardEntry removes e or, with --trash, moves it there. It removes incomplete copies, and the
+// emptied directories that trashWhole could not move.
 func (s *syncJob) discardEntry(ctx context.Context, e transfer.DestEntry) error {
 	if o, ok := transfer.InCluster(e); ok && s.trash != nil && !isDir(e) && !temporaryEnd.MatchString(e.Base()) {
 		switch to, err := s.trash.Put(s.sh.PinnedContext(ctx, o), o.Path); {

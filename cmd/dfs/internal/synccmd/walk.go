@@ -58,18 +58,23 @@ func (s *syncJob) change(ctx context.Context, dir *syncedDir, a action, do func(
 		return err
 	}
 	if !s.plan {
-		if dir != nil {
-			dir.unlock.Do(func() {
-				dir.changed = true
-				makeWritable(ctx, dir.Self())
-			})
-		}
+		dir.prepareChange(ctx)
 		if err := do(); err != nil {
 			return cli.WithPath(a.Path, err)
 		}
 	}
 	s.report(a)
 	return nil
+}
+
+// prepareChange runs before an entry of d changes. d may be nil.
+func (d *syncedDir) prepareChange(ctx context.Context) {
+	if d != nil {
+		d.unlock.Do(func() {
+			d.changed = true
+			makeWritable(ctx, d.Self())
+		})
+	}
 }
 
 // makeWritable lets the owner change a directory, and reports whether that took a new mode. If it
