@@ -16,7 +16,7 @@ import (
 // second chunk is a hole, and must stay one.
 func TestLossOfRecentChunk(t *testing.T) {
 	const size = dfs.MinChunkSize
-	for _, syncedBy := range []string{"fsync", "snapshot", "idleness"} {
+	for _, syncedBy := range []string{"fsync", "snapshot", "idleness", "nothing but closed"} {
 		t.Run(syncedBy, func(t *testing.T) {
 			withDirD(t, Config{Chunkservers: 1}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client) {
 				time.Sleep(time.Minute) // the scans that follow the start are over
@@ -34,6 +34,8 @@ func TestLossOfRecentChunk(t *testing.T) {
 					time.Sleep(time.Second)
 					takeOfD(ctx, t, c, "s")
 					paths = append(paths, "/d/.snapshot/s/f")
+				case "nothing but closed":
+					check(t, f.Close())
 				case "idleness":
 					time.Sleep(40 * time.Second)
 				}

@@ -7,6 +7,7 @@ import (
 	"dfs/client/chunkio"
 	"dfs/client/pending"
 	"dfs/internal/boottime"
+	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -75,6 +76,11 @@ func (in *inode) ackedLocked(index int64, w *chunkio.Writer, res chunkio.Result)
 	}
 	if c := (holeCount{res.Version, res.Seq, res.ChunkLength, res.Holes}); res.Counted && k.writer == w && k.count.before(c) {
 		k.count = c
+	}
+	if k.count == (holeCount{}) && k.writer.Location().Chunk == w.Location().Chunk {
+		// The acknowledgement of a retry has no count, but the leader must learn that the chunk has
+		// data. This count claims no holes, and is older than any other.
+		k.count.length = dfs.MaxChunkSize
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 
 // Write acknowledgements say how many bytes of a chunk are holes. The client reports these counts
 // with the modification time, so the leader knows a sparse file's allocated size without asking
-// chunkservers.
+// chunkservers. A count also tells it that the chunk is born.
 
 // holeCount is a chunk's length and hole bytes after a mutation.
 type holeCount struct {

@@ -25,7 +25,9 @@
 //
 // A chunk is born once its replicas are known to exist. From then on, a primary without a replica
 // reports a loss instead of creating an empty one. A length beyond what the master knew can only
-// come from replicas, so learning one marks the chunk born, as does an explicit report (Done).
+// come from replicas, so learning one marks the chunk born, as does a report of the primary (Done)
+// or of a writer (Acknowledged).
+//
 // If a chunk is marked too early, a hole reads as a lost chunk. Until it is marked, the loss of all
 // its replicas reads as a hole. A seed is dropped only in a step that also marks the chunk born.
 //

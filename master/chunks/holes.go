@@ -41,6 +41,24 @@ func Counted(tx Txn, f *File, counts []Count) error {
 	return nil
 }
 
+// Acknowledged marks those chunks of a file born in which a writer has counted data. A count comes
+// with the acknowledgement of a mutation, which every replica has had, whatever its version.
+//
+// It skips a chunk with several pins, which could make the command too big. Such a chunk was
+// written before a snapshot, and so its primary has synced and reported it.
+func Acknowledged(tx Txn, f *File, counts []Count) error {
+	for _, c := range counts {
+		r, _, err := tx.Chunk(c.Chunk)
+		if err != nil {
+			return err
+		}
+		if r.Inode == f.Inode && c.Length > 0 && len(r.Pins) <= 1 && markBorn(&r) {
+			tx.SetChunk(c.Chunk, r)
+		}
+	}
+	return nil
+}
+
 // setHoles sets a chunk's holes and adjusts the file's total.
 func (f *File) setHoles(r *Record, holes int64) {
 	f.Holes = max(0, f.Holes+holes-r.Holes)

@@ -148,6 +148,11 @@ func (o op) commitLength(r *dfsv1.CommitLengthRequest) (*dfsv1.Result, error) {
 	if err := chunks.Counted(o.t, &f, counts); err != nil {
 		return nil, err
 	}
+	if o.t.rules.bornByCount {
+		if err := chunks.Acknowledged(o.t, &f, counts); err != nil {
+			return nil, err
+		}
+	}
 	if f.TailOpen && r.GetModified() {
 		o.t.recorded = append(o.t.recorded, id)
 	}

@@ -122,6 +122,7 @@ type rules struct {
 	expiry bool // directories may have expiry rules, and commands maintain Inode.MovedAt
 
 	codeOwnerless bool // a chunk that only snapshots have may be erasure-coded
+	bornByCount bool // a writer's count of a chunk marks it born
 
 	policies bool // directories may have storage policies, and chunks may be erasure-coded
 	// anyPolicy is false only if the state has no policy. It does not follow from the level, and
@@ -146,6 +147,7 @@ func rulesOf(level uint32) rules {
 	r.seenTimes = level >= LevelLosses
 	r.giveUp = level >= LevelGiveUp
 	r.born = level >= LevelBorn
+	r.bornByCount = level >= LevelLosses
 	r.trashNames, r.arrivals = level >= LevelTrashNames, level >= LevelArrivals
 	r.keeping = level >= LevelKeeping
 	r.codeOwnerless = level >= LevelLosses
