@@ -62,6 +62,7 @@ type fakeMaster struct {
 	refuse   func(method string) error // tests: fails calls
 	frozen   bool                      // reports change nothing
 	index    uint64                    // of its state
+	level    uint32                    // that it claims to support
 
 	beforeRelease func() error // runs before a heartbeat with releases takes effect; an error ends the stream
 
@@ -159,7 +160,7 @@ func (m *fakeMaster) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 		reply := &dfsv1.HeartbeatReply{
 			ClusterId: m.cluster, Number: req.GetNumber(), ServingLeaseMs: testLease.Milliseconds(), WriteLeaseMs: 30_000,
 			IntervalMs: testInterval.Milliseconds(), ReportChunks: req.GetNumber() == 1 || m.askAlways,
-			Index: m.index, MinReplicas: m.minimum,
+			Index: m.index, MinReplicas: m.minimum, SupportedLevel: m.level,
 		}
 		for id, s := range m.servers {
 			reply.Members = append(reply.Members, &dfsv1.ServerAddr{Server: id, Addr: s.addr})

@@ -159,6 +159,11 @@ func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (
 		heardAt.Store(new(time.Now()))
 		probe.Reset(resolver.Silence)
 		timeout.Reset(heartbeatTimeout)
+		if !answered {
+			if err = s.checkMasterRelease(ctx, conn, addr, reply.GetSupportedLevel()); err != nil {
+				break
+			}
+		}
 		if err = h.handleReply(reply); err != nil {
 			break
 		}

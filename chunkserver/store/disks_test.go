@@ -89,7 +89,7 @@ func TestOpenRefuses(t *testing.T) {
 		"in use":        {locked, dfserr.ErrInUse, "stop it"},
 		"other cluster": {identified(Identity{9, testServer, 2}), dfserr.ErrWrongCluster, "list of disks"},
 		"other server":  {identified(Identity{testCluster, 9, 2}), dfserr.ErrServerConflict, "list of disks"},
-		"newer":         {rewritten("dfs-chunkserver-disk 4\nanything\n"), dfserr.ErrFormat, "upgrade"},
+		"newer":         {rewritten("dfs-chunkserver-disk 5\nanything\n"), dfserr.ErrFormat, "upgrade"},
 		"a master's":    {rewritten("dfs master\nformat 1\n"), dfserr.ErrFormat, "master's data directory"},
 		"damaged":       {rewritten("dfs-chunkserver-disk 1\ncluster 00000000000000c1\n"), dfserr.ErrCorrupt, "restore"},
 	} {

@@ -20,11 +20,12 @@ const (
 )
 
 // Versions of a disk's layout. Version 1 has the identity file and chunks/<hh>/; version 2 adds
-// packs, and version 3 logs with pins and layers.
+// packs, version 3 logs with pins and layers, and version 4 fragments.
 const (
-	filesLayout = 1
-	packsLayout = 2
-	pinsLayout  = 3
+	filesLayout     = 1
+	packsLayout     = 2
+	pinsLayout      = 3
+	fragmentsLayout = 4
 )
 
 // Identity names the cluster and server that own a disk. It is set when the disk is formatted.
@@ -48,8 +49,8 @@ func (id Identity) encode(layout int) []byte {
 // decodeIdentity accepts exactly what encode writes. It returns ErrFormat for a later layout
 // version, and ErrCorrupt for anything else.
 func decodeIdentity(b []byte) (id Identity, version int, _ error) {
-	if n, err := fmt.Sscanf(string(b), identityLayout, &version, (*uint64)(&id.Cluster), (*uint64)(&id.Server), &id.Disk); n >= 1 && version > pinsLayout {
-		return Identity{}, 0, dfserr.Errorf(dfserr.ErrFormat, "layout version %d, but this version of dfs supports %d", version, pinsLayout)
+	if n, err := fmt.Sscanf(string(b), identityLayout, &version, (*uint64)(&id.Cluster), (*uint64)(&id.Server), &id.Disk); n >= 1 && version > fragmentsLayout {
+		return Identity{}, 0, dfserr.Errorf(dfserr.ErrFormat, "layout version %d, but this version of dfs supports %d", version, fragmentsLayout)
 	} else if err != nil {
 		return Identity{}, 0, dfserr.Errorf(dfserr.ErrCorrupt, "cannot parse the identity file (%v)", err)
 	}

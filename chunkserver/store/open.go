@@ -79,6 +79,7 @@ func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
 	if len(s.disks) == 0 {
 		return broken
 	}
+	s.findFragments()
 	return nil
 }
 

@@ -61,7 +61,7 @@ func (r *Replica) Release(v dfs.Version, pins []dfs.Index) error {
 	return o.appendPinsLocked(&rec, payload, kept)
 }
 
-// hasHadPins reports whether any log on the disk has ever had a pin.
+// hasHadPins returns false only if no log on the disk has ever had a pin.
 func (d *disk) hasHadPins() bool {
 	d.layoutMu.Lock()
 	defer d.layoutMu.Unlock()
@@ -76,7 +76,7 @@ type uncheckedLog struct {
 
 // noteUnchecked lists a log for FindReleased during Open.
 func (d *disk) noteUnchecked(r *Replica, f listedFile) {
-	if d.hasHadPins() && f.bytes > dfs.BlockSize && !d.s.opts.NoCompaction {
+	if d.hasHadPins() && !f.id.IsStripe() && f.bytes > dfs.BlockSize && !d.s.opts.NoCompaction {
 		d.unchecked = append(d.unchecked, uncheckedLog{r, f.modified})
 	}
 }

@@ -131,7 +131,7 @@ func (inv *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatR
 		reported := sv.reported
 		inv.mu.Unlock()
 		reply := &dfsv1.HeartbeatReply{
-			ClusterId: uint64(inv.cfg.Cluster), Number: req.GetNumber(),
+			ClusterId: uint64(inv.cfg.Cluster), Number: req.GetNumber(), SupportedLevel: fsm.Level,
 			ReportChunks: !reported, IntervalMs: heartbeatInterval.Milliseconds(), Admissions: inv.cfg.Admissions,
 		}
 		// Replicas stay unsynced: only a running master can verify them after a power loss.

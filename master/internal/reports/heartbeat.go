@@ -15,6 +15,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/cluster"
+	"dfs/master/fsm"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/replicaenv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -409,6 +410,7 @@ func (rc *Receiver) heartbeatReply(id dfs.ServerID, reg *fleet.Registration, num
 	reply := &dfsv1.HeartbeatReply{
 		ClusterId:      uint64(rc.ClusterID),
 		Number:         number,
+		SupportedLevel: fsm.Level,
 		ServingLeaseMs: serving.Milliseconds(),
 		WriteLeaseMs:   rc.WriteLease.Milliseconds(),
 		ReportChunks:   report,
