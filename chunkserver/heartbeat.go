@@ -205,6 +205,7 @@ type heartbeat struct {
 	reportWanted chan struct{}      // holds at most one token: send a chunk report
 	switched     atomic.Bool        // a reply has ended the serving period that preceded this stream
 	unsynced     []uint64           // unsynced chunks that are still to be reported; owned by send
+	losses       lossNotices        // owned by send
 	disksChecked bool               // the disks were checked against the master's record; owned by handleReply
 	granted      bool               // this stream has granted a serving lease; owned by handleReply
 
@@ -261,6 +262,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	}
 	if st := s.storeIfOpen(); st != nil {
 		req.Noted = uint64(st.MinMasterIndex())
+		req.ReportOutdated = h.losses.due(st.LostLogs(), number == 1)
 		req.SameRun = number == 1 && (s.bootPersisted.Load() || !st.Rebooted())
 		low := false
 		for _, d := range st.Usage() {

@@ -3,10 +3,32 @@ package chunkserver
 import (
 	"context"
 	"slices"
+	"time"
 
 	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
+
+// lossNoticePause is the least time between two chunk reports that lost logs cause.
+const lossNoticePause = time.Minute
+
+// lossNotices decides when a heartbeat stream tells the leader that its chunk report is outdated.
+type lossNotices struct {
+	covered uint64    // the count of lost logs for which a report has become due
+	nextAt  time.Time // of the next notice, at the earliest
+}
+
+// due reports whether a heartbeat should carry a notice. A stream's first causes a report anyway.
+func (n *lossNotices) due(lost uint64, first bool) bool {
+	if first {
+		n.covered = lost
+	}
+	if lost == n.covered || time.Now().Before(n.nextAt) {
+		return false
+	}
+	n.covered, n.nextAt = lost, time.Now().Add(lossNoticePause)
+	return true
+}
 
 // sendReports sends a full chunk report whenever the master asks for one, until the heartbeat
 // stream ends. All requests that arrive during a report share the next one. The running report does

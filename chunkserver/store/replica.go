@@ -378,8 +378,13 @@ func (r *Replica) removeIncomplete(cause error) error {
 	}
 	r.s.forget(r)
 	r.setBytes(0)
+	r.s.lostLogs.Add(1)
 	return dfserr.Errorf(dfserr.ErrNotExist, "replica of chunk %v: %v", r.id, cause)
 }
+
+// LostLogs counts the logs that Chunks may have listed, but that turned out to be empty. A crash
+// leaves such files, and so does damage.
+func (s *Store) LostLogs() uint64 { return s.lostLogs.Load() }
 
 // shutdown closes the log. With clean set it first syncs the log, unless it is corrupt, and writes
 // an index footer, so that the next open need not scan the log. Calls in progress fail with why.

@@ -170,9 +170,10 @@ type server struct {
 	// leaseUntil is the end of the last serving lease that this leader granted, including the
 	// margin.
 	leaseUntil time.Time
-	reportDue  bool // a full chunk report is wanted
-	reportLate bool // the report in progress may predate the event that WantReport was called for
-	reported   bool // a complete report from this incarnation has arrived
+	reportDue  bool      // a full chunk report is wanted
+	reportLate bool      // the report in progress may predate the event that WantReport was called for
+	reported   bool      // a complete report from this incarnation has arrived
+	reportAt   time.Time // when the next periodic report is due
 }
 
 // New returns the state of a leader that started at now and knows no servers.
@@ -411,12 +412,19 @@ func (s *State) measureTypicalLatency() time.Duration {
 	return dfs.UsualTime(all)
 }
 
+// Each server reports at least every reportEvery. Its id, which is random, shortens that by up to
+// reportSpread, so that servers which have registered together do not report together.
+const (
+	reportEvery  = 24 * time.Hour
+	reportSpread = 4 * time.Hour
+)
+
 // AskReport reports whether the next reply on the stream should request a full chunk report, and if
 // so counts the report as in progress. At most MaxReports run at once, so that a restarted master
 // is not flooded.
 func (s *State) AskReport(stream StreamID, now time.Time) bool {
 	sv := s.streams[stream]
-	if sv == nil || !sv.reportDue {
+	if sv == nil || !sv.reportDue && now.Before(sv.reportAt) {
 		return false
 	}
 	if at, ok := s.asked[sv.id]; ok && now.Before(at.Add(s.cfg.ReportTimeout)) {
@@ -433,6 +441,7 @@ func (s *State) AskReport(stream StreamID, now time.Time) bool {
 		}
 	}
 	s.asked[sv.id], sv.reportLate = now, false
+	sv.reportDue, sv.reportAt = true, now.Add(reportEvery-time.Duration(uint64(sv.id)%uint64(reportSpread)))
 	return true
 }
 

@@ -51,6 +51,7 @@ type Reporter struct {
 	Server   dfs.ServerID
 	Complete bool      // the server's disks have everything ever written to them
 	Since    dfs.Index // the first index that the process got from a master; 0 if unknown
+	Listed   dfs.Index // the server made its list before any later command; 0 if unknown
 }
 
 // ReplicaFacts is what a chunkserver says about one replica.
@@ -76,6 +77,9 @@ func (ds *Defects) Judge(from Reporter, id dfs.ChunkID, r *chunks.Record, facts 
 			d |= DefectStale
 		}
 		return d
+	}
+	if from.Listed != 0 && from.Listed < r.Birth { // the list says nothing about this chunk
+		return ds.Of(id, from.Server) & (DefectReadOnly | DefectStale | DefectMissing)
 	}
 	from.Complete = from.Complete || ds.Fleet.CompleteFrom(from.Server, r.Birth)
 	switch fresh, unsynced := ds.Fleet.Leases.Used(id); {

@@ -55,10 +55,11 @@ func (rc *Receiver) ReportChunks(stream reportStream) error {
 		return err
 	}
 	// After the barrier, every record reflects what was committed before the list was made.
-	if _, err := rc.Meta.ReadBarrier(ctx); err != nil {
+	listed, err := rc.Meta.ReadBarrier(ctx)
+	if err != nil {
 		return err
 	}
-	from := repairer.Reporter{Server: id, Complete: rc.Fleet.Complete(id), Since: dfs.Index(first.GetRunningSince())}
+	from := repairer.Reporter{Server: id, Complete: rc.Fleet.Complete(id), Since: dfs.Index(first.GetRunningSince()), Listed: listed}
 	rc.garbage.Unrecorded.Forget(id)
 	j := &reportJoin{rc: rc, Reporter: from, pass: garbage.Pass{Server: id}, found: map[dfs.ChunkID]repairer.Defect{}}
 	err = j.run(ctx, stream, first)

@@ -391,6 +391,9 @@ func (rc *Receiver) processHeartbeat(id dfs.ServerID, reg *fleet.Registration, r
 		}
 	}
 	rc.births.add(id, req.GetBorn())
+	if req.GetReportOutdated() {
+		rc.Fleet.WantReport(id)
+	}
 	for _, c := range req.GetUnsynced() {
 		rc.defects.RecordReportedUnsynced(dfs.ChunkID(c), id)
 	}

@@ -9,12 +9,11 @@
 package dfsv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -284,12 +283,13 @@ type HeartbeatRequest struct {
 	// hold_writes.
 	KeepsSnapshots bool `protobuf:"varint,31,opt,name=keeps_snapshots,json=keepsSnapshots,proto3" json:"keeps_snapshots,omitempty"`
 	// Chunks that the server, as their primary, does not know to be born, although every replica has synced a mutation.
-	Born          []uint64 `protobuf:"varint,32,rep,packed,name=born,proto3" json:"born,omitempty"`
-	KeepsStripes  bool     `protobuf:"varint,33,opt,name=keeps_stripes,json=keepsStripes,proto3" json:"keeps_stripes,omitempty"` // in the first request: the server supports erasure coding
-	Class         string   `protobuf:"bytes,34,opt,name=class,proto3" json:"class,omitempty"`                                    // in the first request: the server's class; empty for the default class
-	TimeNs        int64    `protobuf:"varint,35,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`                   // the clock of the server's machine; 0 from release 0.5.0
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Born           []uint64 `protobuf:"varint,32,rep,packed,name=born,proto3" json:"born,omitempty"`
+	KeepsStripes   bool     `protobuf:"varint,33,opt,name=keeps_stripes,json=keepsStripes,proto3" json:"keeps_stripes,omitempty"`       // in the first request: the server supports erasure coding
+	Class          string   `protobuf:"bytes,34,opt,name=class,proto3" json:"class,omitempty"`                                          // in the first request: the server's class; empty for the default class
+	TimeNs         int64    `protobuf:"varint,35,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`                         // the clock of the server's machine; 0 from release 0.5.0
+	ReportOutdated bool     `protobuf:"varint,36,opt,name=report_outdated,json=reportOutdated,proto3" json:"report_outdated,omitempty"` // the server has lost a log that its last chunk report may have listed
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *HeartbeatRequest) Reset() {
@@ -516,6 +516,13 @@ func (x *HeartbeatRequest) GetTimeNs() int64 {
 		return x.TimeNs
 	}
 	return 0
+}
+
+func (x *HeartbeatRequest) GetReportOutdated() bool {
+	if x != nil {
+		return x.ReportOutdated
+	}
+	return false
 }
 
 // Admission gives the lowest admission number for which the certificates of a member name are valid.
@@ -1307,7 +1314,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\x12\x1d\n" +
 	"\n" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x19\n" +
-	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\xf1\x06\n" +
+	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\x9a\a\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -1338,7 +1345,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x04born\x18  \x03(\x04R\x04born\x12#\n" +
 	"\rkeeps_stripes\x18! \x01(\bR\fkeepsStripes\x12\x14\n" +
 	"\x05class\x18\" \x01(\tR\x05class\x12\x17\n" +
-	"\atime_ns\x18# \x01(\x03R\x06timeNs\"I\n" +
+	"\atime_ns\x18# \x01(\x03R\x06timeNs\x12'\n" +
+	"\x0freport_outdated\x18$ \x01(\bR\x0ereportOutdated\"I\n" +
 	"\tAdmission\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1427,29 +1435,26 @@ func file_dfs_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_cluster_proto_rawDescData
 }
 
-var (
-	file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
-	file_dfs_v1_cluster_proto_goTypes  = []any{
-		(*AnnounceRequest)(nil),      // 0: dfs.v1.AnnounceRequest
-		(*AnnounceReply)(nil),        // 1: dfs.v1.AnnounceReply
-		(*DiskUsage)(nil),            // 2: dfs.v1.DiskUsage
-		(*HeartbeatRequest)(nil),     // 3: dfs.v1.HeartbeatRequest
-		(*Admission)(nil),            // 4: dfs.v1.Admission
-		(*PermitKey)(nil),            // 5: dfs.v1.PermitKey
-		(*HeartbeatReply)(nil),       // 6: dfs.v1.HeartbeatReply
-		(*ChunkReport)(nil),          // 7: dfs.v1.ChunkReport
-		(*ChunkReportReply)(nil),     // 8: dfs.v1.ChunkReportReply
-		(*AcquireLeaseRequest)(nil),  // 9: dfs.v1.AcquireLeaseRequest
-		(*AcquireLeaseReply)(nil),    // 10: dfs.v1.AcquireLeaseReply
-		(*ReplicaCopiedRequest)(nil), // 11: dfs.v1.ReplicaCopiedRequest
-		(*ReplicaCopiedReply)(nil),   // 12: dfs.v1.ReplicaCopiedReply
-		(*MasterRecord)(nil),         // 13: dfs.v1.MasterRecord
-		(*ServerAddr)(nil),           // 14: dfs.v1.ServerAddr
-		(*Load)(nil),                 // 15: dfs.v1.Load
-		(*ChunkConfig)(nil),          // 16: dfs.v1.ChunkConfig
-	}
-)
-
+var file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_dfs_v1_cluster_proto_goTypes = []any{
+	(*AnnounceRequest)(nil),      // 0: dfs.v1.AnnounceRequest
+	(*AnnounceReply)(nil),        // 1: dfs.v1.AnnounceReply
+	(*DiskUsage)(nil),            // 2: dfs.v1.DiskUsage
+	(*HeartbeatRequest)(nil),     // 3: dfs.v1.HeartbeatRequest
+	(*Admission)(nil),            // 4: dfs.v1.Admission
+	(*PermitKey)(nil),            // 5: dfs.v1.PermitKey
+	(*HeartbeatReply)(nil),       // 6: dfs.v1.HeartbeatReply
+	(*ChunkReport)(nil),          // 7: dfs.v1.ChunkReport
+	(*ChunkReportReply)(nil),     // 8: dfs.v1.ChunkReportReply
+	(*AcquireLeaseRequest)(nil),  // 9: dfs.v1.AcquireLeaseRequest
+	(*AcquireLeaseReply)(nil),    // 10: dfs.v1.AcquireLeaseReply
+	(*ReplicaCopiedRequest)(nil), // 11: dfs.v1.ReplicaCopiedRequest
+	(*ReplicaCopiedReply)(nil),   // 12: dfs.v1.ReplicaCopiedReply
+	(*MasterRecord)(nil),         // 13: dfs.v1.MasterRecord
+	(*ServerAddr)(nil),           // 14: dfs.v1.ServerAddr
+	(*Load)(nil),                 // 15: dfs.v1.Load
+	(*ChunkConfig)(nil),          // 16: dfs.v1.ChunkConfig
+}
 var file_dfs_v1_cluster_proto_depIdxs = []int32{
 	13, // 0: dfs.v1.AnnounceRequest.record:type_name -> dfs.v1.MasterRecord
 	14, // 1: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr
