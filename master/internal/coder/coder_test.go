@@ -191,6 +191,20 @@ func TestOldFormStaysUntilTheNewIsConfirmed(t *testing.T) {
 	})
 }
 
+func TestNewFormIsConfirmedAfterALostReply(t *testing.T) {
+	runEach(t, []string{"encode", "rebuild"}, func(w *world, c conversion) {
+		before := w.Holders(c.record)
+		w.Hook(c.second, func(ctx context.Context, call *replicatest.Call) error {
+			err := replicatest.LoseReply(dfserr.ErrUnavailable)(ctx, call)
+			w.Server(c.target).Put(w.Record(w.id).Coded.ID, nil)
+			return err
+		})
+		w.expect(c.run(), dfserr.ErrUnavailable)
+		w.reportStray(c.record, c.leaving[0])
+		w.expectServers("the holders of the old form", w.Holders(c.record), before...)
+	})
+}
+
 func TestDefectsEndWithTheirLogs(t *testing.T) {
 	runEach(t, []string{"decode", "rebuild", "rescue"}, func(w *world, c conversion) {
 		defects := w.repairs.Defects

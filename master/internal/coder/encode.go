@@ -13,6 +13,7 @@ import (
 	"dfs/master/internal/chunkcalls"
 	"dfs/master/internal/records"
 	"dfs/master/placement"
+	"dfs/master/repair"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -102,7 +103,7 @@ func (c *Coder) encode(ctx context.Context, id dfs.ChunkID, r *chunks.Record, l 
 	if err == nil {
 		c.Encodes.Add(1)
 		c.Log.Debug("chunk coded", "chunk", id.String(), "stripe", stripe.String())
-		_ = c.repairs.ConfirmFragments(ctx, stripe, l.Servers...) // a defect keeps the replicas
+		_ = c.repairs.ConfirmFragments(c.Context, stripe, l.Servers...) // a defect keeps the replicas
 		release()
 		c.dropStrays(ctx, id, version, r.Replicas)
 		return nil
@@ -110,8 +111,22 @@ func (c *Coder) encode(ctx context.Context, id dfs.ChunkID, r *chunks.Record, l 
 	defer release()
 	if stripe != 0 && c.Context.Err() == nil {
 		c.discardStripe(c.Context, id, stripe, version, l.Servers)
+		c.confirmIfCoded(id, stripe, version, r.Replicas)
 	}
 	return err
+}
+
+// confirmIfCoded follows an encode that has failed, and whose second commit may have been applied
+// all the same. It then confirms the fragments, and leaves the former replicas to repair.
+func (c *Coder) confirmIfCoded(id, stripe dfs.ChunkID, version dfs.Version, former []dfs.ServerID) {
+	s, err := c.Records.Chunk(stripe)
+	if err != nil || !s.Born {
+		return
+	}
+	_ = c.repairs.ConfirmFragments(c.Context, stripe, s.Replicas...) // a defect keeps the replicas
+	for _, server := range former {
+		c.repairs.RecordStray(id, repair.Stray{Server: server, Version: version})
+	}
 }
 
 // encodeSpared is the conversion itself. It returns the version and the stripe that its first

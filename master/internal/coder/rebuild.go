@@ -41,10 +41,11 @@ func (c *Coder) Rebuild(ctx context.Context, stripe dfs.ChunkID, expect dfs.Vers
 		err = c.finishRebuild(ctx, id, s.Replicas[index], process, &dfsv1.FinishRebuildCommand{
 			Stripe: uint64(stripe), ExpectVersion: uint64(version), Index: uint32(index), Server: uint64(target),
 		})
+		// The commit may have been applied even after an error. A defect keeps the former copy.
+		_ = c.repairs.ConfirmFragments(c.Context, stripe, target)
 	}
 	if err == nil {
 		c.Rebuilds.Add(1)
-		_ = c.repairs.ConfirmFragments(ctx, stripe, target) // a defect keeps the former copy
 	}
 	if release(); err == nil {
 		c.dropStrays(ctx, stripe, version, s.Replicas[index:index+1])
