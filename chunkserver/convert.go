@@ -58,6 +58,28 @@ func (h *handlers) DecodeChunk(ctx context.Context, req *dfsv1.DecodeChunkReques
 	return &dfsv1.DecodeChunkReply{}, err
 }
 
+// RenewReplica durably raises the version of a stray, and keeps its pins.
+func (h *handlers) RenewReplica(ctx context.Context, req *dfsv1.RenewReplicaRequest) (*dfsv1.RenewReplicaReply, error) {
+	c, err := h.srv.chunks.acquire(dfs.ChunkID(req.GetChunk()))
+	if err != nil {
+		return nil, err
+	}
+	defer h.srv.chunks.release(c)
+	if err := c.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer c.unlock()
+	version := dfs.Version(req.GetVersion())
+	rep, state, err := c.inspect(version)
+	if err == nil {
+		err = rep.SetVersion(version, state.Pins...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &dfsv1.RenewReplicaReply{}, rep.Sync()
+}
+
 // conversion is a call of replaceLog that holds a chunk's token.
 type conversion struct {
 	*flight

@@ -212,6 +212,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Chunk_DescribeStripe_FullMethodName:  {roles: masters},
 		dfsv1.Chunk_BuildFragment_FullMethodName:   {roles: masters},
 		dfsv1.Chunk_DecodeChunk_FullMethodName:     {roles: masters},
+		dfsv1.Chunk_RenewReplica_FullMethodName:    {roles: masters},
 
 		// Each call on this stream is checked separately.
 		"/dfs.rpc.Calls/Carry": {roles: []string{master, chunkserver, client, admin, monitor}},

@@ -18,7 +18,7 @@ import (
 // conversion describes one kind of conversion, for the rules that all of them follow.
 type conversion struct {
 	run                  func() error
-	first, build, second string         // the calls of its three steps; a rescue has no first commit
+	first, build, second string         // the calls of its three steps
 	record               dfs.ChunkID    // whose version its commits compare
 	target               dfs.ServerID   // one that answers for the chunk only afterwards
 	leaving              []dfs.ServerID // those that do so only before
@@ -37,7 +37,7 @@ func (w *world) prepare(kind string) conversion {
 		return conversion{w.rebuild, "Renew", "BuildFragment", "FinishRebuild", w.stripe, spareServer, []dfs.ServerID{5}}
 	}
 	w.makeCodedWithStray()
-	return conversion{w.rescue, "", "Verify", "FinishDecode", w.id, 1, fragmentServers}
+	return conversion{w.rescue, "Renew", "RenewReplica", "FinishDecode", w.id, 1, fragmentServers}
 }
 
 var allKinds = []string{"encode", "decode", "rebuild", "rescue"}
@@ -58,9 +58,7 @@ func (w *world) expectOutcome(c conversion, committed bool) {
 
 func TestCommitsHoldTheLocks(t *testing.T) {
 	runEach(t, allKinds, func(w *world, c conversion) {
-		if c.first != "" {
-			w.Hook(c.first, replicatest.Before(func() { w.check(w.locked(c.record), "the first commit lacks its lock") }))
-		}
+		w.Hook(c.first, replicatest.Before(func() { w.check(w.locked(c.record), "the first commit lacks its lock") }))
 		w.Server(c.target).Hook(c.build, replicatest.Before(func() { w.check(!w.locked(w.id), "writers must wait for the new logs") }))
 		w.Hook(c.second, replicatest.Before(func() { w.check(w.locked(w.id) && w.locked(c.record), "the second commit lacks a lock") }))
 		w.Must(c.run())
@@ -108,7 +106,7 @@ func TestOneConversionAtATime(t *testing.T) {
 }
 
 func TestNothingIsBuiltWithoutTheFirstCommit(t *testing.T) {
-	runEach(t, []string{"encode", "decode", "rebuild"}, func(w *world, c conversion) {
+	runEach(t, allKinds, func(w *world, c conversion) {
 		w.Hook(c.first, replicatest.Fail(dfserr.ErrBusy))
 		w.expect(c.run(), dfserr.ErrBusy)
 		w.expectCalls(c.build, 0)
@@ -164,7 +162,7 @@ func TestNewLogsAreSpared(t *testing.T) {
 }
 
 func TestLateDeletionMissesNewLogs(t *testing.T) {
-	runEach(t, []string{"decode", "rebuild"}, func(w *world, c conversion) {
+	runEach(t, []string{"decode", "rebuild", "rescue"}, func(w *world, c conversion) {
 		order := []chunkcalls.Item{{Chunk: c.record, Version: w.Record(c.record).Version}}
 		w.Must(c.run())
 		_, err := w.Calls.Delete(w.ctx, c.target, order, chunkcalls.DeleteNow)

@@ -2,6 +2,7 @@ package coder
 
 import (
 	"context"
+	"errors"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -32,6 +33,13 @@ func (c *Coder) Rescue(ctx context.Context, id dfs.ChunkID, server dfs.ServerID)
 	}
 	if !equalsStripe(state, &r.Coded.Stripe) {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "the replica of chunk %s on server %s is damaged, or older than its stripe", id, server)
+	}
+	if r.Version, err = c.renew(ctx, id, r.Version); err != nil {
+		return err
+	}
+	// On a server of release 0.5.0 the replica gets a new version only with its activation.
+	if err := c.Calls.RenewReplica(ctx, server, id, r.Version); err != nil && !errors.Is(err, dfserr.ErrUnsupported) {
+		return err
 	}
 	if err = c.checkTargets(holder...); err == nil {
 		err = c.finishDecode(ctx, id, &r, []dfs.ServerID{server}, r.Class)

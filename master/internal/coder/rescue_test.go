@@ -26,6 +26,18 @@ func TestRescue(t *testing.T) {
 		w.Must(w.rescue())
 		w.expectReplicated(1)
 	})
+	run(t, "works on a server that cannot renew its replica", func(w *world) {
+		w.makeCodedWithStray()
+		w.Hook("RenewReplica", replicatest.Fail(dfserr.ErrUnsupported))
+		w.Must(w.rescue())
+		w.expectReplicated(1)
+	})
+	run(t, "keeps the stripe if a deletion comes first", func(w *world) {
+		w.makeCodedWithStray()
+		w.Hook("Verify", replicatest.After(func() { w.Server(1).Put(w.id, nil) }))
+		w.expect(w.rescue(), dfserr.ErrNotExist)
+		w.expectCoded(fragmentServers...)
+	})
 	run(t, "leaves a replicated chunk alone", func(w *world) {
 		w.Must(w.rescue())
 		w.expectReplicated(replicaServers...)

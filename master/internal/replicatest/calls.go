@@ -20,7 +20,7 @@ const (
 	metadataMethods = "View ReadBarrier AwaitCheck Barrier Reconfigure CutDone GarbageDone Keep Date Drain Renew " +
 		"BeginEncode FinishEncode FinishDecode FinishRebuild"
 	serverMethods = "Ping Stat Verify Sync Probe Activate CopyReplica Delete Discard Fence ReleasePins " +
-		"DescribeStripe BuildFragment DecodeChunk Report"
+		"DescribeStripe BuildFragment DecodeChunk RenewReplica Report"
 )
 
 // Call is a request of the leader to the metadata or to a server.

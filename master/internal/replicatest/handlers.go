@@ -170,3 +170,14 @@ func (h handlers) DecodeChunk(ctx context.Context, req *dfsv1.DecodeChunkRequest
 		return &dfsv1.DecodeChunkReply{}, nil
 	})
 }
+
+func (h handlers) RenewReplica(ctx context.Context, req *dfsv1.RenewReplicaRequest) (*dfsv1.RenewReplicaReply, error) {
+	return serve(ctx, h.s, "RenewReplica", req, func() (*dfsv1.RenewReplicaReply, error) {
+		r, err := h.s.find(req.GetChunk(), dfserr.ErrNotExist)
+		if err == nil {
+			r.Version = max(r.GetVersion(), req.GetVersion())
+			h.s.Put(dfs.ChunkID(req.GetChunk()), r)
+		}
+		return &dfsv1.RenewReplicaReply{}, err
+	})
+}

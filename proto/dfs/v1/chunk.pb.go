@@ -3586,6 +3586,94 @@ func (*DecodeChunkReply) Descriptor() ([]byte, []int) {
 	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{46}
 }
 
+type RenewReplicaRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewReplicaRequest) Reset() {
+	*x = RenewReplicaRequest{}
+	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewReplicaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewReplicaRequest) ProtoMessage() {}
+
+func (x *RenewReplicaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewReplicaRequest.ProtoReflect.Descriptor instead.
+func (*RenewReplicaRequest) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *RenewReplicaRequest) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *RenewReplicaRequest) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+type RenewReplicaReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewReplicaReply) Reset() {
+	*x = RenewReplicaReply{}
+	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewReplicaReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewReplicaReply) ProtoMessage() {}
+
+func (x *RenewReplicaReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewReplicaReply.ProtoReflect.Descriptor instead.
+func (*RenewReplicaReply) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{48}
+}
+
 type MeasureReplicaReply_Pin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pin           uint64                 `protobuf:"varint,1,opt,name=pin,proto3" json:"pin,omitempty"`
@@ -3596,7 +3684,7 @@ type MeasureReplicaReply_Pin struct {
 
 func (x *MeasureReplicaReply_Pin) Reset() {
 	*x = MeasureReplicaReply_Pin{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3608,7 +3696,7 @@ func (x *MeasureReplicaReply_Pin) String() string {
 func (*MeasureReplicaReply_Pin) ProtoMessage() {}
 
 func (x *MeasureReplicaReply_Pin) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3649,7 +3737,7 @@ type DeleteReplicasRequest_Item struct {
 
 func (x *DeleteReplicasRequest_Item) Reset() {
 	*x = DeleteReplicasRequest_Item{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3661,7 +3749,7 @@ func (x *DeleteReplicasRequest_Item) String() string {
 func (*DeleteReplicasRequest_Item) ProtoMessage() {}
 
 func (x *DeleteReplicasRequest_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4007,7 +4095,11 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12$\n" +
 	"\x0emax_lost_bytes\x18\x02 \x01(\x03R\fmaxLostBytes\x12\x19\n" +
 	"\bgiven_up\x18\x03 \x03(\x04R\agivenUp\"\x12\n" +
-	"\x10DecodeChunkReply*W\n" +
+	"\x10DecodeChunkReply\"E\n" +
+	"\x13RenewReplicaRequest\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\x13\n" +
+	"\x11RenewReplicaReply*W\n" +
 	"\fMutationKind\x12\x18\n" +
 	"\x14MUTATION_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05WRITE\x10\x01\x12\n" +
@@ -4020,8 +4112,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\vRELAY_BEGIN\x10\x01\x12\x0f\n" +
 	"\vRELAY_PIECE\x10\x02\x12\x0e\n" +
 	"\n" +
-	"RELAY_DROP\x10\x032\xde\n" +
-	"\n" +
+	"RELAY_DROP\x10\x032\xa6\v\n" +
 	"\x05Chunk\x121\n" +
 	"\x05Write\x12\x12.dfs.v1.WriteFrame\x1a\x10.dfs.v1.WriteAck(\x010\x01\x120\n" +
 	"\x04Read\x12\x13.dfs.v1.ReadRequest\x1a\x11.dfs.v1.ReadFrame0\x01\x12:\n" +
@@ -4044,7 +4135,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x0eMeasureReplica\x12\x1d.dfs.v1.MeasureReplicaRequest\x1a\x1b.dfs.v1.MeasureReplicaReply\x12?\n" +
 	"\x0eDescribeStripe\x12\x1d.dfs.v1.DescribeStripeRequest\x1a\x0e.dfs.v1.Stripe\x12I\n" +
 	"\rBuildFragment\x12\x1c.dfs.v1.BuildFragmentRequest\x1a\x1a.dfs.v1.BuildFragmentReply\x12C\n" +
-	"\vDecodeChunk\x12\x1a.dfs.v1.DecodeChunkRequest\x1a\x18.dfs.v1.DecodeChunkReplyB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
+	"\vDecodeChunk\x12\x1a.dfs.v1.DecodeChunkRequest\x1a\x18.dfs.v1.DecodeChunkReply\x12F\n" +
+	"\fRenewReplica\x12\x1b.dfs.v1.RenewReplicaRequest\x1a\x19.dfs.v1.RenewReplicaReplyB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
 	file_dfs_v1_chunk_proto_rawDescOnce sync.Once
@@ -4059,7 +4151,7 @@ func file_dfs_v1_chunk_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_dfs_v1_chunk_proto_goTypes = []any{
 	(MutationKind)(0),                  // 0: dfs.v1.MutationKind
 	(RelayStep)(0),                     // 1: dfs.v1.RelayStep
@@ -4110,40 +4202,42 @@ var file_dfs_v1_chunk_proto_goTypes = []any{
 	(*BuildFragmentReply)(nil),         // 46: dfs.v1.BuildFragmentReply
 	(*DecodeChunkRequest)(nil),         // 47: dfs.v1.DecodeChunkRequest
 	(*DecodeChunkReply)(nil),           // 48: dfs.v1.DecodeChunkReply
-	(*MeasureReplicaReply_Pin)(nil),    // 49: dfs.v1.MeasureReplicaReply.Pin
-	(*DeleteReplicasRequest_Item)(nil), // 50: dfs.v1.DeleteReplicasRequest.Item
-	(*ChunkConfig)(nil),                // 51: dfs.v1.ChunkConfig
-	(*ReplicaState)(nil),               // 52: dfs.v1.ReplicaState
-	(*Stripe)(nil),                     // 53: dfs.v1.Stripe
-	(*ServerAddr)(nil),                 // 54: dfs.v1.ServerAddr
+	(*RenewReplicaRequest)(nil),        // 49: dfs.v1.RenewReplicaRequest
+	(*RenewReplicaReply)(nil),          // 50: dfs.v1.RenewReplicaReply
+	(*MeasureReplicaReply_Pin)(nil),    // 51: dfs.v1.MeasureReplicaReply.Pin
+	(*DeleteReplicasRequest_Item)(nil), // 52: dfs.v1.DeleteReplicasRequest.Item
+	(*ChunkConfig)(nil),                // 53: dfs.v1.ChunkConfig
+	(*ReplicaState)(nil),               // 54: dfs.v1.ReplicaState
+	(*Stripe)(nil),                     // 55: dfs.v1.Stripe
+	(*ServerAddr)(nil),                 // 56: dfs.v1.ServerAddr
 }
 var file_dfs_v1_chunk_proto_depIdxs = []int32{
 	0,  // 0: dfs.v1.WriteHeader.kind:type_name -> dfs.v1.MutationKind
 	2,  // 1: dfs.v1.WriteHeader.each:type_name -> dfs.v1.WriteHeader
 	2,  // 2: dfs.v1.WriteFrame.header:type_name -> dfs.v1.WriteHeader
 	0,  // 3: dfs.v1.ForwardHeader.kind:type_name -> dfs.v1.MutationKind
-	51, // 4: dfs.v1.ForwardHeader.config:type_name -> dfs.v1.ChunkConfig
+	53, // 4: dfs.v1.ForwardHeader.config:type_name -> dfs.v1.ChunkConfig
 	5,  // 5: dfs.v1.ForwardHeader.each:type_name -> dfs.v1.ForwardHeader
 	1,  // 6: dfs.v1.ForwardHeader.relay_step:type_name -> dfs.v1.RelayStep
 	5,  // 7: dfs.v1.ForwardFrame.header:type_name -> dfs.v1.ForwardHeader
 	9,  // 8: dfs.v1.ReadFrame.header:type_name -> dfs.v1.ReadHeader
 	12, // 9: dfs.v1.ReadPlanReply.extents:type_name -> dfs.v1.PlannedExtent
-	52, // 10: dfs.v1.ChunkStatReply.replica:type_name -> dfs.v1.ReplicaState
-	52, // 11: dfs.v1.StatReplicasReply.replicas:type_name -> dfs.v1.ReplicaState
-	49, // 12: dfs.v1.MeasureReplicaReply.pins:type_name -> dfs.v1.MeasureReplicaReply.Pin
-	51, // 13: dfs.v1.PrepareRequest.config:type_name -> dfs.v1.ChunkConfig
+	54, // 10: dfs.v1.ChunkStatReply.replica:type_name -> dfs.v1.ReplicaState
+	54, // 11: dfs.v1.StatReplicasReply.replicas:type_name -> dfs.v1.ReplicaState
+	51, // 12: dfs.v1.MeasureReplicaReply.pins:type_name -> dfs.v1.MeasureReplicaReply.Pin
+	53, // 13: dfs.v1.PrepareRequest.config:type_name -> dfs.v1.ChunkConfig
 	24, // 14: dfs.v1.PrepareReply.epochs:type_name -> dfs.v1.Epoch
-	51, // 15: dfs.v1.CatchUpRequest.config:type_name -> dfs.v1.ChunkConfig
+	53, // 15: dfs.v1.CatchUpRequest.config:type_name -> dfs.v1.ChunkConfig
 	30, // 16: dfs.v1.LogFrame.header:type_name -> dfs.v1.LogHeader
-	51, // 17: dfs.v1.ActivateRequest.config:type_name -> dfs.v1.ChunkConfig
-	52, // 18: dfs.v1.ActivateReply.replica:type_name -> dfs.v1.ReplicaState
-	51, // 19: dfs.v1.CopyReplicaRequest.config:type_name -> dfs.v1.ChunkConfig
-	50, // 20: dfs.v1.DeleteReplicasRequest.items:type_name -> dfs.v1.DeleteReplicasRequest.Item
-	53, // 21: dfs.v1.ComputeFragmentRequest.stripe:type_name -> dfs.v1.Stripe
-	53, // 22: dfs.v1.BuildFragmentRequest.stripe:type_name -> dfs.v1.Stripe
-	54, // 23: dfs.v1.BuildFragmentRequest.replicas:type_name -> dfs.v1.ServerAddr
-	54, // 24: dfs.v1.BuildFragmentRequest.fragments:type_name -> dfs.v1.ServerAddr
-	51, // 25: dfs.v1.DecodeChunkRequest.config:type_name -> dfs.v1.ChunkConfig
+	53, // 17: dfs.v1.ActivateRequest.config:type_name -> dfs.v1.ChunkConfig
+	54, // 18: dfs.v1.ActivateReply.replica:type_name -> dfs.v1.ReplicaState
+	53, // 19: dfs.v1.CopyReplicaRequest.config:type_name -> dfs.v1.ChunkConfig
+	52, // 20: dfs.v1.DeleteReplicasRequest.items:type_name -> dfs.v1.DeleteReplicasRequest.Item
+	55, // 21: dfs.v1.ComputeFragmentRequest.stripe:type_name -> dfs.v1.Stripe
+	55, // 22: dfs.v1.BuildFragmentRequest.stripe:type_name -> dfs.v1.Stripe
+	56, // 23: dfs.v1.BuildFragmentRequest.replicas:type_name -> dfs.v1.ServerAddr
+	56, // 24: dfs.v1.BuildFragmentRequest.fragments:type_name -> dfs.v1.ServerAddr
+	53, // 25: dfs.v1.DecodeChunkRequest.config:type_name -> dfs.v1.ChunkConfig
 	3,  // 26: dfs.v1.Chunk.Write:input_type -> dfs.v1.WriteFrame
 	8,  // 27: dfs.v1.Chunk.Read:input_type -> dfs.v1.ReadRequest
 	11, // 28: dfs.v1.Chunk.ReadPlan:input_type -> dfs.v1.ReadPlanRequest
@@ -4166,30 +4260,32 @@ var file_dfs_v1_chunk_proto_depIdxs = []int32{
 	42, // 45: dfs.v1.Chunk.DescribeStripe:input_type -> dfs.v1.DescribeStripeRequest
 	45, // 46: dfs.v1.Chunk.BuildFragment:input_type -> dfs.v1.BuildFragmentRequest
 	47, // 47: dfs.v1.Chunk.DecodeChunk:input_type -> dfs.v1.DecodeChunkRequest
-	4,  // 48: dfs.v1.Chunk.Write:output_type -> dfs.v1.WriteAck
-	10, // 49: dfs.v1.Chunk.Read:output_type -> dfs.v1.ReadFrame
-	13, // 50: dfs.v1.Chunk.ReadPlan:output_type -> dfs.v1.ReadPlanReply
-	15, // 51: dfs.v1.Chunk.Digest:output_type -> dfs.v1.DigestReply
-	17, // 52: dfs.v1.Chunk.Sync:output_type -> dfs.v1.SyncReply
-	19, // 53: dfs.v1.Chunk.Stat:output_type -> dfs.v1.ChunkStatReply
-	7,  // 54: dfs.v1.Chunk.Forward:output_type -> dfs.v1.ForwardAck
-	26, // 55: dfs.v1.Chunk.Prepare:output_type -> dfs.v1.PrepareReply
-	28, // 56: dfs.v1.Chunk.CatchUp:output_type -> dfs.v1.CatchUpReply
-	31, // 57: dfs.v1.Chunk.FetchLog:output_type -> dfs.v1.LogFrame
-	33, // 58: dfs.v1.Chunk.Committed:output_type -> dfs.v1.CommittedReply
-	10, // 59: dfs.v1.Chunk.ComputeFragment:output_type -> dfs.v1.ReadFrame
-	10, // 60: dfs.v1.Chunk.ReadFragment:output_type -> dfs.v1.ReadFrame
-	41, // 61: dfs.v1.Chunk.Probe:output_type -> dfs.v1.ProbeReply
-	35, // 62: dfs.v1.Chunk.Activate:output_type -> dfs.v1.ActivateReply
-	37, // 63: dfs.v1.Chunk.CopyReplica:output_type -> dfs.v1.CopyReplicaReply
-	39, // 64: dfs.v1.Chunk.DeleteReplicas:output_type -> dfs.v1.DeleteReplicasReply
-	21, // 65: dfs.v1.Chunk.StatReplicas:output_type -> dfs.v1.StatReplicasReply
-	23, // 66: dfs.v1.Chunk.MeasureReplica:output_type -> dfs.v1.MeasureReplicaReply
-	53, // 67: dfs.v1.Chunk.DescribeStripe:output_type -> dfs.v1.Stripe
-	46, // 68: dfs.v1.Chunk.BuildFragment:output_type -> dfs.v1.BuildFragmentReply
-	48, // 69: dfs.v1.Chunk.DecodeChunk:output_type -> dfs.v1.DecodeChunkReply
-	48, // [48:70] is the sub-list for method output_type
-	26, // [26:48] is the sub-list for method input_type
+	49, // 48: dfs.v1.Chunk.RenewReplica:input_type -> dfs.v1.RenewReplicaRequest
+	4,  // 49: dfs.v1.Chunk.Write:output_type -> dfs.v1.WriteAck
+	10, // 50: dfs.v1.Chunk.Read:output_type -> dfs.v1.ReadFrame
+	13, // 51: dfs.v1.Chunk.ReadPlan:output_type -> dfs.v1.ReadPlanReply
+	15, // 52: dfs.v1.Chunk.Digest:output_type -> dfs.v1.DigestReply
+	17, // 53: dfs.v1.Chunk.Sync:output_type -> dfs.v1.SyncReply
+	19, // 54: dfs.v1.Chunk.Stat:output_type -> dfs.v1.ChunkStatReply
+	7,  // 55: dfs.v1.Chunk.Forward:output_type -> dfs.v1.ForwardAck
+	26, // 56: dfs.v1.Chunk.Prepare:output_type -> dfs.v1.PrepareReply
+	28, // 57: dfs.v1.Chunk.CatchUp:output_type -> dfs.v1.CatchUpReply
+	31, // 58: dfs.v1.Chunk.FetchLog:output_type -> dfs.v1.LogFrame
+	33, // 59: dfs.v1.Chunk.Committed:output_type -> dfs.v1.CommittedReply
+	10, // 60: dfs.v1.Chunk.ComputeFragment:output_type -> dfs.v1.ReadFrame
+	10, // 61: dfs.v1.Chunk.ReadFragment:output_type -> dfs.v1.ReadFrame
+	41, // 62: dfs.v1.Chunk.Probe:output_type -> dfs.v1.ProbeReply
+	35, // 63: dfs.v1.Chunk.Activate:output_type -> dfs.v1.ActivateReply
+	37, // 64: dfs.v1.Chunk.CopyReplica:output_type -> dfs.v1.CopyReplicaReply
+	39, // 65: dfs.v1.Chunk.DeleteReplicas:output_type -> dfs.v1.DeleteReplicasReply
+	21, // 66: dfs.v1.Chunk.StatReplicas:output_type -> dfs.v1.StatReplicasReply
+	23, // 67: dfs.v1.Chunk.MeasureReplica:output_type -> dfs.v1.MeasureReplicaReply
+	55, // 68: dfs.v1.Chunk.DescribeStripe:output_type -> dfs.v1.Stripe
+	46, // 69: dfs.v1.Chunk.BuildFragment:output_type -> dfs.v1.BuildFragmentReply
+	48, // 70: dfs.v1.Chunk.DecodeChunk:output_type -> dfs.v1.DecodeChunkReply
+	50, // 71: dfs.v1.Chunk.RenewReplica:output_type -> dfs.v1.RenewReplicaReply
+	49, // [49:72] is the sub-list for method output_type
+	26, // [26:49] is the sub-list for method input_type
 	26, // [26:26] is the sub-list for extension type_name
 	26, // [26:26] is the sub-list for extension extendee
 	0,  // [0:26] is the sub-list for field type_name
@@ -4208,7 +4304,7 @@ func file_dfs_v1_chunk_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_chunk_proto_rawDesc), len(file_dfs_v1_chunk_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   49,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

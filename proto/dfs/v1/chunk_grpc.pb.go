@@ -46,6 +46,7 @@ const (
 	Chunk_DescribeStripe_FullMethodName  = "/dfs.v1.Chunk/DescribeStripe"
 	Chunk_BuildFragment_FullMethodName   = "/dfs.v1.Chunk/BuildFragment"
 	Chunk_DecodeChunk_FullMethodName     = "/dfs.v1.Chunk/DecodeChunk"
+	Chunk_RenewReplica_FullMethodName    = "/dfs.v1.Chunk/RenewReplica"
 )
 
 // ChunkClient is the client API for Chunk service.
@@ -95,6 +96,9 @@ type ChunkClient interface {
 	BuildFragment(ctx context.Context, in *BuildFragmentRequest, opts ...grpc.CallOption) (*BuildFragmentReply, error)
 	// DecodeChunk returns once this server has a replica of a coded chunk on stable storage, and has read it back.
 	DecodeChunk(ctx context.Context, in *DecodeChunkRequest, opts ...grpc.CallOption) (*DecodeChunkReply, error)
+	// RenewReplica durably raises the version of a replica that no configuration lists, so that a deletion which was
+	// ordered earlier cannot reach it. Releases up to 0.5.0 lack this call.
+	RenewReplica(ctx context.Context, in *RenewReplicaRequest, opts ...grpc.CallOption) (*RenewReplicaReply, error)
 }
 
 type chunkClient struct {
@@ -367,6 +371,16 @@ func (c *chunkClient) DecodeChunk(ctx context.Context, in *DecodeChunkRequest, o
 	return out, nil
 }
 
+func (c *chunkClient) RenewReplica(ctx context.Context, in *RenewReplicaRequest, opts ...grpc.CallOption) (*RenewReplicaReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RenewReplicaReply)
+	err := c.cc.Invoke(ctx, Chunk_RenewReplica_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ChunkServer is the server API for Chunk service.
 // All implementations must embed UnimplementedChunkServer
 // for forward compatibility.
@@ -414,6 +428,9 @@ type ChunkServer interface {
 	BuildFragment(context.Context, *BuildFragmentRequest) (*BuildFragmentReply, error)
 	// DecodeChunk returns once this server has a replica of a coded chunk on stable storage, and has read it back.
 	DecodeChunk(context.Context, *DecodeChunkRequest) (*DecodeChunkReply, error)
+	// RenewReplica durably raises the version of a replica that no configuration lists, so that a deletion which was
+	// ordered earlier cannot reach it. Releases up to 0.5.0 lack this call.
+	RenewReplica(context.Context, *RenewReplicaRequest) (*RenewReplicaReply, error)
 	mustEmbedUnimplementedChunkServer()
 }
 
@@ -489,6 +506,9 @@ func (UnimplementedChunkServer) BuildFragment(context.Context, *BuildFragmentReq
 }
 func (UnimplementedChunkServer) DecodeChunk(context.Context, *DecodeChunkRequest) (*DecodeChunkReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method DecodeChunk not implemented")
+}
+func (UnimplementedChunkServer) RenewReplica(context.Context, *RenewReplicaRequest) (*RenewReplicaReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method RenewReplica not implemented")
 }
 func (UnimplementedChunkServer) mustEmbedUnimplementedChunkServer() {}
 func (UnimplementedChunkServer) testEmbeddedByValue()               {}
@@ -857,6 +877,24 @@ func _Chunk_DecodeChunk_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Chunk_RenewReplica_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RenewReplicaRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChunkServer).RenewReplica(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Chunk_RenewReplica_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChunkServer).RenewReplica(ctx, req.(*RenewReplicaRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Chunk_ServiceDesc is the grpc.ServiceDesc for Chunk service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -927,6 +965,10 @@ var Chunk_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DecodeChunk",
 			Handler:    _Chunk_DecodeChunk_Handler,
+		},
+		{
+			MethodName: "RenewReplica",
+			Handler:    _Chunk_RenewReplica_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
