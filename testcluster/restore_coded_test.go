@@ -13,8 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
 	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/internal/dfs"
@@ -35,7 +33,6 @@ type codedRestore struct {
 	decodes  atomic.Int64           // calls of DecodeChunk since the restore
 	slow     atomic.Pointer[string] // the host that takes 20 s to build a fragment
 	building atomic.Bool            // it has been asked to
-	log      bytes.Buffer           // the master's warnings; read it only while no master runs
 }
 
 const (
@@ -50,9 +47,6 @@ func withCodedRestore(t *testing.T, cfg Config, scenario func(r *codedRestore)) 
 	r := &codedRestore{grace: 24 * time.Hour, want: map[string][]byte{}}
 	cfg.Master = func(c *master.Config) {
 		c.DeadAfter, c.GarbageGrace = 20*time.Second, r.grace
-		if testLogger() == nil {
-			c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: &r.log})
-		}
 	}
 	cfg.Faults = func(_ context.Context, addr, method string) (f rpc.Fault) {
 		if strings.HasSuffix(method, "DecodeChunk") {
@@ -352,22 +346,59 @@ func TestRestoreWithoutFragmentServers(t *testing.T) {
 	}
 }
 
-// TestRestoreWarnsOfLostWrites: all replicas of a decoded chunk are on lost servers.
-func TestRestoreWarnsOfLostWrites(t *testing.T) {
-	withCodedRestore(t, Config{Chunkservers: 6}, func(r *codedRestore) {
-		r.createReplicated(codedRestoreSmall, 2, "/c/f")
-		old := r.want["/c/f"]
-		r.code("/c/f")
-		r.backUp()
-		r.overwrite("/c/f", 0)
-		time.Sleep(5 * time.Second)
-		r.restore(r.holders("/c/f", 0)...)
-		wantContent(r.ctx, r.t, r.c, "/c/f", old)
-		check(r.t, r.KillMaster(r.ctx))
-		if !strings.Contains(r.log.String(), "chunk restored from a deleted stripe") {
-			r.t.Errorf("the master has logged:\n%s", &r.log)
-		}
-	})
+// TestRestoreWithoutNewerReplicas: the restore misses all replicas of a decoded chunk. The file used
+// to have its earlier bytes, and the leader deleted the replicas when they returned.
+func TestRestoreWithoutNewerReplicas(t *testing.T) {
+	for _, fate := range []string{"all return", "one returns", "lost"} {
+		t.Run(fate, func(t *testing.T) {
+			withCodedRestore(t, Config{Chunkservers: 6}, func(r *codedRestore) {
+				r.createReplicated(codedRestoreSmall, 2, "/c/f")
+				r.code("/c/f")
+				r.backUp()
+				r.overwrite("/c/f", 0)
+				time.Sleep(time.Second)
+				without := r.holders("/c/f", 0)
+				if fate == "lost" {
+					list, err := r.c.Admin().Chunks(r.ctx, "/c/f")
+					check(r.t, err)
+					servers := []int{r.index(r.t, without[0]), r.index(r.t, without[1])}
+					r.kills(r.ctx, r.t, servers...)
+					for _, i := range servers {
+						check(r.t, r.Disk(i).Remove(logFile(list[0].Chunk)))
+					}
+					r.starts(r.ctx, r.t, servers...)
+					without = nil
+				}
+				killed := r.restore(without...)
+				r.wantMissing("/c/f")
+				switch fate {
+				case "lost":
+					return
+				case "one returns":
+					r.starts(r.ctx, r.t, killed[0])
+					time.Sleep(10 * time.Second)
+					check(r.t, second(r.c.Admin().RevertFile(r.ctx, "/c/f", client.RevertOptions{DryRun: true})))
+					r.wantMissing("/c/f")
+					check(r.t, second(r.c.Admin().RevertFile(r.ctx, "/c/f", client.RevertOptions{})))
+				default:
+					r.starts(r.ctx, r.t, killed...)
+				}
+				r.settle()
+			})
+		})
+	}
+}
+
+// wantMissing waits until absent servers are dead, and checks that a file's only chunk is missing.
+func (r *codedRestore) wantMissing(path string) {
+	r.t.Helper()
+	time.Sleep(35 * time.Second)
+	short, cancel := context.WithTimeout(r.ctx, 3*time.Second)
+	defer cancel()
+	_, err := r.c.ReadFile(short, path)
+	if report := awaitIdle(r.t, r.c, time.Minute); err == nil || report.Missing != 1 {
+		r.t.Fatalf("a read returns the error %v, and %d chunks are missing", err, report.Missing)
+	}
 }
 
 // TestRestoreCodedSnapshots: a snapshot keeps its bytes if any form has them, and fails otherwise.

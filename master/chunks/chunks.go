@@ -59,6 +59,8 @@ type Env struct {
 	MaxDeleted int
 	// PinFactors makes pins keep their replication factors when that of the record changes.
 	PinFactors bool
+	// Supersedes makes the garbage of a complete stripe NotKept. It is set for FinishDecode.
+	Supersedes bool
 }
 
 // File is the part of a regular file's inode that says where its bytes are. Inline is shared and
@@ -121,7 +123,8 @@ type Mutation struct {
 	Seq     dfs.Seq
 }
 
-func (m Mutation) before(o Mutation) bool {
+// Before reports whether m is earlier than o.
+func (m Mutation) Before(o Mutation) bool {
 	return m.Version < o.Version || m.Version == o.Version && m.Seq < o.Seq
 }
 
@@ -129,12 +132,13 @@ func (m Mutation) before(o Mutation) bool {
 type Garbage struct {
 	Replicas  []dfs.ServerID
 	Version   dfs.Version
-	DeletedAt int64 // or NeverComplete
+	DeletedAt int64 // or NotKept
 }
 
-// NeverComplete is the time of deletion of an incomplete stripe. No restore can need its fragments,
-// so their servers do not keep them.
-const NeverComplete = -1
+// NotKept is the time of deletion of a stripe whose servers must delete its fragments at once. No
+// restore can need an incomplete stripe, and none must find one that replicas have superseded: it
+// could not tell that the chunk has been written since.
+const NotKept = -1
 
 // Totals holds this package's counters and the next chunk id.
 type Totals struct {

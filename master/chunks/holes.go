@@ -24,7 +24,7 @@ func Counted(tx Txn, f *File, counts []Count) error {
 		if err != nil {
 			return err
 		}
-		if !ok || r.Inode != f.Inode || c.At.before(r.Counted) {
+		if !ok || r.Inode != f.Inode || c.At.Before(r.Counted) {
 			continue
 		}
 		if pins += len(r.Pins); pins > MaxPinsPerCommand {

@@ -128,8 +128,8 @@ func dropStripe(tx Txn, env Env, id dfs.ChunkID) error {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "stripe %s has no record", id)
 	}
 	g := Garbage{Replicas: s.Replicas, Version: s.Version, DeletedAt: env.Now}
-	if !s.Born {
-		g.DeletedAt = NeverComplete
+	if !s.Born || env.Supersedes {
+		g.DeletedAt = NotKept
 	}
 	tx.DeleteChunk(id)
 	tx.SetGarbage(env.Index, id, g)

@@ -24,8 +24,9 @@ func (o op) dispatchStripe() error {
 		s := c.FinishEncode.GetStripe()
 		return chunks.FinishEncode(o.t, o.chunkEnv(), dfs.ChunkID(s.GetChunk()), dfs.Version(c.FinishEncode.GetExpectVersion()), schema.StripeOf(s))
 	case *dfsv1.Command_FinishDecode:
-		r := c.FinishDecode
-		return chunks.FinishDecode(o.t, o.chunkEnv(),
+		r, env := c.FinishDecode, o.chunkEnv()
+		env.Supersedes = o.t.rules.supersedes
+		return chunks.FinishDecode(o.t, env,
 			dfs.ChunkID(r.GetChunk()), dfs.Version(r.GetExpectVersion()), schema.ServerIDs(r.GetReplicas()), r.GetClass())
 	}
 	r := o.cmd.GetFinishRebuild()

@@ -123,6 +123,7 @@ type rules struct {
 
 	codeOwnerless bool // a chunk that only snapshots have may be erasure-coded
 	bornByCount bool // a writer's count of a chunk marks it born
+	supersedes  bool // the stripe of a decoded chunk is not kept as garbage
 
 	policies bool // directories may have storage policies, and chunks may be erasure-coded
 	// anyPolicy is false only if the state has no policy. It does not follow from the level, and
@@ -147,7 +148,7 @@ func rulesOf(level uint32) rules {
 	r.seenTimes = level >= LevelLosses
 	r.giveUp = level >= LevelGiveUp
 	r.born = level >= LevelBorn
-	r.bornByCount = level >= LevelLosses
+	r.bornByCount, r.supersedes = level >= LevelLosses, level >= LevelLosses
 	r.trashNames, r.arrivals = level >= LevelTrashNames, level >= LevelArrivals
 	r.keeping = level >= LevelKeeping
 	r.codeOwnerless = level >= LevelLosses

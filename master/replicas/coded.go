@@ -1,12 +1,14 @@
 package replicas
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
+	"dfs/master/internal/coder"
 	"dfs/master/internal/records"
 	"dfs/master/internal/repairer"
 )
@@ -69,6 +71,23 @@ func mayBeRead(r *chunks.Record, all []Remnant) bool {
 		}
 	}
 	return n >= r.Coded.Code.Data
+}
+
+// revertCoded is Revert for a chunk with too few fragments. It takes the best stray replica, unless
+// that is older than the stripe.
+func (rs *Replicas) revertCoded(ctx context.Context, id dfs.ChunkID, r *chunks.Record, plan bool) (taken *Remnant, refusal string, err error) {
+	strays := rs.remnants(id, &chunks.Record{})
+	if refusal := rs.awaitedServer(append(rs.remnants(id, r), strays...)); refusal != "" {
+		return nil, refusal, nil
+	}
+	best, end, refusal := rs.bestOf(ctx, id, strays)
+	if !coder.Covers(end, &r.Coded.Stripe) {
+		return nil, cmp.Or(refusal, tooFewFragments(id, r)), nil
+	}
+	if !plan {
+		err = rs.Coder.Revert(ctx, id, best.ID)
+	}
+	return best, "", err
 }
 
 // tooFewFragments explains why a revert cannot help a coded chunk that cannot be read.

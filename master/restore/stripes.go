@@ -175,8 +175,4 @@ func (s *stripeSurvey) logTotals() {
 		s.inventory.cfg.Log.Info("coded chunks found", "chunks", s.coded, "too_few_fragments", s.unreadable,
 			"may_lack_writes", s.doubtful, "stripes_without_header", s.nameless)
 	}
-	if s.coded > 0 && s.anyLost {
-		s.inventory.cfg.Log.Warn("a coded chunk that was written again has its earlier contents if only the lost chunkservers had its replicas; " +
-			"if one of them can still be started, repeat the restore with it")
-	}
 }

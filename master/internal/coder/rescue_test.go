@@ -5,6 +5,7 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/master/internal/replicatest"
+	"dfs/master/repair"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -47,6 +48,7 @@ func TestRescue(t *testing.T) {
 func TestRescueNeedsAnEqualReplica(t *testing.T) {
 	for name, change := range map[string]func(*dfsv1.ReplicaState){
 		"an earlier version":  func(r *dfsv1.ReplicaState) { r.LastVersion-- },
+		"a later version":     func(r *dfsv1.ReplicaState) { r.LastVersion++ },
 		"an earlier mutation": func(r *dfsv1.ReplicaState) { r.Seq-- },
 		"a later mutation":    func(r *dfsv1.ReplicaState) { r.Seq++ },
 		"shorter":             func(r *dfsv1.ReplicaState) { r.Length-- },
@@ -70,5 +72,47 @@ func TestRescueNeedsAnEqualReplica(t *testing.T) {
 		w.Hook("Verify", replicatest.Before(func() { w.Server(1).Edit(w.id, func(r *dfsv1.ReplicaState) { r.State = "corrupt" }) }))
 		w.expect(w.rescue(), dfserr.ErrNoReplica)
 		w.expectCoded(fragmentServers...)
+	})
+}
+
+// After a restore, servers return with replicas that were written after the encode.
+func TestRescueWithANewerReplica(t *testing.T) {
+	edit := func(change func(*dfsv1.ReplicaState)) func(*world) {
+		return func(w *world) { w.Server(1).Edit(w.id, change) }
+	}
+	for name, doubt := range map[string]func(*world){
+		"no doubt":            nil,
+		"a server is absent":  func(w *world) { w.kill(spareServer) },
+		"another is newer":    func(w *world) { w.Server(2).Edit(w.id, func(r *dfsv1.ReplicaState) { r.Seq++ }) },
+		"another is silent":   func(w *world) { w.Server(2).Hook("Stat", replicatest.Fail(dfserr.ErrBusy)) },
+		"only another is new": edit(func(r *dfsv1.ReplicaState) { r.LastVersion = r.GetVersion() }),
+		"a stale disk":        edit(func(r *dfsv1.ReplicaState) { r.Old = true }),
+		"appended":            edit(func(r *dfsv1.ReplicaState) { r.Length++ }),
+		"truncated":           edit(func(r *dfsv1.ReplicaState) { r.CutVersion = r.GetLastVersion() }),
+		"pinned":              edit(func(r *dfsv1.ReplicaState) { r.Pins = []uint64{1} }),
+	} {
+		run(t, name, func(w *world) {
+			w.makeCodedWithStray()
+			w.Renew(w.id)
+			w.Server(1).Edit(w.id, func(r *dfsv1.ReplicaState) { r.LastVersion = uint64(w.Record(w.id).Version) })
+			w.Server(2).Put(w.id, w.Server(1).Replica(w.id))
+			w.repairs.RecordStray(w.id, repair.Stray{Server: 2})
+			if doubt == nil {
+				w.Must(w.rescue())
+			} else {
+				doubt(w)
+				w.check(w.rescue() != nil, "the replica has replaced the stripe")
+				w.Must(w.coder.Revert(w.ctx, w.id, 1))
+			}
+			w.expectServers("the members", w.members(), 1)
+		})
+	}
+}
+
+func TestRevertNeedsTheStripesMutations(t *testing.T) {
+	run(t, "one is missing", func(w *world) {
+		w.makeCodedWithStray()
+		w.Server(1).Edit(w.id, func(r *dfsv1.ReplicaState) { r.Seq-- })
+		w.expect(w.coder.Revert(w.ctx, w.id, 1), dfserr.ErrNoReplica)
 	})
 }

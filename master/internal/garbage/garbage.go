@@ -211,7 +211,7 @@ func (rm *Remover) discard(ctx context.Context, page []garbageItem) (gone int, e
 	states := rm.Fleet.States()
 	for i, g := range page {
 		how := chunkcalls.DeleteLazily
-		if g.id.Chunk.IsStripe() && g.DeletedAt == chunks.NeverComplete {
+		if g.id.Chunk.IsStripe() && g.DeletedAt == chunks.NotKept {
 			how = chunkcalls.DeleteNow
 		}
 		for _, s := range g.Replicas {

@@ -13,8 +13,8 @@ import (
 )
 
 // The chunkservers may hold a chunk in several forms: as replicas, and as any number of stripes,
-// because a decode leaves its stripe as garbage. This file chooses the form with which the chunk
-// continues (docs/design/erasure-coding.md).
+// because an old form is deleted only after its conversion. This file chooses the form with which
+// the chunk continues (docs/design/erasure-coding.md).
 
 // FoundStripe describes the fragments of one stripe that the inventory found.
 type FoundStripe struct {

@@ -115,6 +115,7 @@ func (r *restorer) stripe(id dfs.ChunkID, rec *chunks.Record) bool {
 	now, changed := r.stripes.changed[id]
 	if now != nil {
 		now.Fragments.PerRack = rec.Fragments.PerRack
+		now.Birth = rec.Birth // a rescue recognizes newer replicas by it
 		*rec = *now
 	}
 	rec.Version = dfs.Version(r.Index)
