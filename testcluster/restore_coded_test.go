@@ -466,3 +466,21 @@ func TestRestoreKeepsDataInItsClass(t *testing.T) {
 		}
 	})
 }
+
+// TestRestoredPolicyDecodesNothing: the policy in the backup has no code.
+func TestRestoredPolicyDecodesNothing(t *testing.T) {
+	withCodedRestore(t, Config{Chunkservers: 6}, func(r *codedRestore) {
+		plain := client.Policy{Replication: 3}
+		check(r.t, r.c.Admin().SetPolicy(r.ctx, "/coding", plain))
+		r.create(codedRestoreSmall, "/coding/f")
+		r.backUp()
+		r.code("/coding/f")
+		r.restore()
+		r.settle()
+		if status, err := r.c.Admin().PolicyStatus(r.ctx, "/coding"); err != nil || !status[0].Has(client.ReasonBlocked) {
+			r.t.Errorf("the status is %+v, %v", status, err)
+		}
+		check(r.t, r.c.Admin().SetPolicy(r.ctx, "/coding", plain))
+		eventually(r.t, time.Minute, "the file is decoded", func() bool { return !r.isCoded("/coding/f") })
+	})
+}

@@ -79,6 +79,9 @@ func (j *judge) busy(n *namespace.Inode) reason {
 func (j *judge) decide(c *subject) (reason, action) {
 	r, busy := c.record, j.busy(c.file)
 	why, step := j.form(c, busy)
+	if at := j.GetRestoredNs(); at != 0 && c.file.Ctime <= at && (step == decode || why == tooFullToDecode) {
+		return restored, leave
+	}
 	if (why == done || why == small) && busy == done && r.Coded == nil && r.Replication < j.GetReplication() {
 		why = fewerReplicas
 	}

@@ -37,6 +37,7 @@ const (
 	noSpace
 	oldRelease
 	tooFullToDecode
+	restored
 	classEmpty
 	classSmall
 	classInOneRack
@@ -106,6 +107,7 @@ var wordings = [reasonCount]struct{ name, text, advice string }{
 	noSpace:         {"no-space", coder.NoSpace.Error(), "Remove files, or add a disk to the class."},
 	oldRelease:      {"old-release", coder.OldRelease.Error(), "Upgrade all chunkservers."},
 	tooFullToDecode: {"decode-space", "the class is 85 % full, and the chunk would first have to be replicated again", "Remove files, or add a disk to the class."},
+	restored:        {"restored", "the policy comes from a backup, and would replicate coded data again", "Set the policy that you want now with 'dfs policy set'."},
 	classEmpty:      {"class-empty", "the class has no chunkserver", "Start a chunkserver with that class, or change the policy."},
 	classSmall:      {"class-small", "the class has too few chunkservers for all replicas or fragments", "Add chunkservers to the class."},
 	classInOneRack:  {"class-racks", "moving the data would spread it over too few racks or machines", "Add a chunkserver in another rack, or on another machine, to the class."},

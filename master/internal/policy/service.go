@@ -141,6 +141,7 @@ func normalize(p *dfsv1.StoragePolicy) (err error) {
 	if len(p.ProtoReflect().GetUnknown()) > 0 {
 		return dfserr.Errorf(dfserr.ErrUnsupported, "the leader does not support an option of this storage policy: upgrade the masters")
 	}
+	p.RestoredNs = 0
 	var idleErr error
 	p.Class, err = dfs.ParseClass(p.GetClass())
 	p.IdleClass, idleErr = dfs.ParseClass(p.GetIdleClass())

@@ -455,6 +455,9 @@ func (r *restorer) pair(key, value []byte) error {
 			r.inode(dfs.InodeID(id), v)
 			v.Home = 0
 		case schema.DirSums:
+			if v.Policy != nil { // a later policy may have coded its files
+				v.Policy.RestoredNs = r.Now.UnixNano()
+			}
 			changed, keep = schema.DirSums{Limits: v.Limits, Policy: v.Policy}, v.Limits != nil || v.Policy != nil
 		case *chunks.Record:
 			id, idErr := schema.IDAt(key, schema.PrefixLen)

@@ -86,8 +86,11 @@ type StoragePolicy struct {
 	DataFragments   uint32                 `protobuf:"varint,5,opt,name=data_fragments,json=dataFragments,proto3" json:"data_fragments,omitempty"` // with parity_fragments: the code of idle files; both are 0 if they stay replicated
 	ParityFragments uint32                 `protobuf:"varint,6,opt,name=parity_fragments,json=parityFragments,proto3" json:"parity_fragments,omitempty"`
 	LessRedundancy  bool                   `protobuf:"varint,7,opt,name=less_redundancy,json=lessRedundancy,proto3" json:"less_redundancy,omitempty"` // a stripe may survive the loss of fewer servers or racks than the replicas would
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The time at which a restore brought the policy back, or 0. Until the policy is set again, it decodes no file whose
+	// ctime is not later. SetPolicy ignores this field.
+	RestoredNs    int64 `protobuf:"varint,8,opt,name=restored_ns,json=restoredNs,proto3" json:"restored_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoragePolicy) Reset() {
@@ -167,6 +170,13 @@ func (x *StoragePolicy) GetLessRedundancy() bool {
 		return x.LessRedundancy
 	}
 	return false
+}
+
+func (x *StoragePolicy) GetRestoredNs() int64 {
+	if x != nil {
+		return x.RestoredNs
+	}
+	return 0
 }
 
 // PolicyMark is the value under z/policy/<directory>: the directory's sums have a policy.
@@ -1345,7 +1355,7 @@ var File_dfs_v1_policy_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_policy_proto_rawDesc = "" +
 	"\n" +
-	"\x13dfs/v1/policy.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xfc\x01\n" +
+	"\x13dfs/v1/policy.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\x9d\x02\n" +
 	"\rStoragePolicy\x12\x14\n" +
 	"\x05class\x18\x01 \x01(\tR\x05class\x12 \n" +
 	"\vreplication\x18\x02 \x01(\rR\vreplication\x12\x19\n" +
@@ -1354,7 +1364,9 @@ const file_dfs_v1_policy_proto_rawDesc = "" +
 	"idle_class\x18\x04 \x01(\tR\tidleClass\x12%\n" +
 	"\x0edata_fragments\x18\x05 \x01(\rR\rdataFragments\x12)\n" +
 	"\x10parity_fragments\x18\x06 \x01(\rR\x0fparityFragments\x12'\n" +
-	"\x0fless_redundancy\x18\a \x01(\bR\x0elessRedundancy\"\f\n" +
+	"\x0fless_redundancy\x18\a \x01(\bR\x0elessRedundancy\x12\x1f\n" +
+	"\vrestored_ns\x18\b \x01(\x03R\n" +
+	"restoredNs\"\f\n" +
 	"\n" +
 	"PolicyMark\"\\\n" +
 	"\rPolicyCommand\x12\x1c\n" +
