@@ -1,11 +1,19 @@
 package master
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc"
+
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // TestReplace has an empty machine replace one of three chunkservers. It is refused while the old
@@ -81,4 +89,55 @@ func TestReplace(t *testing.T) {
 			t.Errorf("the report has %v", w.report().GetServers())
 		}
 	})
+}
+
+// A replacement at another address was refused as a clone with old disks.
+func TestReplaceAtAnotherAddress(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		w.addServers(1)
+		old, rs := w.servers[0], w.m.leader.Load().replicas
+		noted := &dfsv1.NotedCommand{Notes: []*dfsv1.NotedCommand_Note{{Server: old.id, Index: 1}}}
+		if err := rs.Records.Commit(w.ctx(), &dfsv1.Command{Op: &dfsv1.Command_Noted{Noted: noted}}); err != nil {
+			t.Fatal(err)
+		}
+		old.kill()
+		time.Sleep(2 * time.Minute)
+		hello := &dfsv1.HeartbeatRequest{Server: old.id, Addr: "elsewhere:1", Incarnation: 77, Number: 1}
+		if err := w.registerOnce(hello); !errors.Is(err, dfserr.ErrServerConflict) {
+			t.Errorf("a clone gets %v", err)
+		}
+		s, refusal, err := rs.BeginReplacement(w.ctx(), "1")
+		if s == nil {
+			t.Fatal(refusal, err)
+		}
+		s.End(true)
+		_ = w.registerOnce(hello) // the leader refuses one attempt, which may be the old server's
+		if err := w.registerOnce(hello); err != nil {
+			t.Errorf("the replacement gets %v", err)
+		}
+	})
+}
+
+// oneHeartbeat is a heartbeat stream that ends after its first request.
+type oneHeartbeat struct {
+	grpc.ServerStream
+	ctx   context.Context
+	first *dfsv1.HeartbeatRequest
+}
+
+func (s *oneHeartbeat) Context() context.Context         { return s.ctx }
+func (s *oneHeartbeat) Send(*dfsv1.HeartbeatReply) error { return nil }
+
+func (s *oneHeartbeat) Recv() (req *dfsv1.HeartbeatRequest, err error) {
+	if req, s.first = s.first, nil; req == nil {
+		err = io.EOF
+	}
+	return req, err
+}
+
+// registerOnce registers a chunkserver that leaves at once.
+func (w *world) registerOnce(hello *dfsv1.HeartbeatRequest) error {
+	ctx, cancel := context.WithCancel(w.ctx())
+	defer cancel()
+	return w.m.leader.Load().replicas.Reports.Heartbeat(&oneHeartbeat{ctx: ctx, first: hello})
 }

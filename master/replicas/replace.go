@@ -13,6 +13,7 @@ import (
 	"dfs/master/cluster"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/repairer"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // This file lets a new machine replace a chunkserver that is permanently gone. The new machine gets
@@ -64,6 +65,9 @@ func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (r *Repla
 	if err == nil && only == 0 && old.Draining {
 		err = rs.Repairer.Mover.SetDraining(ctx, old.ID, false)
 	}
+	if err == nil && only == 0 {
+		err = rs.releaseAddress(ctx, &old)
+	}
 	if err != nil || only > 0 {
 		r.End(false)
 	}
@@ -78,6 +82,14 @@ func (rs *Replicas) BeginReplacement(ctx context.Context, node string) (r *Repla
 		return nil, refusal, err
 	}
 	return r, "", nil
+}
+
+// releaseAddress records the port 0 for a server, as a relocation does. No leader then takes a
+// machine at another address for its clone. The next registration records an address again.
+func (rs *Replicas) releaseAddress(ctx context.Context, s *cluster.Server) error {
+	host, _, _ := net.SplitHostPort(s.Addr) // the host is only shown
+	cmd := &dfsv1.ServerCommand{Server: uint64(s.ID), Addr: net.JoinHostPort(host, "0"), Rack: s.Rack, Class: s.Class}
+	return rs.Records.Commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_Server{Server: cmd}})
 }
 
 // End lets the id register again. taken means that only the new machine can, because the old one's

@@ -215,7 +215,7 @@ const cloneTimeout = 10 * time.Minute
 func (rc *Receiver) checkClone(h cluster.Hello, known *dfsv1.ServerRecord, highestIndex dfs.Index) error {
 	before, ok := rc.Fleet.Lookup(h.Server)
 	oldHost, oldPort, err := net.SplitHostPort(known.GetAddr())
-	if !ok || err != nil || oldPort == "0" || known.GetAddr() == h.Addr { // port 0 means that the cluster has been relocated
+	if !ok || err != nil || oldPort == "0" || known.GetAddr() == h.Addr { // port 0 follows a relocation or a replacement
 		return nil
 	}
 	if host, _, _ := net.SplitHostPort(h.Addr); host != oldHost && rc.Fleet.Returning([]dfs.ServerID{h.Server}, fleet.ReregisterGrace) {
