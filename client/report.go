@@ -26,6 +26,7 @@ type ServerReport struct {
 	Load                 *Load     // nil if it is not live, or its release reports no metrics
 	CertificateEnds      time.Time // zero if it has no certificate, or does not report it
 	Class                string    // DefaultClass if it has been given none
+	Refusal              string    // if it is not live because its release is too old: what the leader has told it
 }
 
 // SlowDisk is a disk whose latency is much higher than that of the others in the cluster.
@@ -166,7 +167,7 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 			Server: dfs.ServerID(s.GetServer()), Addr: s.GetAddr(), Rack: s.GetRack(), Class: dfs.ClassName(s.GetClass()), State: s.GetState(),
 			Capacity: s.GetCapacityBytes(), Used: s.GetUsedBytes(), Free: s.GetFreeBytes(), Chunks: s.GetChunks(),
 			LastHeartbeat: time.Duration(s.GetLastHeartbeatMsAgo()) * time.Millisecond, Software: s.GetVersion(), ReadOnly: s.GetReadOnly(),
-			FailedDisks: int(s.GetFailedDisks()), Draining: s.GetDraining(), ChunksLeft: s.GetChunksLeft(),
+			FailedDisks: int(s.GetFailedDisks()), Draining: s.GetDraining(), ChunksLeft: s.GetChunksLeft(), Refusal: s.GetRefusal(),
 			BytesLeft: s.GetBytesLeft(), Load: serverLoadOf(s.GetLoad()), CertificateEnds: timeOrZero(s.GetCertificateEndsNs()),
 		})
 	}

@@ -41,6 +41,7 @@ func (q *request) serverRow(r *client.ClusterReport, s client.ServerReport) serv
 			row.Tags, row.urgency = append(row.Tags, tag{mood, what}), max(row.urgency, urgency)
 		}
 	}
+	note(s.Refusal != "", 5, "bad", "refused: its release is too old")
 	note(s.State == "dead", 5, "bad", "dead, no heartbeat for "+span(s.LastHeartbeat))
 	note(s.State == "away", 4, "warn", "away for "+span(s.LastHeartbeat))
 	if row.Live {

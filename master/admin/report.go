@@ -107,7 +107,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 			Chunks: s.Chunks, LastHeartbeatMsAgo: now.Sub(s.HeardAt).Milliseconds(), Version: s.Software,
 			ReadOnly: s.State == cluster.Live && s.Full(dfs.MinChunkSize), FailedDisks: uint32(s.FailedDisks),
 			Draining: s.Draining, ChunksLeft: a.cfg.Replicas.Repairer.Mover.ChunksLeft(s.ID),
-			SlowDisks: slow,
+			SlowDisks: slow, Refusal: s.Refusal,
 		})
 	}
 	reply.Classes = classReports(servers, st.Outside)

@@ -154,6 +154,7 @@ type server struct {
 	rack        string
 	class       string
 	software    string
+	refusal     string // see Refused
 	incarnation uint64
 	registered  bool // it has registered with this leader
 	counted     bool // it was added by Known, and counts for safe mode
@@ -263,13 +264,21 @@ func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
 	sv.reported = sv.reported && sv.incarnation == h.Incarnation
 	sv.addr, sv.local, sv.rack, sv.class, sv.software, sv.incarnation = h.Addr, h.Local, h.Rack, h.Class, h.Software, h.Incarnation
 	sv.machine = machineOf(h.Addr)
-	sv.registered, sv.goneAt, sv.dead = true, time.Time{}, false
+	sv.registered, sv.goneAt, sv.dead, sv.refusal = true, time.Time{}, false, ""
 	sv.stream = s.lastStream
 	sv.heardAt, sv.beat = now, b
 	sv.reportDue = true
 	delete(s.asked, h.Server)
 	s.streams[sv.stream] = sv
 	return sv.stream, nil
+}
+
+// Refused records why a known server's release may not register, until the server does.
+func (s *State) Refused(h Hello, why string) {
+	if sv := s.servers[h.Server]; sv != nil && sv.stream == 0 && sv.refusal != why {
+		sv.software, sv.refusal = h.Software, why
+		s.touch(sv)
+	}
 }
 
 // Heartbeat records a heartbeat after the first. It returns ErrUnavailable if the stream is no

@@ -46,6 +46,7 @@ type Server struct {
 	Rack        string
 	Class       string // empty for the default class
 	Software    string
+	Refusal     string // see State.Refused
 	Incarnation uint64 // 0 if it has not registered with this leader
 	State       Liveness
 	HasStream   bool      // a heartbeat stream is open
@@ -107,7 +108,7 @@ func (s *State) view(sv *server, now time.Time) Server {
 	v := Server{
 		ID: sv.id, Addr: sv.addr, Machine: sv.machine, Rack: sv.rack, Class: sv.class, Software: sv.software, Incarnation: sv.incarnation,
 		State: s.liveness(sv, now), HasStream: sv.stream != 0, Reported: sv.reported, Draining: sv.draining,
-		HeardAt: sv.heardAt, Disks: sv.beat.Disks, Chunks: sv.beat.Chunks,
+		HeardAt: sv.heardAt, Disks: sv.beat.Disks, Chunks: sv.beat.Chunks, Refusal: sv.refusal,
 		WriteRate: sv.beat.WriteRate, CertificateEnds: sv.beat.CertificateEnds,
 	}
 	for _, d := range sv.beat.Disks {

@@ -18,6 +18,7 @@ const SlowDiskHint = "replace the disk, or check what else is using it"
 const (
 	dead        = "dead"
 	away        = "away"
+	tooOld      = "refused for an old release"
 	failedDisks = "with failed disks"
 	full        = "full"
 	nearlyFull  = "nearly full"
@@ -79,6 +80,10 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 		}
 	}
 	for _, s := range servers {
+		if s.Refusal != "" {
+			record(tooOld, s)
+			continue
+		}
 		if s.State != "live" {
 			record(s.State, s)
 			continue
@@ -103,7 +108,13 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 		what string
 		is   finding
 	}{
-		{dead, serversDown}, {away, serversDown}, {failedDisks, disksFailed}, {full, serversFull}, {nearlyFull, serversFillingUp}, {unrenewed, certificatesOverdue},
+		{tooOld, serversDown},
+		{dead, serversDown},
+		{away, serversDown},
+		{failedDisks, disksFailed},
+		{full, serversFull},
+		{nearlyFull, serversFillingUp},
+		{unrenewed, certificatesOverdue},
 	} {
 		if at := addrs[p.what]; len(at) > 0 {
 			v.add(p.is, int64(len(at)), fmt.Sprintf("%s %s (%s)", wording.Count(len(at), "chunkserver"), p.what, abbreviate(at)), "",
@@ -133,6 +144,8 @@ func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []St
 		return []Step{{"The chunkserver has been drained, so you can remove it from the cluster.", forget}}
 	case what == dead:
 		return []Step{start, {"If the chunkserver is permanently lost, remove it from the cluster after its replicas have been repaired.", forget}}
+	case what == tooOld:
+		return []Step{{Text: "The cluster has snapshots or coded data that the chunkserver's release does not support. Install the masters' release on " + host + "."}, start}
 	case what == away:
 		return []Step{see("A restarting chunkserver reconnects within a minute. If this one does not, check its log on " + host + ".")}
 	case what == failedDisks:

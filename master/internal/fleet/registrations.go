@@ -124,6 +124,13 @@ func (f *Fleet) forgottenLocked(id dfs.ServerID) error {
 	return dfserr.Errorf(dfserr.ErrUnavailable, "register chunkserver %s: it was being forgotten", id)
 }
 
+// Refused records why a server's release may not register, for the cluster report.
+func (f *Fleet) Refused(h cluster.Hello, why string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.state.Refused(h, why)
+}
+
 // SetSnapshotSupport records whether a server's release supports snapshots.
 func (f *Fleet) SetSnapshotSupport(id dfs.ServerID, supports bool) {
 	f.mu.Lock()

@@ -56,10 +56,11 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	if err := rc.checkHighestIndex(hello, dfs.Index(first.GetObeyed())); err != nil {
 		return err
 	}
-	if err := rc.snapshots.AdmitRelease(hello, first.GetKeepsSnapshots()); err != nil {
-		return err
+	if err = rc.snapshots.AdmitRelease(hello, first.GetKeepsSnapshots()); err == nil {
+		err = rc.stripes.AdmitRelease(hello, first.GetKeepsStripes())
 	}
-	if err := rc.stripes.AdmitRelease(hello, first.GetKeepsStripes()); err != nil {
+	if err != nil {
+		rc.Fleet.Refused(hello, dfserr.Words(err))
 		return err
 	}
 	if before, _ := rc.Fleet.Lookup(hello.Server); before.Incarnation != hello.Incarnation {

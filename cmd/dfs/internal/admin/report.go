@@ -119,6 +119,9 @@ func reportServers(sh *shell.Shell, r *client.ClusterReport, state string, quiet
 		bytesLine(w, "Non DFS Used", max(0, s.Capacity-s.Used-s.Free))
 		bytesLine(w, "DFS Remaining", s.Free)
 		sh.Printf("DFS Used%%: %s%%\nDFS Remaining%%: %s%%\n", cli.Percent(s.Used, s.Capacity, 2), cli.Percent(s.Free, s.Capacity, 2))
+		if s.Refusal != "" {
+			sh.Printf("Refused: %s\n", cli.Printable(s.Refusal))
+		}
 		if s.ReadOnly {
 			fmt.Fprintln(w, "Read only: yes")
 		}
@@ -191,8 +194,9 @@ func serverJSON(r *client.ClusterReport, s client.ServerReport) any {
 		SlowDisks   []slowDisk     `json:"slow_disks,omitempty"`
 		Load        map[string]any `json:"load,omitempty"`
 		Class       string         `json:"class"`
+		Refusal     string         `json:"refusal,omitempty"`
 	}{
 		s.Server.String(), s.Addr, s.Rack, s.State, s.Capacity, s.Used, s.Free, s.Chunks, s.LastHeartbeat.Milliseconds(), s.Software, s.ReadOnly,
-		s.FailedDisks, s.Draining, s.ChunksLeft, slow, loadJSON(s.Load), s.Class,
+		s.FailedDisks, s.Draining, s.ChunksLeft, slow, loadJSON(s.Load), s.Class, s.Refusal,
 	}
 }

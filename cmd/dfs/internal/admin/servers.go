@@ -55,6 +55,8 @@ func runServers(ctx context.Context, sh *shell.Shell, args []string) error {
 		}
 		state := s.State
 		switch {
+		case s.Refusal != "":
+			state = "refused"
 		case s.State != "live":
 		case s.Draining:
 			state = "draining"
