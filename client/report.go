@@ -71,6 +71,8 @@ type ClusterReport struct {
 	QuotasNearlyFull int64
 	FullestQuotas    []Quota
 
+	ClientVersions []ClientVersion // only for administrators and monitors
+
 	Level int // the apply level
 
 	Snapshots *SnapshotReport // nil if the cluster has no snapshots and no schedules
@@ -91,6 +93,14 @@ type ClusterReport struct {
 
 	Margin        *Margin // the least of all chunks; nil if the leader has counted none, or does not report it
 	SharedMachine int64   // chunks with too many replicas or fragments on one of several machines
+}
+
+// ClientVersion describes the connected clients that run one version of dfs.
+type ClientVersion struct {
+	// Software is empty for release 0.5.0 and earlier, and for sessions from before apply level 21.
+	Software string   `json:"version"`
+	Sessions int64    `json:"sessions"`
+	Examples []string `json:"examples"` // the Config.Name of the oldest ones
 }
 
 // BackupReport describes the state of the metadata backups.
@@ -133,6 +143,9 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 	out.Classes, out.Coding, out.Policies = classReportsOf(r.GetClasses()), codingReportOf(r.GetCoding()), policyReportOf(r.GetPolicies())
 	out.Margin, out.SharedMachine = marginOf(r.GetMargin()), r.GetSharedMachine()
 	out.Load, out.Moves = clusterLoadOf(r.GetLoad()), movesOf(r.GetMoves())
+	for _, c := range r.GetClientVersions() {
+		out.ClientVersions = append(out.ClientVersions, ClientVersion{Software: c.GetSoftware(), Sessions: c.GetSessions(), Examples: c.GetExamples()})
+	}
 	for _, d := range r.GetUsedByDay() {
 		out.UsedByDay = append(out.UsedByDay, DayUsed{At: time.Unix(0, d.GetAtNs()), Used: d.GetUsedBytes()})
 	}

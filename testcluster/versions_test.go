@@ -1,12 +1,14 @@
 package testcluster
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"dfs/client"
+	"dfs/internal/dfs"
 	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -34,6 +36,23 @@ func TestReportShowsRefusedRelease(t *testing.T) {
 		}
 		if w.cl.starts(w.ctx, w.t, l.servers[0]); reported().Refusal != "" {
 			w.t.Error("the upgraded server is shown as refused")
+		}
+	})
+}
+
+func TestReportShowsClientVersions(t *testing.T) {
+	withCodedCluster(t, Config{Chunkservers: 1}, func(w *codedCluster) {
+		conn, err := w.pool.Get(w.cl.Masters()[0])
+		w.must(err)
+		w.must(second(dfsv1.NewMasterClient(conn).OpenSession(w.ctx, &dfsv1.OpenSessionRequest{Client: "old mount"})))
+		w.must(w.c.Mkdir(w.ctx, "/d", 0o755))
+		r, err := w.c.Admin().ClusterReport(w.ctx)
+		w.must(err)
+		want := []client.ClientVersion{
+			{Sessions: 1, Examples: []string{"old mount"}}, {Software: dfs.ClientVersion(), Sessions: 1, Examples: []string{w.c.Name()}},
+		}
+		if !reflect.DeepEqual(r.ClientVersions, want) {
+			w.t.Errorf("the report has %+v, want %+v", r.ClientVersions, want)
 		}
 	})
 }

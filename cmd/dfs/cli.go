@@ -27,12 +27,13 @@ import (
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/cmd/dfs/internal/snapcmd"
 	"dfs/internal/accounts"
+	"dfs/internal/dfs"
 	"dfs/internal/join"
 )
 
 // These are set by the linker (make build) and read-only otherwise.
 var (
-	version = "0.5.0"
+	version = dfs.Release
 	commit  = "unknown"
 	date    = "unknown" // of the commit
 )

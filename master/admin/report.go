@@ -26,6 +26,8 @@ func (a *Service) ClusterReport(ctx context.Context, _ *dfsv1.ClusterReportReque
 		if reply.Snapshots != nil {
 			reply.Snapshots.Failing = nil
 		}
+	} else if err == nil {
+		reply.ClientVersions, err = clientVersions(v)
 	}
 	return reply, err
 }

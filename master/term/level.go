@@ -14,6 +14,9 @@ func (t *Term) fitLevel(cmd *dfsv1.Command) error {
 	if server := cmd.GetServer(); server != nil && t.Level < fsm.LevelPolicies {
 		server.Class = "" // the server's registration after the upgrade records it
 	}
+	if session := cmd.GetOpenSession(); session != nil && t.Level < fsm.LevelLosses {
+		session.Software = ""
+	}
 	if t.Level < fsm.LevelGateway {
 		dropInnerLimits(cmd)
 	}

@@ -1269,7 +1269,8 @@ type OpenSessionCommand struct {
 	Nonce         uint64                 `protobuf:"varint,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
 	TtlNs         int64                  `protobuf:"varint,3,opt,name=ttl_ns,json=ttlNs,proto3" json:"ttl_ns,omitempty"`
 	Caches        bool                   `protobuf:"varint,10,opt,name=caches,proto3" json:"caches,omitempty"`
-	Member        string                 `protobuf:"bytes,11,opt,name=member,proto3" json:"member,omitempty"` // as in SessionRecord
+	Member        string                 `protobuf:"bytes,11,opt,name=member,proto3" json:"member,omitempty"`     // as in SessionRecord
+	Software      string                 `protobuf:"bytes,12,opt,name=software,proto3" json:"software,omitempty"` // as in SessionRecord
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1335,6 +1336,13 @@ func (x *OpenSessionCommand) GetCaches() bool {
 func (x *OpenSessionCommand) GetMember() string {
 	if x != nil {
 		return x.Member
+	}
+	return ""
+}
+
+func (x *OpenSessionCommand) GetSoftware() string {
+	if x != nil {
+		return x.Software
 	}
 	return ""
 }
@@ -4338,14 +4346,15 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\aexpires\x18y \x01(\v2\x13.dfs.v1.ExpiryGuardR\aexpiresB\x04\n" +
 	"\x02op\"%\n" +
 	"\vDirectories\x12\x16\n" +
-	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\"\x89\x01\n" +
+	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\"\xa5\x01\n" +
 	"\x12OpenSessionCommand\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x15\n" +
 	"\x06ttl_ns\x18\x03 \x01(\x03R\x05ttlNs\x12\x16\n" +
 	"\x06caches\x18\n" +
 	" \x01(\bR\x06caches\x12\x16\n" +
-	"\x06member\x18\v \x01(\tR\x06member\"A\n" +
+	"\x06member\x18\v \x01(\tR\x06member\x12\x1a\n" +
+	"\bsoftware\x18\f \x01(\tR\bsoftware\"A\n" +
 	"\x11EndSessionCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04heir\x18\x02 \x01(\x04R\x04heir\"Y\n" +

@@ -1616,7 +1616,8 @@ type SessionRecord struct {
 	// From apply level 18: the oldest session that this one has inherited in full, directly or not; 0 if none. It stands
 	// for this session in Orphan.linkable.
 	Origin        uint64 `protobuf:"varint,14,opt,name=origin,proto3" json:"origin,omitempty"`
-	Heir          uint64 `protobuf:"varint,15,opt,name=heir,proto3" json:"heir,omitempty"` // with ending: the session that is taking over the locks; 0 if they are being released
+	Heir          uint64 `protobuf:"varint,15,opt,name=heir,proto3" json:"heir,omitempty"`        // with ending: the session that is taking over the locks; 0 if they are being released
+	Software      string `protobuf:"bytes,16,opt,name=software,proto3" json:"software,omitempty"` // from apply level 21: the client's version; empty if it is unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1733,6 +1734,13 @@ func (x *SessionRecord) GetHeir() uint64 {
 		return x.Heir
 	}
 	return 0
+}
+
+func (x *SessionRecord) GetSoftware() string {
+	if x != nil {
+		return x.Software
+	}
+	return ""
 }
 
 // NonceRecord is the value under n/<nonce>: the session that an OpenSession with this nonce created.
@@ -3532,7 +3540,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\fGivenUpChunk\x12\x12\n" +
 	"\x04pins\x18\x01 \x01(\rR\x04pins\")\n" +
 	"\x11OldValueReference\x12\x14\n" +
-	"\x05first\x18\x01 \x01(\x04R\x05first\"\xbf\x02\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\"\xdb\x02\n" +
 	"\rSessionRecord\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\"\n" +
 	"\rcreated_at_ns\x18\x02 \x01(\x03R\vcreatedAtNs\x12\x15\n" +
@@ -3546,7 +3554,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x06member\x18\f \x01(\tR\x06member\x12\x12\n" +
 	"\x04told\x18\r \x01(\x04R\x04told\x12\x16\n" +
 	"\x06origin\x18\x0e \x01(\x04R\x06origin\x12\x12\n" +
-	"\x04heir\x18\x0f \x01(\x04R\x04heir\"'\n" +
+	"\x04heir\x18\x0f \x01(\x04R\x04heir\x12\x1a\n" +
+	"\bsoftware\x18\x10 \x01(\tR\bsoftware\"'\n" +
 	"\vNonceRecord\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"7\n" +
 	"\vCachedReply\x12\x10\n" +

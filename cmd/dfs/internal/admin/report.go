@@ -1,11 +1,13 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"dfs/client"
@@ -63,6 +65,10 @@ func runReport(ctx context.Context, sh *shell.Shell, args []string) error {
 	reportBackup(sh, r)
 	if r.Level > 0 {
 		sh.Printf("Apply level: %d\n", r.Level)
+	}
+	for _, c := range r.ClientVersions {
+		sh.Printf("Clients of version %s: %d, such as %s\n",
+			cli.Printable(cmp.Or(c.Software, "unknown")), c.Sessions, cli.Printable(strings.Join(c.Examples, "; ")))
 	}
 	fmt.Fprintln(w, "\n-------------------------------------------------")
 	states := []string{"live", "away", "dead"}
@@ -161,7 +167,8 @@ func reportJSON(r *client.ClusterReport) map[string]any {
 		"inodes": r.Totals.Inodes, "chunks": r.Totals.Chunks, "data_bytes": r.Totals.DataBytes,
 		"under_replicated": r.UnderReplicated, "missing": r.Missing, "waiting": r.Waiting, "corrupt": r.Corrupt, "in_one_rack": r.OneRack,
 		"pending_deletion": r.PendingDeletion, "repairs_running": r.RepairsRunning, "scanned": r.RepairsScanned, "servers": servers, "rebalance": r.Rebalance,
-		"load": clusterLoadJSON(r.Load), "left_to_copy": leftJSON(r.Moves), "growth": growthJSON(r), "level": r.Level,
+		"client_versions": append([]client.ClientVersion{}, r.ClientVersions...),
+		"load":            clusterLoadJSON(r.Load), "left_to_copy": leftJSON(r.Moves), "growth": growthJSON(r), "level": r.Level,
 		"classes": classesJSON(r.Classes), "coding": codingJSON(r.Coding), "policies": policiesJSON(r.Policies),
 	}
 }

@@ -1,0 +1,22 @@
+package dfs
+
+import (
+	"fmt"
+	"runtime/debug"
+)
+
+// Release is the number of the latest release that this code includes.
+const Release = "0.5.0"
+
+// ClientVersion returns the version that a client tells the leader: Release, and the commit if the
+// program was built in a checkout of dfs.
+func ClientVersion() string {
+	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == "dfs" {
+		for _, s := range info.Settings {
+			if s.Key == "vcs.revision" {
+				return fmt.Sprintf("%s+%.8s", Release, s.Value)
+			}
+		}
+	}
+	return Release
+}
