@@ -27,7 +27,9 @@ func TestCorruptReplicaStaysUntilAnotherHasItsBlocks(t *testing.T) {
 func TestStrayThatCannotCatchUpDoesNotPreventASalvage(t *testing.T) {
 	with(t, "corrupt+rotten stray", func(f *fixture) {
 		f.Must(f.r.trim(f.ctx, f.command()))
-		f.Must(f.r.trim(f.ctx, repair.Command{Chunk: f.id, Version: f.record().Version, Replicas: []dfs.ServerID{1}}))
+		left, err := f.r.releaseChunk(f.ctx, f.id, 2, Begin, "it cannot catch up")
+		f.Must(err)
+		expect(f, "the stray has left", left, true)
 		f.Sleep(0)
 		expect(f, "it is a stray again", f.r.isStray(f.id, 2), true)
 		expect(f, "a salvage follows", f.command().Salvage, true)
