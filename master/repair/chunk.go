@@ -81,6 +81,9 @@ type Chunk struct {
 	// Unsteady means that the chunk must not be relocated now, because its replicas may not exist
 	// yet, or it is being converted.
 	Unsteady bool
+	// AwaitsReport means that a member is away only until its server has sent its chunk report. It
+	// may be the target of a move, which would begin again if the member were dropped as surplus.
+	AwaitsReport bool
 }
 
 // Problem is a reason why the planner cannot currently repair a chunk.

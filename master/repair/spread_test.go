@@ -119,7 +119,7 @@ func TestSketchesKeepMachines(t *testing.T) {
 func TestTrimWaitsForTheOtherMachine(t *testing.T) {
 	for health, want := range map[Health]int{Away: 0, Dead: 1} {
 		p := machinePlanner("aab")
-		p.Observe(Chunk{ID: 1, Want: 2, Members: append(goodMembers(1, 2), Replica{3, health})})
+		p.Observe(Chunk{ID: 1, Want: 2, Members: append(goodMembers(1, 2), Replica{3, health}), AwaitsReport: health == Away})
 		if got := p.Next(time.Unix(1, 0)); len(got) != want {
 			t.Errorf("with a member that is %v, the commands are %v", health, got)
 		}

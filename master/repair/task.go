@@ -120,9 +120,7 @@ func (p *Planner) assess(c Chunk) (*task, Assessment) {
 		a.Over = len(good) > want
 		t.class = classTrim
 		t.replicas = p.trimmed(&c, want)
-		// A member that is away may be the copy that spreads the chunk, on a server that has not
-		// reported yet. The next step would only add it again.
-		if len(away) > 0 && p.placer.Ring().Judge(t.replicas, 1, p.spread(&c)).Misplaced() {
+		if c.AwaitsReport {
 			return nil, a
 		}
 	case len(good) >= want && p.spreads(t, &a):

@@ -350,6 +350,7 @@ func (r *Repairer) chunkLocked(id dfs.ChunkID, rec *chunks.Record, size int64, s
 	}
 	for _, s := range rec.Replicas {
 		r.forgetStrayLocked(id, s)
+		c.AwaitsReport = c.AwaitsReport || states[s].State == cluster.Live && !states[s].Reported
 	}
 	for _, m := range c.Members {
 		if m.Health == repair.Corrupt && states[m.Server].Draining {

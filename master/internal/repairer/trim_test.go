@@ -86,3 +86,12 @@ func TestTrimKeepsTheLastIntactReplica(t *testing.T) {
 		expect(f, "members", f.trim(), "1 2, failed")
 	})
 }
+
+// Repair moved a replica to a server that had not reported yet, dropped it as away, and moved it
+// there again without a pause.
+func TestTrimWaitsForAChunkReport(t *testing.T) {
+	table(t, map[string]int{
+		"single: whole away":       1,
+		"single: whole unreported": 0,
+	}, func(f *fixture) int { return len(f.next()) })
+}
