@@ -231,7 +231,7 @@ func newModel(t *rapid.T) *model {
 
 // TestModel checks the invariants of the package comment under random failures. Once failures stop,
 // every chunk must converge to the wanted number of replicas, on servers that stay, in two racks if
-// there are two, and without strays.
+// there are two, and without strays. Only a stray that is the sole way to span two racks may stay.
 func TestModel(t *testing.T) {
 	copied, reconfigured, deleted := 0, 0, 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -295,7 +295,8 @@ func (m *model) checkConverged() {
 		if len(good) < c.want {
 			continue
 		}
-		if len(v.Members) != c.want || len(v.Strays) > 0 {
+		surplus := func(s Stray) bool { return len(racks) > 1 || c.want == 1 || racks[m.server(s.Server).rack] }
+		if len(v.Members) != c.want || slices.ContainsFunc(v.Strays, surplus) {
 			m.t.Fatalf("not tidy: %+v", v)
 		}
 		if c.want > 1 && len(racks) > 1 && placement.Survives(m.planner.placer.Ring().Sites(good), 1).Racks == 0 {
