@@ -122,7 +122,11 @@ func TestBuildTurnsToTheNextReplica(t *testing.T) {
 			c.spare().failNext(vfstest.OpWrite, vfstest.NoSpace)
 			return add(p)
 		}},
-		"the target cannot sync": {asked: []int{0}, want: dfserr.ErrDiskFailed, prepare: func(c *cluster, _ *server) {
+		"the target cannot sync": {asked: []int{0}, want: dfserr.ErrDiskFailed, frame: func(c *cluster, p Piece, add func(Piece) error) error {
+			c.spare().failNext(vfstest.OpSync, vfs.ErrIO)
+			return add(p)
+		}},
+		"the target cannot raise its layout": {want: dfserr.ErrDiskFailed, prepare: func(c *cluster, _ *server) {
 			c.spare().failNext(vfstest.OpSync, vfs.ErrIO)
 		}},
 		"canceled": {asked: []int{0}, want: context.Canceled, cancel: true, frame: func(*cluster, Piece, func(Piece) error) error {
