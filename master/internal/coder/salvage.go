@@ -2,6 +2,7 @@ package coder
 
 import (
 	"context"
+	"slices"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -35,8 +36,9 @@ func (c *Coder) Salvage(ctx context.Context, id dfs.ChunkID, accepted bool) erro
 }
 
 // allowedLoss returns how many bytes the decode in progress may give up, and which servers. By
-// itself it gives up nothing while a stray may have the bytes, and never a whole fragment. The
-// chunkservers give up a block only after all other servers of the stripe have answered.
+// itself it gives up nothing while a stray or a failed disk may have the bytes, and never a whole
+// fragment. The chunkservers give up a block only after all other servers of the stripe have
+// answered.
 func (c *Coder) allowedLoss(id dfs.ChunkID, r *chunks.Record) (bytes int64, servers []uint64) {
 	c.mu.Lock()
 	accepted := c.decodes[id].accepted
@@ -52,6 +54,9 @@ func (c *Coder) allowedLoss(id dfs.ChunkID, r *chunks.Record) (bytes int64, serv
 	}
 	for _, s := range states {
 		if s.State != cluster.Dead && (s.State != cluster.Live || !s.Reported) { // its strays are unknown
+			return 0, nil
+		}
+		if s.FailedDisks > 0 && slices.Contains(r.Coded.Servers, s.ID) { // a cable may be at fault
 			return 0, nil
 		}
 	}

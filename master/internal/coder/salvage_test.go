@@ -15,6 +15,9 @@ func TestAllowedLoss(t *testing.T) {
 		"a server is away": func(w *world) { w.stop(spareServer) },
 		"a stray fragment": func(w *world) { w.coder.repairs.RecordStray(w.stripe, repair.Stray{Server: spareServer}) },
 		"a former replica": func(w *world) { w.coder.repairs.RecordStray(w.id, repair.Stray{Server: spareServer}) },
+		"a failed disk": func(w *world) {
+			w.Server(fragmentServers[0]).Set(func(p *replicatest.Profile) { p.Disk.Failed = true })
+		},
 	} {
 		runCoded(t, name, func(w *world) {
 			want := dfserr.ErrCorrupt
