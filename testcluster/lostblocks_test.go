@@ -204,3 +204,24 @@ func TestGiveUpCorruptChunk(t *testing.T) {
 		w.await("a healthy cluster", w.checkRepaired)
 	})
 }
+
+// Salvaged copies must not pass for whole after restarts, or the leader would delete the returning
+// replica, which alone has the block.
+func TestLostBlocksAreKnownAfterRestarts(t *testing.T) {
+	suite.Long(t)
+	withCodedCluster(t, Config{Chunkservers: 5}, func(w *codedCluster) {
+		f := w.create(100_000)
+		l := w.layout(f)
+		w.spoil(f, badBlock, 2)
+		w.cl.kills(w.ctx, w.t, l.pick(0, 1)...)
+		time.Sleep(time.Minute)
+		salvaged := append(w.outside(l), l.servers[2])
+		w.cutPower(salvaged...)
+		w.must(w.cl.startMaster(w.ctx, w.killLeader(false)))
+		w.cl.starts(w.ctx, w.t, salvaged...)
+		time.Sleep(time.Minute)
+		w.cl.starts(w.ctx, w.t, l.servers[0])
+		time.Sleep(time.Minute)
+		w.verify(f.path, f.want)
+	})
+}

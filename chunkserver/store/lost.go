@@ -149,6 +149,7 @@ func (r *Replica) CheckAsOf(asOf dfs.Index) error {
 			if asOf == 0 {
 				err = asCorrupt(err)
 				o.markCorruptIf(at.log, err)
+				r.onDisk().markLost(r.id)
 			}
 			return err
 		}
