@@ -120,7 +120,7 @@ func declaredDifferences() []declaredDifference {
 			clears := zeroes && slices.ContainsFunc(data, func(b byte) bool { return b != 0 })
 			return st.Mtim.Sec < setTimesBefore.Unix() && !grows && !clears
 		}},
-		{"Other mounts see a new modification time when the writer closes", beforeCall, func(e *event) bool {
+		{"Other mounts see a new modification time after a write, but while the file is open", beforeCall, func(e *event) bool {
 			if e.is("pwritev2", "fallocate", "store to a mapping") {
 				e.local.files[e.slot].written = true // see writtenElsewhere
 			}
