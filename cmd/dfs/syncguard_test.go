@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
@@ -155,6 +156,24 @@ func TestSyncMovesWholeDirectoriesToTrash(t *testing.T) {
 	}
 	r.wantContent("/user/root/.Trash/Current/d/old/sub/f", "/d/old/sub/f")
 	r.wantContent("/d/mixed/deep/keep.o", "/d/mixed/deep/keep.o")
+}
+
+// Files that the user may not delete went into the trash with their directory.
+func TestSyncKeepsProtectedFilesFromTrash(t *testing.T) {
+	r := newSyncRig(t)
+	kept := []string{"/d/a/immutable", "/d/b/theirs/f", "/d/c/sticky/f"}
+	r.placeAll(append(kept, "/user/")...)
+	r.local("src/new", "new")
+	r.ok("chown", "4711", "/user", "/d", "/d/a", "/d/b", "/d/c")
+	r.ok("chmod", "1777", "/d/c/sticky")
+	if err := r.root().SetFlags(t.Context(), kept[0], client.Immutable); err != nil {
+		t.Fatal(err)
+	}
+	r.env.User, r.env.IDs.UID = "dora", 4711
+	r.expect("sync --delete --trash file://src /d", 1, "failed 3")
+	for _, path := range kept {
+		r.wantContent(path, path)
+	}
 }
 
 // bindMount shows one directory in the place of another until the test ends.

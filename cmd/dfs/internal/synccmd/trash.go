@@ -2,7 +2,9 @@ package synccmd
 
 import (
 	"context"
+	"io/fs"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
@@ -42,7 +44,7 @@ func (s *syncJob) appendDeletions(ctx context.Context, all []action, parent *syn
 		}
 		defer dir.Close()
 		for _, entry := range entries {
-			if s.spares(ctx, dir, entry) {
+			if s.spares(ctx, dir, entry) || !s.mayRemove(e, entry) {
 				return nil, false
 			}
 			if all, ok = s.appendDeletions(ctx, all, dir, entry); !ok {
@@ -51,6 +53,22 @@ func (s *syncJob) appendDeletions(ctx context.Context, all []action, parent *syn
 		}
 	}
 	return append(all, deletionOf(e)), true
+}
+
+// mayRemove reports whether the user could remove e from dir. The master does not check that when a
+// directory above moves, and the leader empties the trash as root.
+func (s *syncJob) mayRemove(dir, e transfer.DestEntry) bool {
+	const writeAndSearch = 3
+	parent, _ := transfer.InCluster(dir)
+	entry, _ := transfer.InCluster(e)
+	switch uid := s.sh.FS.IDs.UID; {
+	case entry.Info.Flags&(client.Immutable|client.AppendOnly) != 0:
+		return false
+	case uid == 0 || uid == parent.Info.UID:
+		return true
+	default:
+		return s.sh.FS.May(parent.Info, writeAndSearch) && (parent.Info.Mode&fs.ModeSticky == 0 || uid == entry.Info.UID)
+	}
 }
 
 // moveDirToTrash reports whether it has moved e, whose operand is o. A directory must be writable
