@@ -171,3 +171,25 @@ func TestSeenTimeThatWriteBackHasSet(t *testing.T) {
 		}
 	})
 }
+
+// Each stat within a second of a watch showed another time, so tar and sync refused an idle log.
+func TestSeenTimeChangesOnlyWithAWrite(t *testing.T) {
+	withTimeRig(t, func(r *timeRig) {
+		time.Sleep(time.Second) // a new cluster's time stands still at first
+		seen := r.stat()
+		time.Sleep(time.Millisecond)
+		for i, pause := range []time.Duration{time.Millisecond, time.Millisecond, time.Minute, time.Millisecond, time.Millisecond} {
+			r.write()
+			before := seen
+			seen = r.stat()
+			time.Sleep(pause)
+			if again := r.list(); !seen.After(before) || !again.Equal(seen) {
+				r.Errorf("write %d has changed the time from %v to %v, and then to %v", i, before, seen, again)
+			}
+		}
+		check(r.T, r.writer.Chtimes(r.ctx, "/d/f", setTime, setTime))
+		if got := r.stat(); !got.Equal(setTime) {
+			r.Errorf("the time is %v after it was set", got)
+		}
+	})
+}

@@ -27,12 +27,16 @@ func (s *Service) showTime(ctx context.Context, a *dfsv1.Attr) {
 	if err != nil || n.WritesWatched || !s.othersMayHaveWritten(term.DepsOf(ctx).Caller(), id, &n) || s.replicas.Fleet.CheckSnapshotSupport() != nil {
 		return
 	}
-	watched := ctx.Err() == nil && !a.GetLengthIsBound() && s.replicas.Configs.WatchTime(ctx, id)
+	co, reachable := s.replicas.Configs, ctx.Err() == nil && !a.GetLengthIsBound()
+	watched := reachable && (n.TimeSet || !co.HasInterimTime(id, n.Mtime)) && co.WatchTime(ctx, id)
 	if n, err = s.Inode(id); err != nil {
 		return
 	}
 	a.MtimeNs, a.CtimeNs = n.Mtime, n.Ctime
 	if now := s.Now().UnixNano(); !watched && n.TailOpen && !n.TimeSet {
+		if reachable {
+			now = co.InterimTime(ctx, id, n.Mtime, s.Now)
+		}
 		a.MtimeNs, a.CtimeNs = now, max(n.Ctime, now)
 	}
 }

@@ -32,9 +32,17 @@ type timeWatches struct {
 
 type timeWatch struct {
 	beganAt time.Time
-	quiet   bool          // it follows such a record, and commits nothing
+	quiet   bool          // it commits nothing, as after such a record
 	ready   chan struct{} // closed once the leases are read-only and the file is dated, or over is set
 	over    atomic.Bool   // the file may have been written since beganAt
+
+	// The latest interim time since the watch was over, and their number. timeWatches.mu guards both.
+	interim  *interimTime
+	interims int
+}
+
+func newTimeWatch(quiet bool) *timeWatch {
+	return &timeWatch{beganAt: time.Now(), quiet: quiet, ready: make(chan struct{})}
 }
 
 // begin returns a file's watch, after replacing it if it is over and old enough.
@@ -49,7 +57,7 @@ func (ws *timeWatches) begin(inode dfs.InodeID) (w *timeWatch, isNew bool) {
 	if ws.files == nil || len(ws.files) >= maxWatches {
 		ws.files = map[dfs.InodeID]*timeWatch{}
 	}
-	w = &timeWatch{beganAt: time.Now(), quiet: quiet, ready: make(chan struct{})}
+	w = newTimeWatch(quiet)
 	ws.files[inode] = w
 	return w, true
 }
@@ -58,7 +66,11 @@ func (ws *timeWatches) begin(inode dfs.InodeID) (w *timeWatch, isNew bool) {
 func (ws *timeWatches) active(inode dfs.InodeID) *timeWatch {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if w := ws.files[inode]; w != nil && !w.over.Load() {
+	w := ws.files[inode]
+	if w != nil && w.interim != nil {
+		w = w.interim.timeWatch
+	}
+	if w != nil && !w.over.Load() {
 		return w
 	}
 	return nil
@@ -95,6 +107,11 @@ func (co *Coordinator) WatchTime(ctx context.Context, inode dfs.InodeID) bool {
 			}
 		})
 	}
+	return w.await(ctx)
+}
+
+// await waits for the watch to start, and reports whether it is in force.
+func (w *timeWatch) await(ctx context.Context) bool {
 	_, _ = async.WaitFor(ctx, w.ready, watchEvery-time.Since(w.beganAt)) // A timeout may hide that it is ready.
 	select {
 	case <-w.ready:
