@@ -9,6 +9,10 @@ import (
 // A file that is being overwritten in place holds parts of two versions, and a log does not. The
 // master does not say how a writer writes, so only the file's length tells the two apart.
 
+// maxWriterWaits bounds the waits for a file that differs from a log only by a new time. That may
+// come from a close, but a log also gets one at another client's stat, and at the next write.
+const maxWriterWaits = 3
+
 // OpenToRead is Open for a request that needs the bytes. If the file may be half overwritten, it
 // waits until the file is closed or grows.
 func (b Bucket) OpenToRead(ctx context.Context, key string) (*Content, error) {
@@ -17,7 +21,7 @@ func (b Bucket) OpenToRead(ctx context.Context, key string) (*Content, error) {
 		return first, err
 	}
 	c, seen := first, growth{last: first.state}
-	ready, err := poll(ctx, b.writerWait(), func() (bool, error) {
+	reopen := func() (bool, error) {
 		next, err := b.open(ctx, key)
 		if err != nil {
 			return false, err
@@ -25,18 +29,25 @@ func (b Bucket) OpenToRead(ctx context.Context, key string) (*Content, error) {
 		c.Close(ctx)
 		c = next
 		return !c.mayBeMixed() || seen.showsLog(c.state), nil
-	})
-	if err == nil && c.writing() {
-		c.ExpectWrites(ctx)
 	}
-	if err == nil && !ready && !c.mayBeIdleLog(first) {
-		err = s3err.New(s3err.ServiceUnavailable, "Another client is overwriting the object's file in place. Try again when it has closed the file.")
-	}
-	if err != nil {
+	for wait := 1; ; wait++ {
+		ready, err := poll(ctx, b.writerWait(), reopen)
+		if err == nil && c.writing() {
+			c.ExpectWrites(ctx)
+		}
+		switch {
+		case err != nil:
+		case ready || c.mayBeIdleLog(first):
+			return c, nil
+		case wait < maxWriterWaits && !c.hasUploadedSize() && (c.Size > first.Size || c.ETag == first.ETag):
+			first = c
+			continue
+		default:
+			err = s3err.New(s3err.ServiceUnavailable, "Another client is overwriting the object's file in place. Try again when it has closed the file.")
+		}
 		c.Close(ctx)
 		return nil, err
 	}
-	return c, nil
 }
 
 // growth follows the length of a file while a request waits.

@@ -1,6 +1,7 @@
 package objects
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -27,4 +28,38 @@ func TestGrowthShowsLog(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A stat dates an open file. That looked like a close, so a GET refused a slow log.
+func TestLogThatAnotherClientPolls(t *testing.T) {
+	withRig(t, func(g *rig) {
+		f, err := g.root.Create(g.ctx, dir+"/log", 0o644)
+		g.must(err)
+		poller := g.dial("poller")
+		write := func() {
+			_, err := f.Write(make([]byte, 5000))
+			g.must(errors.Join(err, f.Sync(g.ctx)))
+		}
+		look := func() {
+			_, err := poller.Stat(g.ctx, dir+"/log")
+			g.must(err)
+		}
+		write()
+		for i, meanwhile := range []func(){look, write} {
+			opened := make(chan error, 1)
+			go func() {
+				c, err := g.b.OpenToRead(g.ctx, "log")
+				if err == nil {
+					c.Close(g.ctx)
+				}
+				opened <- err
+			}()
+			time.Sleep(time.Second)
+			meanwhile()
+			if err := <-opened; err != nil {
+				g.Errorf("request %d: %v", i, err)
+			}
+		}
+		g.must(f.Close())
+	})
 }
