@@ -67,10 +67,11 @@ func (k *Check) Pass(ctx context.Context, p []byte) error {
 	case a.Size != was.Size:
 	case k.Writing: // Its time proves nothing, because even a listing can change it.
 		return k.readAgain(ctx)
-	case hasWriter && a.BeingWritten || !a.Mtime.Equal(was.Mtime):
+	case hasWriter && a.BeingWritten:
+	case !a.Mtime.Equal(was.Mtime) && (k.MD5 != "" || k.N != was.Size): // The bytes must fit the ETag, or other ranges.
 	case a.Version == was.Version || !k.Complete():
 		return nil
-	case k.hasSumOfFile(ctx): // A writer may have restored the time, but chmod and unlink look the same.
+	case k.hasSumOfFile(ctx): // A writer may have restored the time, but chmod, touch and unlink look the same.
 		return nil
 	default:
 		return k.readAgain(ctx)

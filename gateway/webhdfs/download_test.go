@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"testing"
+	"time"
 
 	"dfs/client"
 	"dfs/gateway/frontend"
@@ -50,6 +51,7 @@ func TestDownloadWhileTheFileChanges(t *testing.T) {
 	}
 	closeIt := func() { must(t, f.Close()) }
 	chmod := func() { must(t, g.root.Chmod(ctx, "/f", 0o600)) }
+	touch := func() { must(t, g.root.Chtimes(ctx, "/f", time.Unix(1, 0), time.Unix(1, 0))) }
 	list := func() { g.play(t, "", do("GET /?op=LISTSTATUS", http.StatusOK)) }
 	overwrite, extend := write("n", 0, size-1), write("n", size)
 	type steps = []func()
@@ -67,6 +69,7 @@ func TestDownloadWhileTheFileChanges(t *testing.T) {
 		"append":                    {steps{closeIt}, steps{open, extend, closeIt}, false},
 		"append to an open file":    {nil, steps{extend}, false},
 		"listing of an open file":   {nil, steps{list}, false},
+		"touch":                     {steps{closeIt}, steps{touch}, false},
 		"chmod":                     {steps{closeIt}, steps{chmod}, false},
 	} {
 		run(append(steps{open, write("o", 0, size-1)}, c.before...))
