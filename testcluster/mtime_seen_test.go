@@ -193,3 +193,25 @@ func TestSeenTimeChangesOnlyWithAWrite(t *testing.T) {
 		}
 	})
 }
+
+// The leader took a mount's recorded time for unseen, although a client had seen it after the close.
+func TestWriteSoonAfterACloseChangesTheSeenTime(t *testing.T) {
+	withTimeRig(t, func(r *timeRig) {
+		for _, off := range []int64{0, 5 * dfs.MinChunkSize} {
+			writeSynced(r.ctx, r.T, r.f, 9*dfs.MinChunkSize)
+			r.close()
+			r.open()
+			time.Sleep(2 * time.Second)
+			r.write() // not in the last chunk, so the record leaves the tail open
+			r.record()
+			r.close()
+			seen := r.list()
+			time.Sleep(time.Millisecond)
+			r.open()
+			writeSynced(r.ctx, r.T, r.f, off)
+			if r.stat().Equal(seen) {
+				r.Errorf("the write at %d has left the time %v", off, seen)
+			}
+		}
+	})
+}

@@ -91,6 +91,14 @@ func (co *Coordinator) TimeRecorded(inode dfs.InodeID) {
 	}
 }
 
+// ForgetRecord undoes TimeRecorded. Once the handle is released, clients see the time without a
+// watch, so the next writer's bytes need a new one.
+func (co *Coordinator) ForgetRecord(inode dfs.InodeID) {
+	co.watches.mu.Lock()
+	defer co.watches.mu.Unlock()
+	delete(co.watches.recorded, inode)
+}
+
 // WatchTime reports whether a client may see the stored time of a file with an open tail: no client
 // has seen it with other bytes, and the leader will notice the next write. It tries to make that
 // so, which needs dfs.LevelLosses.
