@@ -24,7 +24,8 @@ const (
 	// of the small files and extended attributes that it changes, renames or removes. The master
 	// rewrites those, and keeps a second copy if a snapshot has them. A larger Batch may succeed,
 	// but can fail as soon as its files are in a snapshot. Each name counts twice its length, and
-	// each different directory on the paths 128 bytes. Less fits if nested directories have snapshots.
+	// each different directory on the paths 128 bytes. Less fits if nested directories have
+	// snapshots.
 	MaxBatchRewrites = 384 << 10
 	// MaxSmallFile is the size of the largest file that a Batch can write and a Tx can read.
 	MaxSmallFile = InlineMax

@@ -15,8 +15,8 @@ type ExpiryClause struct {
 	Prefix   string        // what the file's path below the directory begins with; "" matches all
 	Age      time.Duration // whole seconds
 	Disabled bool
-	// AbortUploads, if not 0, is how long after their start S3's multipart uploads are aborted, if the
-	// directory is their bucket. Age may then be 0, so that no file expires.
+	// AbortUploads, if not 0, is how long after their start S3's multipart uploads are aborted, if
+	// the directory is their bucket. Age may then be 0, so that no file expires.
 	AbortUploads time.Duration
 }
 

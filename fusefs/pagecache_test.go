@@ -106,7 +106,8 @@ func TestSharedAppendsSpareTheGuard(t *testing.T) {
 		return nil
 	})
 	readAll()
-	// The invalidation after an append used to make the kernel discard the length for the next read.
+	// The invalidation after an append used to make the kernel discard the length for the next
+	// read.
 	for range suite.Effort(30, 1000) {
 		appendInTurn()
 		readAll()

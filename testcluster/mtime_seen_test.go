@@ -28,7 +28,8 @@ func (r *timeRig) open() {
 	check(r.T, err)
 }
 
-// otherCloses writes and closes the file in the other client. No close finalizes the tail after that.
+// otherCloses writes and closes the file in the other client. No close finalizes the tail after
+// that.
 func (r *timeRig) otherCloses() {
 	f, err := r.other.OpenFile(r.ctx, "/d/f", os.O_WRONLY, 0)
 	check(r.T, err)
@@ -122,7 +123,8 @@ func TestCommitsForTheTimeOfAnOpenFile(t *testing.T) {
 		if n := r.commits(r.close); n != 1 {
 			r.Errorf("the close takes %d commits", n)
 		}
-		// While the tail stays open, only the first of many further writers costs a commit to open it.
+		// While the tail stays open, only the first of many further writers costs a commit to open
+		// it.
 		r.open()
 		r.otherCloses()
 		r.close()
@@ -194,7 +196,8 @@ func TestSeenTimeChangesOnlyWithAWrite(t *testing.T) {
 	})
 }
 
-// The leader took a mount's recorded time for unseen, although a client had seen it after the close.
+// The leader took a mount's recorded time for unseen, although a client had seen it after the
+// close.
 func TestWriteSoonAfterACloseChangesTheSeenTime(t *testing.T) {
 	withTimeRig(t, func(r *timeRig) {
 		for _, off := range []int64{0, 5 * dfs.MinChunkSize} {

@@ -346,8 +346,8 @@ func TestRestoreWithoutFragmentServers(t *testing.T) {
 	}
 }
 
-// TestRestoreWithoutNewerReplicas: the restore misses all replicas of a decoded chunk. The file used
-// to have its earlier bytes, and the leader deleted the replicas when they returned.
+// TestRestoreWithoutNewerReplicas: the restore misses all replicas of a decoded chunk. The file
+// used to have its earlier bytes, and the leader deleted the replicas when they returned.
 func TestRestoreWithoutNewerReplicas(t *testing.T) {
 	for _, fate := range []string{"all return", "one returns", "lost"} {
 		t.Run(fate, func(t *testing.T) {

@@ -20,8 +20,8 @@ func (d *disk) admitFragments() error {
 	return d.requireLayout(fragmentsLayout)
 }
 
-// findFragments calls admitFragments for the disks that have had any, because release 0.5.0 did not.
-// It runs while the store opens. A disk that cannot be written must still be read.
+// findFragments calls admitFragments for the disks that have had any, because release 0.5.0 did
+// not. It runs while the store opens. A disk that cannot be written must still be read.
 func (s *Store) findFragments() {
 	found := map[*disk]bool{}
 	for id, r := range s.replicas {

@@ -11,8 +11,8 @@ import (
 )
 
 // The leader takes a finished copy for whole unless its server says otherwise, and then deletes the
-// former replicas that return. Those may have the bytes of a lost piece, so a server must still know
-// of its lost pieces after a restart.
+// former replicas that return. Those may have the bytes of a lost piece, so a server must still
+// know of its lost pieces after a restart.
 
 // lostDir has an empty file for each log whose present has had a lost piece.
 const lostDir = "lost"

@@ -14,8 +14,8 @@ import (
 // uploadRecord is the extended attribute that has an upload's key (docs/format/s3.md).
 const uploadRecord = "user.s3"
 
-// isDue reports whether an upload may go. A clause of its bucket's rule replaces uploadLifetime, but
-// cannot shorten it while the rule is paused.
+// isDue reports whether an upload may go. A clause of its bucket's rule replaces uploadLifetime,
+// but cannot shorten it while the rule is paused.
 func (s *Service) isDue(v *fsm.View, upload entry, name string) (bool, error) {
 	age, paused, err := s.abortAge(v, upload, name)
 	if err != nil {

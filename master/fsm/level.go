@@ -122,8 +122,8 @@ type rules struct {
 	expiry bool // directories may have expiry rules, and commands maintain Inode.MovedAt
 
 	codeOwnerless bool // a chunk that only snapshots have may be erasure-coded
-	bornByCount bool // a writer's count of a chunk marks it born
-	supersedes  bool // the stripe of a decoded chunk is not kept as garbage
+	bornByCount   bool // a writer's count of a chunk marks it born
+	supersedes    bool // the stripe of a decoded chunk is not kept as garbage
 
 	policies bool // directories may have storage policies, and chunks may be erasure-coded
 	// anyPolicy is false only if the state has no policy. It does not follow from the level, and

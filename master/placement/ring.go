@@ -209,7 +209,8 @@ func pointCount(weight, unit int64) int {
 	return int(min(maxPoints, max(1, float64(weight)*pointsPerUnit/float64(unit))))
 }
 
-// nameTable returns the distinct machines, racks or classes, ascending, and the index of each node's.
+// nameTable returns the distinct machines, racks or classes, ascending, and the index of each
+// node's.
 func nameTable(nodes []Node, name func(*Node) string) (names []string, of []int) {
 	for i := range nodes {
 		names = append(names, name(&nodes[i]))

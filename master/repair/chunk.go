@@ -190,8 +190,8 @@ type Command struct {
 	// Replicas is the new configuration, primary first.
 	Replicas []dfs.ServerID
 	Reason   string // human-readable
-	// Salvage means that no member is good. A Copy is then from a corrupt one, and the caller commits
-	// the configuration that Salvaged returns.
+	// Salvage means that no member is good. A Copy is then from a corrupt one, and the caller
+	// commits the configuration that Salvaged returns.
 	Salvage bool
 }
 

@@ -24,7 +24,8 @@ func (p *Planner) spread(c *Chunk) placement.Spread {
 }
 
 // leastSpread returns the limits that no voluntary move may break, for a chunk that is at the sites
-// now. If it survives a machine or a rack it keeps doing so, and a stripe keeps its limit for racks.
+// now. If it survives a machine or a rack it keeps doing so, and a stripe keeps its limit for
+// racks.
 func (c *Chunk) leastSpread(now []placement.Site) placement.Spread {
 	s, m, spare := placement.Spread{PerRack: c.PerRack}, placement.Survives(now, c.needed()), max(0, c.Want-c.needed())
 	if m.Machines > 0 {

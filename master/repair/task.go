@@ -197,8 +197,8 @@ func (c *Chunk) without(drop []dfs.ServerID) []dfs.ServerID {
 }
 
 // trimmed reduces a configuration with at least want good replicas to exactly want. It preserves
-// the spread over racks and machines, drops the servers of other classes first and then the fullest,
-// and keeps the primary among equally full ones.
+// the spread over racks and machines, drops the servers of other classes first and then the
+// fullest, and keeps the primary among equally full ones.
 func (p *Planner) trimmed(c *Chunk, want int) []dfs.ServerID {
 	good := c.servers(Good)
 	for len(good) > want {

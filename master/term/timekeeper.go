@@ -12,8 +12,8 @@ import (
 const (
 	// voteLife is how long the last time that a server has sent counts.
 	voteLife = 30 * time.Second
-	// dissentFor is how long a server must insist on another time before that counts. After a stall,
-	// the leader reads old messages of all servers at once, and those must not outvote it.
+	// dissentFor is how long a server must insist on another time before that counts. After a
+	// stall, the leader reads old messages of all servers at once, and those must not outvote it.
 	dissentFor = 2 * time.Second
 	// countEvery is how long the result of a vote is used.
 	countEvery = time.Second
@@ -156,7 +156,8 @@ func (k *Timekeeper) Hear(name, machine string, timeNs int64) {
 	}
 }
 
-// Wrong returns the machines whose clocks differ from the cluster's time, and how far each is ahead.
+// Wrong returns the machines whose clocks differ from the cluster's time, and how far each is
+// ahead.
 func (k *Timekeeper) Wrong() map[string]time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()

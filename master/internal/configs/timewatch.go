@@ -26,7 +26,8 @@ const (
 type timeWatches struct {
 	mu    sync.Mutex
 	files map[dfs.InodeID]*timeWatch // guarded by mu
-	// recorded says when a sole writer has recorded a time that no other client has seen. Guarded by mu.
+	// recorded says when a sole writer has recorded a time that no other client has seen. Guarded
+	// by mu.
 	recorded map[dfs.InodeID]time.Time
 }
 
@@ -36,7 +37,8 @@ type timeWatch struct {
 	ready   chan struct{} // closed once the leases are read-only and the file is dated, or over is set
 	over    atomic.Bool   // the file may have been written since beganAt
 
-	// The latest interim time since the watch was over, and their number. timeWatches.mu guards both.
+	// The latest interim time since the watch was over, and their number. timeWatches.mu guards
+	// both.
 	interim  *interimTime
 	interims int
 }

@@ -27,7 +27,8 @@ func (r *Repairer) hasUsableLog(ctx context.Context, id dfs.ChunkID, server dfs.
 }
 
 // rejoinsForSalvage reports whether the target of a copy from a corrupt replica has a former
-// replica. That one joins instead, because the copy could overwrite the last intact copy of a block.
+// replica. That one joins instead, because the copy could overwrite the last intact copy of a
+// block.
 func (r *Repairer) rejoinsForSalvage(ctx context.Context, c repair.Command) (bool, error) {
 	if !c.Salvage {
 		return false, nil
@@ -66,8 +67,8 @@ func (r *Repairer) readableWithout(ctx context.Context, id dfs.ChunkID, rec *chu
 }
 
 // noteRejoins records the strays that a command adds to a configuration. One that needs a whole
-// copy cannot catch up with corrupt replicas. It would join and leave without a pause, and the chunk
-// would never be salvaged.
+// copy cannot catch up with corrupt replicas. It would join and leave without a pause, and the
+// chunk would never be salvaged.
 func (r *Repairer) noteRejoins(c repair.Command, rec *chunks.Record) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

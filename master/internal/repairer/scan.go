@@ -397,7 +397,8 @@ func (r *Repairer) examineLocked(found *scanResult, v *fsm.View, id dfs.ChunkID,
 	return true
 }
 
-// healthyLocked is a cheap check that a chunk needs no repair, apart from its domains and its class.
+// healthyLocked is a cheap check that a chunk needs no repair, apart from its domains and its
+// class.
 func (r *Repairer) healthyLocked(id dfs.ChunkID, rec *chunks.Record, states fleet.States) bool {
 	if len(rec.Replicas) != Wanted(rec, states) || len(r.strays[id]) > 0 || r.full[id].current() {
 		return false

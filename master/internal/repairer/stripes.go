@@ -247,4 +247,3 @@ func (r *Repairer) perRackLocked(rec *chunks.Record) int {
 	}
 	return own
 }
-

@@ -34,8 +34,8 @@ func (s *syncJob) trashWhole(ctx context.Context, parent *syncedDir, e transfer.
 	return true
 }
 
-// appendDeletions adds the deletions of the tree at e. It returns false if a part of it must stay or
-// cannot be listed.
+// appendDeletions adds the deletions of the tree at e. It returns false if a part of it must stay
+// or cannot be listed.
 func (s *syncJob) appendDeletions(ctx context.Context, all []action, parent *syncedDir, e transfer.DestEntry) (_ []action, ok bool) {
 	if isDir(e) {
 		dir, entries, err := s.open(ctx, parent, e)
