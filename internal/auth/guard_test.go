@@ -274,6 +274,7 @@ dfs.v1.Chunk   Probe          master
 dfs.v1.Chunk   Read           admin chunkserver client
 dfs.v1.Chunk   ReadFragment   chunkserver
 dfs.v1.Chunk   ReadPlan       admin client
+dfs.v1.Chunk   RenewReplica   master
 dfs.v1.Chunk   Stat           admin chunkserver client master
 dfs.v1.Chunk   StatReplicas   master
 dfs.v1.Chunk   Sync           admin client master
