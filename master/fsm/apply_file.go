@@ -162,7 +162,7 @@ func (o op) commitLength(r *dfsv1.CommitLengthRequest) (*dfsv1.Result, error) {
 		}
 	}
 	closes := (r.GetClosing() || r.GetRelease()) && n.Unclosed // the tail may stay open until the leader finalizes it
-	closes = closes && !n.Shared && !o.cmd.GetOthersWrite()
+	closes = closes && !o.cmd.GetOthersWrite()
 	n.Unclosed = n.Unclosed && !closes
 	if closes || r.GetModified() || f.Length != n.Length || f.TailOpen != n.TailOpen || f.Holes != n.Holes {
 		if n, err = o.putFile(id, n, f); err != nil {

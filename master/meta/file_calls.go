@@ -320,7 +320,7 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 	}
 	cmd := &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_CommitLength{CommitLength: r}}
 	if s.Level >= fsm.LevelLosses {
-		cmd.OthersWrite = s.sessions.Writers(id) > 1 || s.sessions.OthersWrite(session, id)
+		cmd.OthersWrite = s.expectsOtherWriters(session, id)
 		cmd.NotSoleWriter = s.sessions.SoleWriter(id) != session
 	}
 	res, err := s.watchingWrites(ctx, fsm.SetsCloseTime(r), s.proposeUnnaming, cmd)

@@ -69,3 +69,14 @@ func (s *Service) reopens(id dfs.InodeID) bool {
 	n, err := s.Inode(id)
 	return err == nil && n.TailOpen && !n.Unclosed && s.Level >= fsm.LevelLosses && s.sessions.Writers(id) > 0
 }
+
+// expectsOtherWriters reports whether a file stays Inode.Unclosed when a session closes it. Until
+// all sessions have announced their handles, only known writers count. No tail is finalized then,
+// so one absent client would otherwise give every closed file a new time.
+func (s *Service) expectsOtherWriters(session dfs.SessionID, id dfs.InodeID) bool {
+	if several := s.sessions.Writers(id) > 1; several || !s.sessions.AllAnnounced() {
+		return several
+	}
+	n, err := s.Inode(id)
+	return err == nil && n.Shared || s.sessions.OthersWrite(session, id)
+}

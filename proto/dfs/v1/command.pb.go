@@ -115,7 +115,7 @@ type Command struct {
 	Term uint64 `protobuf:"varint,9,opt,name=term,proto3" json:"term,omitempty"`
 	// From apply level 15: the proposer will make the leases of the files in Result.watched read-only.
 	WatchesWrites bool `protobuf:"varint,100,opt,name=watches_writes,json=watchesWrites,proto3" json:"watches_writes,omitempty"`
-	// For a commit_length, from apply level 21: the file may have other write handles, so it stays Inode.unclosed.
+	// For a commit_length, from apply level 21: the leader expects other writers, so the file stays Inode.unclosed.
 	OthersWrite bool `protobuf:"varint,101,opt,name=others_write,json=othersWrite,proto3" json:"others_write,omitempty"`
 	// For a commit_length, from apply level 21: the session is not the file's sole writer, so another may have written later.
 	NotSoleWriter bool `protobuf:"varint,102,opt,name=not_sole_writer,json=notSoleWriter,proto3" json:"not_sole_writer,omitempty"`

@@ -130,8 +130,8 @@ type Inode struct {
 	Unclosed bool `protobuf:"varint,43,opt,name=unclosed,proto3" json:"unclosed,omitempty"`
 	// From apply level 17, for a directory: when it was last moved or renamed, or came under the expiry rule of an ancestor.
 	MovedNs int64 `protobuf:"varint,44,opt,name=moved_ns,json=movedNs,proto3" json:"moved_ns,omitempty"`
-	// From apply level 21, while tail_open is set: the file has had a DateCommand, or a writer has reopened its tail. No
-	// close clears unclosed any more, and only a sole writer's record moves mtime_ns back.
+	// From apply level 21, while tail_open is set: the file has had a DateCommand, or a writer has reopened its tail. The
+	// leader then expects further writers, and only a sole writer's record moves mtime_ns back.
 	Shared        bool `protobuf:"varint,45,opt,name=shared,proto3" json:"shared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
