@@ -262,7 +262,6 @@ dfs.v1.Chunk   Committed      chunkserver
 dfs.v1.Chunk   ComputeFragment chunkserver
 dfs.v1.Chunk   CopyReplica    master
 dfs.v1.Chunk   DecodeChunk    master
-dfs.v1.Chunk   RenewReplica   master
 dfs.v1.Chunk   DeleteReplicas master
 dfs.v1.Chunk   DescribeStripe master
 dfs.v1.Chunk   Digest         admin client
