@@ -183,19 +183,20 @@ func TestLocalReads(t *testing.T) {
 	if before, after := counted(), counted(); before < first.Bytes || after-before != 12345 {
 		t.Errorf("the chunkservers know of %d bytes that were read, of %d, and count %d for the end", before, first.Bytes, after-before)
 	}
-	// Overwrites that cut pieces, holes, and what is in no log.
+	// Overwrites that cut pieces, holes, and what is in no log. Less than half of the log becomes
+	// garbage, because a read that meets a compaction falls back to the network.
 	for range 30 {
 		off := l.rng.IntN(len(l.data) - 70_000)
 		l.write(off, 1+l.rng.IntN(70_000))
 	}
-	if err := l.c.Truncate(l.ctx, localPath, 5*dfs.MiB+1); err != nil {
+	if err := l.c.Truncate(l.ctx, localPath, 6*dfs.MiB+1); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.c.Truncate(l.ctx, localPath, 7*dfs.MiB); err != nil {
 		t.Fatal(err)
 	}
 	l.data = l.data[:7*dfs.MiB]
-	clear(l.data[5*dfs.MiB+1:])
+	clear(l.data[6*dfs.MiB+1:])
 	l.mustRead()
 	if after := l.c.LocalReads(); after.Fallbacks != 0 || after.Reads == first.Reads {
 		t.Fatalf("%+v", after)
