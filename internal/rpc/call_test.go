@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -507,6 +508,7 @@ func TestStreamAllocations(t *testing.T) {
 	p := rpc.NewPool(nil, rpc.PoolOptions{})
 	defer p.Close()
 	c := chunkClient(t, p, addr)
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // A collection would empty the pools of buffers.
 	measure := func(name string, move func()) {
 		move()
 		var before, after runtime.MemStats
@@ -517,8 +519,10 @@ func TestStreamAllocations(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		perGiB := float64(after.TotalAlloc-before.TotalAlloc) / total * 1024
 		t.Logf("%s: %.0f MiB/s, %.1f MiB allocated per GiB", name, total/float64(1<<20)/d.Seconds(), perGiB)
-		if perGiB > 32 && !race.Enabled {
-			t.Errorf("%s: %.1f MiB allocated per GiB, the limit is 32", name, perGiB)
+		// The pools grow by up to a window if the receiver falls further behind than in the first round.
+		const limit = 32 + rpc.ConnWindow*1024/total
+		if perGiB > limit && !race.Enabled {
+			t.Errorf("%s: %.1f MiB allocated per GiB, the limit is %d", name, perGiB, limit)
 		}
 	}
 	measure("read", func() {

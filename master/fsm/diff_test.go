@@ -7,7 +7,9 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+	"testing/synctest"
 
+	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
@@ -29,7 +31,11 @@ func (p *heapProbe) Err() error {
 	return nil
 }
 
+// liveHeap leaves out what only waits to be freed: the blocks in the queue of the store's cache, and
+// the contents of each sync.Pool, which outlast one collection.
 func liveHeap() int64 {
+	synctest.Wait()
+	runtime.GC()
 	runtime.GC()
 	var stats runtime.MemStats
 	runtime.ReadMemStats(&stats)
@@ -51,6 +57,10 @@ func (m *machine) inBatches(n int, change func(i int) *dfsv1.BatchChange) {
 // twice its live size, which leaves 100. The paths have about 70 bytes, of which 16 are random.
 func TestDiffMemory(t *testing.T) {
 	suite.Long(t)
+	bubble.Test(t, checkDiffMemory)
+}
+
+func checkDiffMemory(t *testing.T) {
 	const (
 		parent     = "a-directory-with-a-name-as-long-as-a-typical-path"
 		fixedBytes = 4 << 20 // the decompressors, the cached places and the store's table indexes
