@@ -25,3 +25,23 @@ func TestRenewedReplicaOutlivesAnEarlierDeletion(t *testing.T) {
 		}
 	})
 }
+
+func TestRenewedVersionSurvivesAPowerFailure(t *testing.T) {
+	disks := powered{}
+	inBubble(t, 1, disks.tune, func(w *world) {
+		nd := w.nodes[0]
+		rep, err := nd.srv().store().Create(testChunk, 5)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		syncErr := rep.Sync()
+		_, renewErr := w.client(nd).RenewReplica(w.ctx, &dfsv1.RenewReplicaRequest{Chunk: testChunk, Version: 9})
+		if err := errors.Join(syncErr, renewErr); err != nil {
+			w.t.Fatal(err)
+		}
+		disks.losePower(w, nd)
+		if _, state := nd.onDisk(w.t); state.Version != 9 {
+			w.t.Errorf("the replica has version %d, want 9", state.Version)
+		}
+	})
+}

@@ -2,6 +2,7 @@ package testcluster
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -135,6 +136,29 @@ func TestBadBlockDuringARebuild(t *testing.T) {
 			}
 		}
 		w.wantLost(f, lost...)
+	})
+}
+
+// The server that has just stopped has what it takes to reconstruct the bad block.
+func TestRevertOfAStripeWaitsForAServer(t *testing.T) {
+	suite.Long(t)
+	withDamagedStripe(t, "it returns", func(w *codedCluster, f *codedFile, l chunkLayout, lost []int64) {
+		file, err := w.c.Open(w.ctx, f.path)
+		w.must(err)
+		defer file.Close()
+		brief, cancel := context.WithTimeout(w.ctx, time.Second)
+		defer cancel()
+		if _, err := file.WithContext(brief).ReadAt(make([]byte, 10), lost[0]); err == nil {
+			w.t.Fatal("the bad block can be read")
+		}
+		time.Sleep(3 * time.Second) // the server reports what the read has found
+		for _, plan := range []bool{true, false} {
+			if _, err := w.c.Admin().RevertFile(w.ctx, f.path, client.RevertOptions{DryRun: plan}); !isRefusal(err, "Start it again") {
+				w.t.Errorf("plan %t: the revert returns %v", plan, err)
+			}
+		}
+		w.cl.starts(w.ctx, w.t, l.servers[1])
+		w.settle()
 	})
 }
 

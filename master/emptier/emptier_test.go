@@ -27,6 +27,7 @@ type machine struct {
 	t        *testing.T
 	index    uint64
 	now      time.Time
+	doubt    string // about now
 	interval time.Duration
 	log      bytes.Buffer
 	requests int
@@ -160,6 +161,18 @@ func TestLifeOfAFile(t *testing.T) {
 	m.interval = time.Hour
 	after(0)
 	m.want(false, annTrash+"/261123123000", annTrash+"/Current")
+}
+
+// A checkpoint that is named by a clock that is behind would expire once the clock is corrected.
+func TestDoubtfulTimeNamesNoCheckpoint(t *testing.T) {
+	m := newMachine(t)
+	m.files(annTrash + "/Current/f")
+	right := m.now
+	m.now, m.doubt = right.Add(-24*time.Hour), "it has jumped"
+	m.emptier().pass(t.Context())
+	m.now, m.doubt = right, ""
+	m.emptier().pass(t.Context())
+	m.want(true, annTrash+"/Current/f")
 }
 
 func TestOddTrash(t *testing.T) {
@@ -304,4 +317,4 @@ func TestCheckpointInASnapshot(t *testing.T) {
 	m.want(true, dir+"/immutable")
 }
 
-func (m *machine) Judge(time.Duration) (time.Time, string) { return m.now, "" }
+func (m *machine) Judge(time.Duration) (time.Time, string) { return m.now, m.doubt }

@@ -151,3 +151,14 @@ func TestRelocationsDoNotOvershoot(t *testing.T) {
 		t.Error("nothing moves although later heartbeats show free space")
 	}
 }
+
+func TestRelocationCountsItsOwnSize(t *testing.T) {
+	for size, want := range map[int64]int{3 * dfs.MiB: 1, 4 * dfs.MiB: 0} {
+		p := classPlanner("/a hdd/a")
+		p.placer.Set(placement.Node{ID: 2, Weight: 1, Class: "hdd", Rack: "a", Fill: 0.915, SpaceBytes: 100 * dfs.MiB})
+		p.Observe(Chunk{ID: 1, Want: 1, Size: size, Class: "hdd", Members: goodMembers(1)})
+		if got := p.Next(time.Unix(1, 0)); len(got) != want {
+			t.Errorf("a chunk of %d bytes gets the commands %v, want %d", size, got, want)
+		}
+	}
+}

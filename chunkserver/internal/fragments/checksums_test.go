@@ -88,3 +88,16 @@ func TestTablesDamagedInDifferentBlocks(t *testing.T) {
 	c.servers[6].onReply = nil
 	must(t, c.checksums(4))
 }
+
+// Without a table, only the stripe's checksum can show that a source has sent wrong bytes.
+func TestRecomputedChecksumsAreVerified(t *testing.T) {
+	c := withoutFragment(t)
+	c.damage(c.servers[2], smallFragment) // the table
+	c.servers[0].onReply = func(_ *dfsv1.ReadFragmentRequest, p *Piece) error {
+		garble(p, 10)
+		return nil
+	}
+	wantErr(t, c.read(c.spare(), smallFragment, dfs.BlockSize), dfserr.ErrCorrupt)
+	c.servers[0].onReply = nil
+	must(t, c.read(c.spare(), smallFragment, dfs.BlockSize))
+}
