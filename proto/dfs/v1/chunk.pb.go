@@ -163,7 +163,8 @@ type WriteHeader struct {
 	Each []*WriteHeader `protobuf:"bytes,14,rep,name=each,proto3" json:"each,omitempty"`
 	// This frame has no data. The next frames of the stream have no header, and carry the `length` bytes in at most 32
 	// pieces. A client may use this only if the server has announced support in its response header.
-	InPieces      bool `protobuf:"varint,15,opt,name=in_pieces,json=inPieces,proto3" json:"in_pieces,omitempty"`
+	InPieces      bool   `protobuf:"varint,15,opt,name=in_pieces,json=inPieces,proto3" json:"in_pieces,omitempty"`
+	FirstVersion  uint64 `protobuf:"varint,16,opt,name=first_version,json=firstVersion,proto3" json:"first_version,omitempty"` // of a repeated APPEND: the version with which it was first sent; 0 up to release 0.5.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -301,6 +302,13 @@ func (x *WriteHeader) GetInPieces() bool {
 		return x.InPieces
 	}
 	return false
+}
+
+func (x *WriteHeader) GetFirstVersion() uint64 {
+	if x != nil {
+		return x.FirstVersion
+	}
+	return 0
 }
 
 type WriteFrame struct {
@@ -3552,6 +3560,7 @@ func (x *DecodeChunkRequest) GetGivenUp() []uint64 {
 
 type DecodeChunkReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	LostBlocks    bool                   `protobuf:"varint,1,opt,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"` // the replica has some
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3584,6 +3593,13 @@ func (x *DecodeChunkReply) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DecodeChunkReply.ProtoReflect.Descriptor instead.
 func (*DecodeChunkReply) Descriptor() ([]byte, []int) {
 	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *DecodeChunkReply) GetLostBlocks() bool {
+	if x != nil {
+		return x.LostBlocks
+	}
+	return false
 }
 
 type RenewReplicaRequest struct {
@@ -3790,7 +3806,7 @@ var File_dfs_v1_chunk_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\n" +
-	"\x12dfs/v1/chunk.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xa3\x03\n" +
+	"\x12dfs/v1/chunk.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xc8\x03\n" +
 	"\vWriteHeader\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -3809,7 +3825,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x04sync\x18\f \x01(\bR\x04sync\x12\x16\n" +
 	"\x06permit\x18\r \x01(\fR\x06permit\x12'\n" +
 	"\x04each\x18\x0e \x03(\v2\x13.dfs.v1.WriteHeaderR\x04each\x12\x1b\n" +
-	"\tin_pieces\x18\x0f \x01(\bR\binPieces\"M\n" +
+	"\tin_pieces\x18\x0f \x01(\bR\binPieces\x12#\n" +
+	"\rfirst_version\x18\x10 \x01(\x04R\ffirstVersion\"M\n" +
 	"\n" +
 	"WriteFrame\x12+\n" +
 	"\x06header\x18\x01 \x01(\v2\x13.dfs.v1.WriteHeaderR\x06header\x12\x12\n" +
@@ -4094,8 +4111,10 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x12DecodeChunkRequest\x12+\n" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12$\n" +
 	"\x0emax_lost_bytes\x18\x02 \x01(\x03R\fmaxLostBytes\x12\x19\n" +
-	"\bgiven_up\x18\x03 \x03(\x04R\agivenUp\"\x12\n" +
-	"\x10DecodeChunkReply\"E\n" +
+	"\bgiven_up\x18\x03 \x03(\x04R\agivenUp\"3\n" +
+	"\x10DecodeChunkReply\x12\x1f\n" +
+	"\vlost_blocks\x18\x01 \x01(\bR\n" +
+	"lostBlocks\"E\n" +
 	"\x13RenewReplicaRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"\x13\n" +

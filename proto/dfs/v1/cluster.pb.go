@@ -288,6 +288,8 @@ type HeartbeatRequest struct {
 	Class          string   `protobuf:"bytes,34,opt,name=class,proto3" json:"class,omitempty"`                                          // in the first request: the server's class; empty for the default class
 	TimeNs         int64    `protobuf:"varint,35,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`                         // the clock of the server's machine; 0 from release 0.5.0
 	ReportOutdated bool     `protobuf:"varint,36,opt,name=report_outdated,json=reportOutdated,proto3" json:"report_outdated,omitempty"` // the server has lost a log that its last chunk report may have listed
+	RenewsReplicas bool     `protobuf:"varint,37,opt,name=renews_replicas,json=renewsReplicas,proto3" json:"renews_replicas,omitempty"` // in the first request: the server has the call RenewReplica
+	DisksPresent   bool     `protobuf:"varint,38,opt,name=disks_present,json=disksPresent,proto3" json:"disks_present,omitempty"`       // no data directory can be the bare mount point of a disk that the server has used
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -521,6 +523,20 @@ func (x *HeartbeatRequest) GetTimeNs() int64 {
 func (x *HeartbeatRequest) GetReportOutdated() bool {
 	if x != nil {
 		return x.ReportOutdated
+	}
+	return false
+}
+
+func (x *HeartbeatRequest) GetRenewsReplicas() bool {
+	if x != nil {
+		return x.RenewsReplicas
+	}
+	return false
+}
+
+func (x *HeartbeatRequest) GetDisksPresent() bool {
+	if x != nil {
+		return x.DisksPresent
 	}
 	return false
 }
@@ -1314,7 +1330,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\x12\x1d\n" +
 	"\n" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x19\n" +
-	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\x9a\a\n" +
+	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\xe8\a\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -1346,7 +1362,9 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\rkeeps_stripes\x18! \x01(\bR\fkeepsStripes\x12\x14\n" +
 	"\x05class\x18\" \x01(\tR\x05class\x12\x17\n" +
 	"\atime_ns\x18# \x01(\x03R\x06timeNs\x12'\n" +
-	"\x0freport_outdated\x18$ \x01(\bR\x0ereportOutdated\"I\n" +
+	"\x0freport_outdated\x18$ \x01(\bR\x0ereportOutdated\x12'\n" +
+	"\x0frenews_replicas\x18% \x01(\bR\x0erenewsReplicas\x12#\n" +
+	"\rdisks_present\x18& \x01(\bR\fdisksPresent\"I\n" +
 	"\tAdmission\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
