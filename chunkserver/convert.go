@@ -2,6 +2,7 @@ package chunkserver
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"dfs/chunkserver/internal/fragments"
@@ -52,9 +53,21 @@ func (h *handlers) BuildFragment(ctx context.Context, req *dfsv1.BuildFragmentRe
 func (h *handlers) DecodeChunk(ctx context.Context, req *dfsv1.DecodeChunkRequest) (*dfsv1.DecodeChunkReply, error) {
 	s, cfg := h.srv, req.GetConfig()
 	s.members.learn(cfg.GetReplicas())
-	err := s.replaceLog(ctx, dfs.ChunkID(cfg.GetChunk()), dfs.Version(cfg.GetVersion()), func(ctx context.Context) (*store.Draft, error) {
+	id := dfs.ChunkID(cfg.GetChunk())
+	err := s.replaceLog(ctx, id, dfs.Version(cfg.GetVersion()), func(ctx context.Context) (*store.Draft, error) {
 		return s.fragments.Decode(ctx, cfg, fragments.Loss{MaxBytes: req.GetMaxLostBytes(), GivenUp: dfs.Recast[dfs.ServerID](req.GetGivenUp())})
 	})
+	if err != nil {
+		return nil, err
+	}
+	rep, err := s.store().Replica(id)
+	if err == nil {
+		err = rep.CheckAsOf(0)
+	}
+	if errors.Is(err, dfserr.ErrCorrupt) { // the master has allowed the loss
+		s.reportCorrupt(id, err)
+		return &dfsv1.DecodeChunkReply{LostBlocks: true}, nil
+	}
 	return &dfsv1.DecodeChunkReply{}, err
 }
 
@@ -129,9 +142,6 @@ func (s *Server) replaceLog(ctx context.Context, id dfs.ChunkID, version dfs.Ver
 	}
 	if err == nil {
 		s.beats.forgetCorrupt(id)
-	}
-	if rep := c.replica(); err == nil && rep != nil && !id.IsStripe() {
-		_ = c.reportIfCorrupt(rep.CheckAsOf(0)) // the master has allowed the loss
 	}
 	return err
 }

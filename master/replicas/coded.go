@@ -73,9 +73,9 @@ func mayBeRead(r *chunks.Record, all []Remnant) bool {
 	return n >= r.Coded.Code.Data
 }
 
-// revertCoded is Revert for a chunk with too few fragments. It takes the best stray replica, unless
-// that is older than the stripe.
-func (rs *Replicas) revertCoded(ctx context.Context, id dfs.ChunkID, r *chunks.Record, plan bool) (taken *Remnant, refusal string, err error) {
+// revertToStray is Revert for a chunk with too few fragments. It takes the best stray replica,
+// unless that is older than the stripe.
+func (rs *Replicas) revertToStray(ctx context.Context, id dfs.ChunkID, r *chunks.Record, plan bool) (taken *Remnant, refusal string, err error) {
 	strays := rs.remnants(id, &chunks.Record{})
 	if refusal := rs.awaitedServer(append(rs.remnants(id, r), strays...)); refusal != "" {
 		return nil, refusal, nil

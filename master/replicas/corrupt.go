@@ -33,8 +33,8 @@ func damagedFragment(r *chunks.Record, all []Remnant) (damaged *Remnant) {
 	return damaged
 }
 
-// revertStripe is Revert for a chunk that has a damagedFragment.
-func (rs *Replicas) revertStripe(ctx context.Context, id dfs.ChunkID, all []Remnant, damaged *Remnant, plan bool) (*Remnant, string, error) {
+// giveUpBlocks is Revert for a chunk that has a damagedFragment.
+func (rs *Replicas) giveUpBlocks(ctx context.Context, id dfs.ChunkID, all []Remnant, damaged *Remnant, plan bool) (*Remnant, string, error) {
 	if refusal := rs.awaitedServer(all); refusal != "" {
 		return nil, refusal, nil
 	}

@@ -37,10 +37,10 @@ func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if r, err := rs.Records.Chunk(id); err == nil {
 		all := rs.remnants(id, &r)
 		if damaged := damagedFragment(&r, all); damaged != nil {
-			return rs.revertStripe(ctx, id, all, damaged, plan)
+			return rs.giveUpBlocks(ctx, id, all, damaged, plan)
 		}
 		if r.Coded != nil && !mayBeRead(&r, all) {
-			return rs.revertCoded(ctx, id, &r, plan)
+			return rs.revertToStray(ctx, id, &r, plan)
 		}
 		if rs.needsRevert(id, &r, all) && !slices.ContainsFunc(all, func(m Remnant) bool { return !m.available() }) {
 			_, _, _ = rs.Configs.Activate(ctx, id) // all servers are available, so compare the replicas first; revert sees the result

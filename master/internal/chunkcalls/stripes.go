@@ -42,11 +42,14 @@ func (ca *Caller) BuildFragment(ctx context.Context, server dfs.ServerID, req *d
 }
 
 // Decode has a server store and verify a replica of a coded chunk. config comes from ForReader.
-func (ca *Caller) Decode(ctx context.Context, server dfs.ServerID, req *dfsv1.DecodeChunkRequest) error {
-	return ca.convert(ctx, server, req.GetConfig().GetStripe().GetLength(), func(ctx context.Context, c dfsv1.ChunkClient) error {
-		_, err := c.DecodeChunk(ctx, req)
+// lost means that the replica has lost blocks.
+func (ca *Caller) Decode(ctx context.Context, server dfs.ServerID, req *dfsv1.DecodeChunkRequest) (lost bool, err error) {
+	err = ca.convert(ctx, server, req.GetConfig().GetStripe().GetLength(), func(ctx context.Context, c dfsv1.ChunkClient) error {
+		reply, err := c.DecodeChunk(ctx, req)
+		lost = reply.GetLostBlocks()
 		return err
 	})
+	return lost, err
 }
 
 // RenewReplica has a server raise the version of a stray. An earlier release returns

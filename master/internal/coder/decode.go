@@ -158,22 +158,24 @@ func (c *Coder) decode(ctx context.Context, id dfs.ChunkID, r *chunks.Record, ta
 	if err != nil {
 		return err
 	}
-	var stored []dfs.ServerID
+	var stored, corrupt []dfs.ServerID
 	if r.Version, err = c.renew(ctx, id, r.Version); err != nil {
 		release()
 		return err
 	}
-	if stored, err = c.storeReplicas(ctx, id, r, targets, refused); err == nil {
+	if stored, corrupt, err = c.storeReplicas(ctx, id, r, targets, refused); err == nil {
 		err = c.finishDecode(ctx, id, r, stored, class)
 	}
 	release()
 	if err == nil {
+		for _, s := range corrupt { // their own reports may have come before they were members
+			c.repairs.RecordCorrupt(id, s)
+		}
 		c.Decodes.Add(1)
 		c.Log.Debug("chunk decoded", "chunk", id.String(), "replicas", len(stored))
 		c.repairs.Replaced(r.Coded.ID, r.Coded.Servers...)
 		c.repairs.Changed(r.Coded.ID)
 		c.repairs.Changed(id)
-		c.Go(func(ctx context.Context) { c.recordLosses(ctx, id, stored) })
 		targets = slices.DeleteFunc(targets, func(s dfs.ServerID) bool { return slices.Contains(stored, s) })
 	}
 	version := r.Version
@@ -182,21 +184,26 @@ func (c *Coder) decode(ctx context.Context, id dfs.ChunkID, r *chunks.Record, ta
 }
 
 // storeReplicas has each target store a replica, and returns those that have, if they are enough.
+// corrupt lists the targets that have given up blocks.
 func (c *Coder) storeReplicas(
 	ctx context.Context, id dfs.ChunkID, r *chunks.Record, targets []dfs.ServerID, refused refusals,
-) (stored []dfs.ServerID, err error) {
+) (stored, corrupt []dfs.ServerID, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type outcome struct {
 		fleet.Process
-		err error
+		lost bool
+		err  error
 	}
 	began, outcomes := time.Now(), make(chan outcome, len(targets))
 	mayLose, givenUp := c.allowedLoss(id, r)
 	for _, p := range c.processes(targets...) {
 		config := c.Calls.ForReader(c.Records.Config(id, r), p.Server)
 		req := &dfsv1.DecodeChunkRequest{Config: config, MaxLostBytes: mayLose, GivenUp: givenUp}
-		go func() { outcomes <- outcome{p, c.Calls.Decode(ctx, p.Server, req)} }()
+		go func() {
+			lost, err := c.Calls.Decode(ctx, p.Server, req)
+			outcomes <- outcome{p, lost, err}
+		}()
 	}
 	need, results := c.needed(r), map[dfs.ServerID]outcome{}
 	for succeeded := 0; len(results) < len(targets); {
@@ -212,6 +219,9 @@ func (c *Coder) storeReplicas(
 	}
 	for _, server := range targets {
 		o := results[server]
+		if o.lost {
+			corrupt = append(corrupt, server)
+		}
 		if o.err == nil {
 			o.err = c.checkTargets(o.Process)
 		}
@@ -222,12 +232,12 @@ func (c *Coder) storeReplicas(
 		}
 	}
 	if mayLose > 0 && !slices.ContainsFunc(targets, func(s dfs.ServerID) bool { return !errors.Is(results[s].err, dfserr.ErrCorrupt) }) {
-		return nil, dfserr.Errorf(errTooMuchLost, "%v", err)
+		return nil, nil, dfserr.Errorf(errTooMuchLost, "%v", err)
 	}
 	if len(stored) < need {
-		return nil, err
+		return nil, nil, err
 	}
-	return stored, nil
+	return stored, corrupt, nil
 }
 
 // finishDecode makes the second commit of a decode.

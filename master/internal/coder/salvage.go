@@ -65,13 +65,3 @@ func (c *Coder) allowedLoss(id dfs.ChunkID, r *chunks.Record) (bytes int64, serv
 	}
 	return min(maxLostBytes, r.Coded.FragmentBytes/2), nil
 }
-
-// recordLosses asks the new replicas of a decode whether they have lost blocks. Their own reports
-// may have come before they were members.
-func (c *Coder) recordLosses(ctx context.Context, id dfs.ChunkID, replicas []dfs.ServerID) {
-	for _, s := range replicas {
-		if state, _ := c.Calls.Stat(ctx, s, id); state.GetState() == "corrupt" { // after an error, a read or the scrubber tells
-			c.repairs.RecordCorrupt(id, s)
-		}
-	}
-}

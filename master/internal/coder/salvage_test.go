@@ -1,9 +1,11 @@
 package coder
 
 import (
+	"context"
 	"testing"
 
 	"dfs/internal/dfserr"
+	"dfs/master/internal/repairer"
 	"dfs/master/internal/replicatest"
 	"dfs/master/repair"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -31,4 +33,21 @@ func TestAllowedLoss(t *testing.T) {
 			w.check(req.GetMaxLostBytes() > 0 == (prepare == nil) && len(req.GetGivenUp()) == 0, "the request is %v", req)
 		})
 	}
+}
+
+// losingBlocks makes a decode give up blocks, and calls meanwhile before it answers.
+func losingBlocks(meanwhile func()) replicatest.Hook {
+	return func(ctx context.Context, call *replicatest.Call) error {
+		err := replicatest.After(meanwhile)(ctx, call)
+		call.Reply = &dfsv1.DecodeChunkReply{LostBlocks: true}
+		return err
+	}
+}
+
+func TestDecodeRecordsLosses(t *testing.T) {
+	runCoded(t, "of one replica", func(w *world) {
+		w.hookDecodes(losingBlocks(func() {}), 2)
+		w.Must(w.decode())
+		w.check(w.repairs.Defects.Of(w.id, 1) == 0 && w.repairs.Defects.Of(w.id, 2) == repairer.DefectCorrupt, "the defects are wrong")
+	})
 }

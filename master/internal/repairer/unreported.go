@@ -46,7 +46,8 @@ func (ds *Defects) askUnreported(ctx context.Context, id dfs.ChunkID, r *chunks.
 	return answers
 }
 
-// Reporter is a chunkserver that says which replicas it has.
+// Reporter is a chunkserver that says which replicas it has. Complete is from the start of its
+// report, because the fleet forgets that fact if the heartbeat stream ends meanwhile.
 type Reporter struct {
 	Server   dfs.ServerID
 	Complete bool      // the server's disks have everything ever written to them
