@@ -112,12 +112,15 @@ func (s *Store) writeMarkers(file string, marker func(d *disk) []byte, done func
 // them. A disk with a lower index was offline or is an old image. Each replica on it is stale until
 // it has caught up again (SuspectReplicas).
 func (s *Store) MarkStaleDisks(persisted dfs.Index) {
+	present := true
 	for _, d := range s.disks {
+		present = !d.mayBeBare(persisted) && present
 		if at := dfs.Index(d.masterIndex.Load()); d.hadReplicas && at < persisted && !d.stale.Swap(true) {
 			s.logger.Warn("disk is stale (it was offline or is an old image); comparing its replicas with the others",
 				"disk", d.Name, "recorded_index", uint64(at), "expected_index", uint64(persisted))
 		}
 	}
+	s.disksPresent.Store(present)
 }
 
 // ClearStaleDisks unmarks all stale disks, once each replica on them is compared or not needed.

@@ -68,6 +68,8 @@ type Repairs interface {
 	RecordStray(id dfs.ChunkID, stray repair.Stray)
 	// StraysOf returns the known logs with an id that no record lists.
 	StraysOf(id dfs.ChunkID) []repair.Stray
+	// MayReturn reports whether a server lacks its fragment, but may have it on an absent disk.
+	MayReturn(stripe dfs.ChunkID, server dfs.ServerID) bool
 	// RecordCorrupt reports that a replica has corrupt blocks.
 	RecordCorrupt(id dfs.ChunkID, server dfs.ServerID)
 	// Replaced reports that the servers' logs are new or gone, so their defects no longer apply.

@@ -90,7 +90,7 @@ func (c *Coder) decodeRetrying(ctx context.Context, id dfs.ChunkID, class string
 		if errors.Is(err, errTooMuchLost) {
 			return err
 		}
-		if errors.Is(err, dfserr.ErrNoReplica) || errors.Is(err, dfserr.ErrCorrupt) {
+		if lackedFragments(err) {
 			// Other targets would read the same fragments, but their servers may be back soon.
 			return dfserr.Errorf(dfserr.ErrTooFewReplicas, "%v", err)
 		}
@@ -99,6 +99,11 @@ func (c *Coder) decodeRetrying(ctx context.Context, id dfs.ChunkID, class string
 		return dfserr.Errorf(dfserr.ErrBusy, "chunk %s cannot be decoded at the moment (%v)", id, err)
 	}
 	return nil
+}
+
+// lackedFragments reports whether a decode has failed because it could not read the stripe.
+func lackedFragments(err error) bool {
+	return errors.Is(err, dfserr.ErrNoReplica) || errors.Is(err, dfserr.ErrCorrupt)
 }
 
 // checkReadable returns an error that names the missing servers if a decode cannot succeed.
@@ -178,6 +183,8 @@ func (c *Coder) decode(ctx context.Context, id dfs.ChunkID, r *chunks.Record, ta
 		c.repairs.Changed(id)
 		targets = slices.DeleteFunc(targets, func(s dfs.ServerID) bool { return slices.Contains(stored, s) })
 	}
+	// Such a target has stored nothing, and a supposed stray would keep allowedLoss at zero.
+	targets = slices.DeleteFunc(targets, func(s dfs.ServerID) bool { return lackedFragments(refused[s]) })
 	version := r.Version
 	c.Go(func(ctx context.Context) { c.dropStrays(ctx, id, version, targets) })
 	return err
@@ -236,6 +243,11 @@ func (c *Coder) storeReplicas(
 	}
 	if len(stored) < need {
 		return nil, nil, err
+	}
+	if len(corrupt) > 0 {
+		if still, _ := c.allowedLoss(id, r); still == 0 { // a disk may have left during the decode
+			return nil, nil, dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s has bad blocks that a chunkserver may still supply", id)
+		}
 	}
 	return stored, corrupt, nil
 }

@@ -36,9 +36,9 @@ func (c *Coder) Salvage(ctx context.Context, id dfs.ChunkID, accepted bool) erro
 }
 
 // allowedLoss returns how many bytes the decode in progress may give up, and which servers. By
-// itself it gives up nothing while a stray or a failed disk may have the bytes, and never a whole
-// fragment. The chunkservers give up a block only after all other servers of the stripe have
-// answered.
+// itself it gives up nothing while a stray, a failed disk or an absent one may have the bytes, and
+// never a whole fragment. The chunkservers give up a block only after all other servers of the
+// stripe have answered.
 func (c *Coder) allowedLoss(id dfs.ChunkID, r *chunks.Record) (bytes int64, servers []uint64) {
 	c.mu.Lock()
 	accepted := c.decodes[id].accepted
@@ -56,7 +56,7 @@ func (c *Coder) allowedLoss(id dfs.ChunkID, r *chunks.Record) (bytes int64, serv
 		if s.State != cluster.Dead && (s.State != cluster.Live || !s.Reported) { // its strays are unknown
 			return 0, nil
 		}
-		if s.FailedDisks > 0 && slices.Contains(r.Coded.Servers, s.ID) { // a cable may be at fault
+		if slices.Contains(r.Coded.Servers, s.ID) && (s.FailedDisks > 0 || c.repairs.MayReturn(r.Coded.ID, s.ID)) { // a cable may be at fault
 			return 0, nil
 		}
 	}

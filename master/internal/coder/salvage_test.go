@@ -17,6 +17,7 @@ func TestAllowedLoss(t *testing.T) {
 		"a server is away": func(w *world) { w.stop(spareServer) },
 		"a stray fragment": func(w *world) { w.coder.repairs.RecordStray(w.stripe, repair.Stray{Server: spareServer}) },
 		"a former replica": func(w *world) { w.coder.repairs.RecordStray(w.id, repair.Stray{Server: spareServer}) },
+		"an absent disk":   (*world).unmountDisk,
 		"a failed disk": func(w *world) {
 			w.Server(fragmentServers[0]).Set(func(p *replicatest.Profile) { p.Disk.Failed = true })
 		},
@@ -49,5 +50,18 @@ func TestDecodeRecordsLosses(t *testing.T) {
 		w.hookDecodes(losingBlocks(func() {}), 2)
 		w.Must(w.decode())
 		w.check(w.repairs.Defects.Of(w.id, 1) == 0 && w.repairs.Defects.Of(w.id, 2) == repairer.DefectCorrupt, "the defects are wrong")
+	})
+}
+
+func (w *world) unmountDisk() {
+	w.Server(fragmentServers[0]).Registration().DisksPresent.Store(false)
+	w.repairs.Defects.Update(w.stripe, fragmentServers[0], repairer.DefectMissing, 0)
+}
+
+func TestDiskLeavesDuringADecode(t *testing.T) {
+	runCoded(t, "the stripe stays", func(w *world) {
+		w.hookDecodes(losingBlocks(w.unmountDisk), 2)
+		w.expect(w.decode(), dfserr.ErrTooFewReplicas)
+		w.expectCoded(fragmentServers...)
 	})
 }

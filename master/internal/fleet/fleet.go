@@ -88,6 +88,8 @@ type Registration struct {
 
 	HasReply atomic.Bool                // the server has processed a reply on this stream
 	load     atomic.Pointer[dfsv1.Load] // from the last heartbeat; nil if it had none
+
+	DisksPresent atomic.Bool // as in the last heartbeat
 }
 
 // Process identifies one incarnation of a chunkserver.

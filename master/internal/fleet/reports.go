@@ -82,6 +82,14 @@ func (f *Fleet) CompleteFrom(id dfs.ServerID, birth dfs.Index) bool {
 	return reg != nil && (!reg.MayLackWrites || birth > reg.Since && server.FailedDisks == 0)
 }
 
+// DisksPresent reports whether a server has ruled out that one of its disks is merely not mounted.
+func (f *Fleet) DisksPresent(id dfs.ServerID) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	reg := f.registrations[id]
+	return reg != nil && reg.DisksPresent.Load()
+}
+
 // KnowsStaleDisks reports whether a chunkserver process knows which of its disks have missed
 // writes. It learns that from the first reply to its heartbeats, and must not be asked earlier:
 //

@@ -51,6 +51,11 @@ func (r *Repairer) salvageStripe(ctx context.Context, id dfs.ChunkID) {
 	}
 }
 
+// MayReturn reports whether a server lacks its fragment, but may have it on an absent disk.
+func (r *Repairer) MayReturn(stripe dfs.ChunkID, server dfs.ServerID) bool {
+	return r.Defects.Of(stripe, server)&(DefectMissing|DefectStale) != 0 && !r.Fleet.DisksPresent(server)
+}
+
 // readableWithout reports whether a stripe has enough fragments on live servers other than one. A
 // fragment with corrupt blocks counts, as a replica does.
 func (r *Repairer) readableWithout(ctx context.Context, id dfs.ChunkID, rec *chunks.Record, server dfs.ServerID) bool {

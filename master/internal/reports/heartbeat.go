@@ -391,6 +391,7 @@ func (rc *Receiver) processHeartbeat(id dfs.ServerID, reg *fleet.Registration, r
 			rc.Log.Debug("cannot grant a lease that a heartbeat reports", "chunk", c.String(), "server", id.String(), "error", err)
 		}
 	}
+	reg.DisksPresent.Store(req.GetDisksPresent())
 	rc.births.add(id, req.GetBorn())
 	if req.GetReportOutdated() {
 		rc.Fleet.WantReport(id)

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -57,4 +58,12 @@ func (m Mount) Names(master string) bool {
 func MountOf(device uint64, master string) bool {
 	all, _ := MountTable() // on error the list is empty
 	return slices.ContainsFunc(all, func(m Mount) bool { return m.Device == device && m.Names(master) })
+}
+
+// IsFileSystemRoot reports whether a whole file system is known to be mounted on a directory. A
+// bind mount of a subdirectory, as into a container, does not count.
+func IsFileSystemRoot(dir string) bool {
+	all, _ := MountTable() // on error the list is empty
+	dir, err := filepath.EvalSymlinks(dir)
+	return err == nil && slices.ContainsFunc(all, func(m Mount) bool { return m.Dir == dir && m.Root == "/" })
 }

@@ -287,7 +287,7 @@ func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Serv
 			return giveUp(fmt.Errorf("data directory: %w", err))
 		}
 		opened = append(opened, d)
-		disks = append(disks, store.Disk{Name: dir, FS: d, Device: vfs.Device(dir)})
+		disks = append(disks, store.Disk{Name: dir, FS: d, Device: vfs.Device(dir), Unmounted: !cli.IsFileSystemRoot(dir)})
 	}
 	var spare vfs.FS
 	known := masters

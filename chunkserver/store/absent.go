@@ -1,0 +1,35 @@
+package store
+
+import (
+	"errors"
+	"io/fs"
+
+	"dfs/internal/dfs"
+	"dfs/internal/vfs"
+)
+
+// unmountedFile marks a directory that may be the bare mount point of a disk. Nothing tells that
+// from a directory that was emptied on purpose, so only an administrator removes the file.
+const unmountedFile = "UNMOUNTED"
+
+// mayBeBare reports whether the directory has ever been behind the index that the masters expect
+// while no file system was mounted on it.
+func (d *disk) mayBeBare(expected dfs.Index) bool {
+	if !d.Unmounted {
+		return false
+	}
+	if _, err := d.FS.Stat(unmountedFile); !errors.Is(err, fs.ErrNotExist) {
+		return true
+	}
+	if dfs.Index(d.masterIndex.Load()) >= expected {
+		return false
+	}
+	if err := vfs.WriteFile(d.FS, unmountedFile, nil, 0o644); err != nil {
+		d.logger.Warn("cannot record that a disk may be absent", "disk", d.Name, "error", err)
+	}
+	return true
+}
+
+// DisksPresent reports whether MarkStaleDisks has found that no directory stands in for an absent
+// disk. Otherwise a log that the store lacks may return.
+func (s *Store) DisksPresent() bool { return s.disksPresent.Load() }
