@@ -20,7 +20,7 @@ const (
 )
 
 // Versions of a disk's layout. Version 1 has the identity file and chunks/<hh>/; version 2 adds
-// packs, version 3 logs with pins and layers, and version 4 fragments.
+// packs, version 3 logs with pins and layers, and version 4 fragments and lostDir.
 const (
 	filesLayout     = 1
 	packsLayout     = 2

@@ -52,6 +52,10 @@ func TestSalvagedCopy(t *testing.T) {
 	if must(t, copied.Compact(t.Context())); !state(t, copied).Corrupt {
 		t.Error("a compaction has hidden the lost pieces")
 	}
+	wantErr(t, copied.CheckAsOf(0), dfserr.ErrCorrupt)
+	if _, layout, err := readIdentity(copied.onDisk().Disk); layout < fragmentsLayout {
+		t.Errorf("release 0.5.0 would take the copy for whole: the layout is %d, %v", layout, err)
+	}
 	_, err = copyLog(t, copied, openStore(t, formatted(t, vfstest.NewMem()), testOptions()), 0, true)
 	wantErr(t, err, dfserr.ErrCorrupt) // the master takes an ordinary copy for whole
 	wantErr(t, copied.Repair(t.Context(), upTo(1)), IrreparableError{HasAllIntact: true})

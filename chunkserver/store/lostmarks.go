@@ -17,7 +17,7 @@ import (
 // lostDir has an empty file for each log whose present has had a lost piece.
 const lostDir = "lost"
 
-// markLost durably lists a log for FindLost.
+// markLost durably lists a log for FindLost, and keeps the releases that lack it from the disk.
 func (d *disk) markLost(id dfs.ChunkID) {
 	var f vfs.File
 	err := vfs.MkdirAll(d.FS, lostDir, 0o755)
@@ -25,7 +25,7 @@ func (d *disk) markLost(id dfs.ChunkID) {
 		f, err = d.FS.OpenFile(lostDir+"/"+id.String(), os.O_RDWR|os.O_CREATE, 0o644)
 	}
 	if err == nil {
-		err = errors.Join(f.Close(), d.FS.SyncDir(lostDir))
+		err = errors.Join(f.Close(), d.FS.SyncDir(lostDir), d.requireLayout(fragmentsLayout))
 	}
 	if err != nil {
 		d.logger.Warn("cannot record that a replica has lost blocks", "disk", d.Name, "chunk", id, "error", err)

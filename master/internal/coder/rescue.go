@@ -2,7 +2,6 @@ package coder
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"dfs/internal/dfs"
@@ -42,6 +41,9 @@ func (c *Coder) rescue(ctx context.Context, id dfs.ChunkID, server dfs.ServerID,
 		err = c.checkNewest(ctx, id, r.Coded, state)
 	}
 	if err == nil && Covers(state, &r.Coded.Stripe) { // only then is it worth reading
+		if err := c.Fleet.CheckRenewSupport(server); err != nil {
+			return err
+		}
 		state, err = c.Calls.Verify(ctx, server, id, false)
 	}
 	if err != nil {
@@ -53,8 +55,7 @@ func (c *Coder) rescue(ctx context.Context, id dfs.ChunkID, server dfs.ServerID,
 	if r.Version, err = c.renew(ctx, id, r.Version); err != nil {
 		return err
 	}
-	// On a server of release 0.5.0 the replica gets a new version only with its activation.
-	if err := c.Calls.RenewReplica(ctx, server, id, r.Version); err != nil && !errors.Is(err, dfserr.ErrUnsupported) {
+	if err := c.Calls.RenewReplica(ctx, server, id, r.Version); err != nil {
 		return err
 	}
 	if err = c.checkTargets(holder...); err == nil {

@@ -1,7 +1,9 @@
 package coder
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"dfs/internal/dfs"
@@ -23,13 +25,16 @@ var errTooMuchLost = dfserr.Errorf(dfserr.ErrCorrupt, "too much of the chunk is 
 // accepted means that an administrator gives up all that the live servers cannot supply. Errors are
 // those of Decode.
 func (c *Coder) Salvage(ctx context.Context, id dfs.ChunkID, accepted bool) error {
+	var tooOld error
 	for _, s := range c.repairs.StraysOf(id) {
-		if c.Rescue(ctx, id, s.Server) == nil {
+		if err := c.Rescue(ctx, id, s.Server); err == nil {
 			return nil
+		} else if errors.Is(err, dfserr.ErrUnsupported) {
+			tooOld = err
 		}
 	}
 	r, err := c.Records.Chunk(id)
-	if err != nil {
+	if err := cmp.Or(err, tooOld); err != nil {
 		return err
 	}
 	return c.awaitDecode(ctx, id, r.Class, accepted)

@@ -72,6 +72,7 @@ type Registration struct {
 	// KeepsDeleted means that the server keeps replicas of deleted chunks while it has space.
 	// Earlier releases remove them at once.
 	KeepsDeleted  bool
+	CannotRenew   bool      // its release lacks the call RenewReplica
 	Host          string    // the host that it calls from; "" for this machine
 	Rebooted      bool      // its machine lost power, and its replicas may still lack writes
 	HadMaster     bool      // the process has registered with a master before

@@ -155,3 +155,13 @@ func (f *Fleet) CheckSnapshotSupport() error {
 	}
 	return nil
 }
+
+// CheckRenewSupport returns ErrUnsupported if a server's release cannot renew a replica.
+func (f *Fleet) CheckRenewSupport(id dfs.ServerID) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if reg := f.registrations[id]; reg != nil && reg.CannotRenew {
+		return dfserr.Errorf(dfserr.ErrUnsupported, "chunkserver %s has a replica, but its release cannot replace a stripe safely: upgrade it", id)
+	}
+	return nil
+}

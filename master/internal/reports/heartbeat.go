@@ -74,6 +74,7 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		rc.defects.RecordPowerLoss(hello.Server)
 	}
 	reg := &fleet.Registration{KeepsDeleted: first.GetKeepsDeleted(), Host: rpc.CallerHost(ctx), Rebooted: rebooted, DiskIndex: dfs.Index(known.GetNoted())}
+	reg.CannotRenew = !first.GetRenewsReplicas()
 	reg.HadMaster = len(first.GetMembers()) > 0 // a process learns the member list only from a master
 	reg.MayLackWrites = reg.Rebooted || first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
 	if reg.Since, err = rc.Records.Index(); err != nil {
