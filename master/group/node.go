@@ -94,9 +94,10 @@ func (n *Node) Elected() error {
 }
 
 // PrepareTerm commits what a new leader changes before it serves: the apply level, outdated
-// addresses and the masters' records.
+// addresses and the masters' records. It then checks the level again, because the records that it
+// has removed, such as those in a restored backup, may have held it down.
 func (n *Node) PrepareTerm(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{n.compareClock, n.ensureLevel, n.forgetOldAddresses, n.ensureRecord} {
+	for _, step := range []func(context.Context) error{n.compareClock, n.ensureLevel, n.forgetOldAddresses, n.ensureRecord, n.ensureLevel} {
 		if err := step(ctx); err != nil {
 			return err
 		}

@@ -128,8 +128,7 @@ func (s *stripeChanges) count(t *chunks.Totals) {
 }
 
 // raiseLevel raises the apply level if the new state has stripes or classes, so that no earlier
-// release opens it. The first leader would do that too late, and not at all while the backup's
-// other masters have lower levels.
+// release opens it. The first leader would do that too late.
 //
 // A LevelCommand also begins the server index and the count of names, as every restore does, and
 // the review of replication factors.
