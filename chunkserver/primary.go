@@ -96,6 +96,9 @@ func (c *chunk) answerRetry(w *work, rep *store.Replica) bool {
 		return false
 	}
 	off, seq, found, err := rep.LookupRequest(h.GetWriter(), h.GetRequest())
+	if err == nil && !found && h.GetFirstVersion() != 0 {
+		err = rep.CheckRepeatable(dfs.Version(h.GetFirstVersion()))
+	}
 	if err != nil {
 		w.refuse(0, err)
 		return true

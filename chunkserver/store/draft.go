@@ -87,13 +87,14 @@ func (s *Store) DraftFragment(ctx context.Context, id dfs.ChunkID, version dfs.V
 
 // DraftReplica begins a log that has the summary and the state of an Image, and the version and
 // the pins of a later configuration. It returns ErrCorrupt if the state does not belong to the
-// summary, and otherwise the errors of DraftFragment. Without a state the log knows no writers.
+// summary, and otherwise the errors of DraftFragment. Without a state the log has only lostWriters.
 func (s *Store) DraftReplica(ctx context.Context, id dfs.ChunkID, of Image, pins []dfs.Index) (*Draft, error) {
 	x, err := baseIndex(id, of.Summary, of.Version)
 	if err != nil {
 		return nil, err
 	}
 	if of.State == nil {
+		x.writers.put(lostWriters, uint64(of.LastVersion), done{})
 		of.State = of.encodeState(x.writers)
 	}
 	d := decoder{b: of.State}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"maps"
+	"math"
 	"slices"
 
 	"dfs/internal/dfs"
@@ -12,6 +13,10 @@ import (
 // maxWriters is how many writers a replica remembers per chunk. It forgets the least recent writer
 // first. That order follows the mutations, so all replicas forget the same writers.
 const maxWriters = 4096
+
+// lostWriters is the id of an entry that stands for a table which a decode has lost. Its request
+// number is the version of that table's last mutation.
+const lostWriters = math.MaxUint64
 
 // done is the offset and seq that a request's mutation got.
 type done struct {
@@ -76,6 +81,25 @@ func (t *writerTable) get(id, request uint64) (d done, found bool, err error) {
 		return d, false, dfserr.Errorf(dfserr.ErrDuplicate, "request %d of writer %016x, which is at %d", request, id, w.highest)
 	}
 	return d, false, nil
+}
+
+// CheckRepeatable returns ErrDuplicate if the log has lost track of the requests that were sent
+// with a version.
+func (r *Replica) CheckRepeatable(sentWith dfs.Version) error {
+	o, err := r.acquire()
+	if err != nil {
+		return err
+	}
+	defer r.release()
+	o.mu.RLock()
+	defer o.mu.RUnlock()
+	if err := o.checkIntactLocked(); err != nil {
+		return err
+	}
+	if lost := o.x.writers.byID.Peek(lostWriters); lost != nil && uint64(sentWith) <= lost.highest {
+		return dfserr.Errorf(dfserr.ErrDuplicate, "chunk %v has lost its list of recent appends, and may have this one already", r.id)
+	}
+	return nil
 }
 
 // lacks reports whether a request was certainly not applied. A full table may have forgotten the

@@ -431,13 +431,17 @@ func TestWriteSurvivesPrimary(t *testing.T) {
 func TestAppendIsNotRepeated(t *testing.T) {
 	run(t, chunkio.Config{AckTimeout: time.Second}, func(t *testing.T, b *bench) {
 		var mu sync.Mutex
-		seen := map[uint64]int{}
+		seen, first := map[uint64]int{}, map[uint64]uint64{}
 		lost := 0
 		for _, s := range b.Servers {
 			s.OnAck = func(h *dfsv1.WriteHeader) error {
 				mu.Lock()
 				defer mu.Unlock()
-				seen[h.GetRequest()]++
+				if seen[h.GetRequest()]++; seen[h.GetRequest()] == 1 {
+					first[h.GetRequest()] = h.GetVersion()
+				} else if v := h.GetFirstVersion(); v == 0 || v > first[h.GetRequest()] {
+					t.Errorf("a repeated append names version %d, but was sent with %d", v, first[h.GetRequest()])
+				}
 				if h.GetRequest()%3 == 0 && seen[h.GetRequest()] == 1 {
 					lost++
 					if lost == 2 {

@@ -109,7 +109,8 @@ type Pending struct {
 	finished  bool
 	abandoned bool // the waiter has given up, so it is not retried
 	version   dfs.Version
-	failure   error // of the last attempt
+	first     dfs.Version // the version with which an append was first sent, or 0
+	failure   error       // of the last attempt
 	culprit   dfs.ServerID
 	attempts  int
 	guard     Guard   // may be nil
@@ -338,7 +339,10 @@ func (w *Writer) sendLocked(p *Pending) *stream {
 	h := &dfsv1.WriteHeader{
 		Chunk: uint64(w.loc.Chunk), Version: uint64(p.version), Kind: p.m.Kind, Offset: p.m.Off, Length: p.m.Len,
 		Writer: w.id, Request: p.request, Crcs: p.m.CRCs, AppendCrc: p.m.CRC, MinOffset: p.m.MinOff,
-		Sync: p.m.Sync, Permit: []byte(r.Permit),
+		Sync: p.m.Sync, Permit: []byte(r.Permit), FirstVersion: uint64(p.first),
+	}
+	if p.first == 0 && p.m.Kind == dfsv1.MutationKind_APPEND {
+		p.first = p.version
 	}
 	p.m.Data.Ref() // the stream's reference, until it has sent the data
 	st := w.x.send(peer{r.Server, r.Addr, w.wide}, &sending{
