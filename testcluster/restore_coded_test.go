@@ -33,6 +33,8 @@ type codedRestore struct {
 	decodes  atomic.Int64           // calls of DecodeChunk since the restore
 	slow     atomic.Pointer[string] // the host that takes 20 s to build a fragment
 	building atomic.Bool            // it has been asked to
+
+	noDeletions atomic.Bool // calls of DeleteReplicas are lost
 }
 
 const (
@@ -56,6 +58,7 @@ func withCodedRestore(t *testing.T, cfg Config, scenario func(r *codedRestore)) 
 			r.building.Store(true)
 			f.Delay = 20 * time.Second
 		}
+		f.DropRequest = r.noDeletions.Load() && strings.HasSuffix(method, "DeleteReplicas")
 		return f
 	}
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -356,7 +359,6 @@ func TestRestoreWithoutNewerReplicas(t *testing.T) {
 				r.code("/c/f")
 				r.backUp()
 				r.overwrite("/c/f", 0)
-				time.Sleep(time.Second)
 				without := r.holders("/c/f", 0)
 				if fate == "lost" {
 					list, err := r.c.Admin().Chunks(r.ctx, "/c/f")

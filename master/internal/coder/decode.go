@@ -181,6 +181,7 @@ func (c *Coder) decode(ctx context.Context, id dfs.ChunkID, r *chunks.Record, ta
 		c.repairs.Replaced(r.Coded.ID, r.Coded.Servers...)
 		c.repairs.Changed(r.Coded.ID)
 		c.repairs.Changed(id)
+		c.garbage.DropSuperseded(ctx, id, r)
 		targets = slices.DeleteFunc(targets, func(s dfs.ServerID) bool { return slices.Contains(stored, s) })
 	}
 	// Such a target has stored nothing, and a supposed stray would keep allowedLoss at zero.

@@ -21,7 +21,7 @@ func TestEncode(t *testing.T) {
 		w.expectCoded(fragmentServers...)
 		w.expectServers("the stored replicas", w.Holders(w.id))
 		w.expectChanged(w.id)
-		w.expectCalls("Stat", len(fragmentServers))
+		w.expectCalls("Stat", len(fragmentServers)+len(replicaServers))
 		r := w.Record(w.id)
 		w.check(r.Class == testGoal.Class && r.Coded.Code == testGoal.Code, "the class is %q, and the code %s", r.Class, r.Coded.Code)
 		w.check(len(w.Fleet.Leases.UnsyncedChunks()) == 0, "the coded chunk counts as unsynced")

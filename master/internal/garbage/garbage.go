@@ -51,6 +51,7 @@ type Remover struct {
 	*replicaenv.Env
 	repairs    Repairs
 	Unrecorded *Unrecorded
+	warnings   replicaenv.Throttle // limits log messages about newer replicas
 }
 
 // New returns the Remover of a term.

@@ -79,6 +79,12 @@ func (rm *Remover) DropStrays(ctx context.Context, pass *Pass, items []chunkcall
 		case rm.repairs.KeepsStray(it.Chunk, server, &r):
 			keep = append(keep, chunkcalls.Item{Chunk: it.Chunk, Version: r.Version})
 		default:
+			if newer, err := rm.newerThanStripe(ctx, server, it.Chunk, &r); err != nil {
+				return err
+			} else if newer {
+				keep = append(keep, chunkcalls.Item{Chunk: it.Chunk, Version: r.Version})
+				continue
+			}
 			gone = append(gone, chunkcalls.Item{Chunk: it.Chunk, Version: r.Version})
 		}
 	}

@@ -53,6 +53,7 @@ func (s *stripeChanges) note(id dfs.ChunkID, before, after *chunks.Record, perRa
 	switch {
 	case c.ID != known:
 		s.added[c.ID] = new(after.StripeRecord(id, perRack(c.Servers)))
+		s.added[c.ID].Birth = dfs.Index(c.Last.Version) // any later mutation counts as newer than the stripe
 	case before.Coded == nil || !slices.Equal(c.Servers, before.Coded.Servers) || after.Class != before.Class:
 		s.changed[known] = new(after.StripeRecord(id, 0))
 	default:
