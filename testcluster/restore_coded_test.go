@@ -381,6 +381,12 @@ func TestRestoreWithoutNewerReplicas(t *testing.T) {
 					time.Sleep(10 * time.Second)
 					check(r.t, second(r.c.Admin().RevertFile(r.ctx, "/c/f", client.RevertOptions{DryRun: true})))
 					r.wantMissing("/c/f")
+					check(r.t, second(r.c.Admin().Fsck(r.ctx, "/c/f", client.FsckOptions{}, func(f client.Finding) error {
+						if !f.Left.Revertible {
+							r.t.Errorf("fsck suggests no revert: %+v", f)
+						}
+						return nil
+					})))
 					check(r.t, second(r.c.Admin().RevertFile(r.ctx, "/c/f", client.RevertOptions{})))
 				default:
 					r.starts(r.ctx, r.t, killed...)

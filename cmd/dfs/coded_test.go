@@ -166,6 +166,13 @@ func TestAdviceForFragments(t *testing.T) {
 	}
 }
 
+func TestAdviceForAReplicaOfALostStripe(t *testing.T) {
+	r := newRig(t)
+	left := &client.Remains{Replicas: []client.Remnant{{Addr: "h", State: "live", Worth: "lost"}}, Revertible: true}
+	r.staged.found = []client.Finding{{Path: "/f", Chunk: 0xaa, Problem: "missing", Code: client.Code{Data: 2, Parity: 2}, Left: left}}
+	r.expect("admin fsck /", 0, "repeat the restore. To use it as it is: dfs admin revert /f")
+}
+
 // Each of HDFS's commands changes only its own part of a policy.
 func TestHDFSPolicyCommands(t *testing.T) {
 	withClassedRig(t, "default default default default default archive", func(r *rig) {

@@ -107,5 +107,6 @@ func (rs *Replicas) Remains(id dfs.ChunkID, r *chunks.Record) (all []Remnant, re
 	all = rs.remnants(id, r)
 	slices.SortStableFunc(all, func(a, b Remnant) int { return cmp.Compare(a.defect, b.defect) })
 	all = records.Preferring(all, Remnant.available)
-	return all, rs.needsRevert(id, r, all) || damagedFragment(r, all) != nil
+	hasStray := r.Coded != nil && !mayBeRead(r, all) && slices.ContainsFunc(rs.remnants(id, &chunks.Record{}), Remnant.available)
+	return all, hasStray || rs.needsRevert(id, r, all) || damagedFragment(r, all) != nil
 }

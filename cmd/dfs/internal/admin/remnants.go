@@ -103,6 +103,7 @@ type survivors struct {
 	gone, coded                  bool // some coded chunk has too few; some coded chunk has enough
 	unclear, onFailedDisk        bool
 	owned, stateLost, revertible bool
+	stray                        bool // some coded chunk has too few fragments, but a replica
 }
 
 // add takes in one finding. The remnants of a coded chunk help only if there are enough of them.
@@ -113,6 +114,9 @@ func (s *survivors) add(f finding) {
 	}
 	needed := max(1, f.code.Data)
 	s.remnants, s.owned = true, s.owned || !f.Ownerless
+	if f.isCoded() && f.Revertible && f.count(func(r remnant) bool { return r.State == "live" && r.Worth != "lost" }) < needed {
+		s.stray = true
+	}
 	mayHeal := func(r remnant) bool { return r.mayBeRead() && (f.isCoded() || r.Worth != "damaged") }
 	if f.Ownerless && f.count(mayHeal) < needed {
 		s.hopeless = append(s.hopeless, f.Chunk)
@@ -142,6 +146,8 @@ func (s *survivors) advice(inSnapshot bool) string {
 		return "No replica has these bytes as they were in the snapshot. They count as missing until the snapshot is deleted."
 	case !s.remnants:
 		return ""
+	case !s.recoverable && s.stray:
+		return nowhere
 	case !s.recoverable && inSnapshot && s.owned:
 		return "To do: replace or remove the live file that shares the chunk, and check again. " + none
 	case !s.recoverable && inSnapshot:
@@ -188,7 +194,9 @@ func advise(sh *shell.Shell, found []finding) {
 		sh.Printf("  If no replica can be recovered, accept the loss and keep the rest of the snapshots: dfs admin revert --give-up %s\n",
 			strings.Join(s.hopeless, " "))
 	}
-	if s.revertible && s.coded {
+	if s.stray {
+		sh.Printf("  A chunkserver has a replica. If a restore has missed it, repeat the restore. To use it as it is: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
+	} else if s.revertible && s.coded {
 		sh.Printf("  If no other fragment can be recovered, accept the loss of the bad blocks and keep the rest: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
 	} else if s.revertible {
 		sh.Printf("  If no newer replica can be recovered, accept the data loss and use the best surviving one: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
