@@ -135,23 +135,26 @@ func (r *Replica) CheckAsOf(asOf dfs.Index) error {
 		return err
 	}
 	defer o.releaseLog(at.log)
+	if err = at.log.checkLost(at.extents); err != nil && asOf == 0 {
+		err = asCorrupt(err)
+		o.markCorruptIf(at.log, err)
+	}
+	return err
+}
+
+// checkLost returns ErrStateLost if one of the extents has a lost piece.
+func (l *logFile) checkLost(extents []extent) error {
 	lostBlock := LostCRC(dfs.BlockSize)
-	for i, e := range at.extents {
+	for i, e := range extents {
 		for off := e.off; off < e.end; off = e.pieceEnd(off + 1) {
 			if n := e.pieceEnd(off+1) - e.pieceStart(off); e.crc(off) != lostBlock && (n == dfs.BlockSize || e.crc(off) != LostCRC(n)) {
 				continue
 			}
 			var res ReadResult
-			err := at.log.readRange(at.extents[i:i+1], off, 1, &res)
-			if res.Release(); !errors.Is(err, dfserr.ErrStateLost) {
-				continue
+			err := l.readRange(extents[i:i+1], off, 1, &res)
+			if res.Release(); errors.Is(err, dfserr.ErrStateLost) {
+				return err
 			}
-			if asOf == 0 {
-				err = asCorrupt(err)
-				o.markCorruptIf(at.log, err)
-				r.onDisk().markLost(r.id)
-			}
-			return err
 		}
 	}
 	return nil

@@ -43,6 +43,9 @@ func TestSalvagedCopy(t *testing.T) {
 	must(t, errors.Join(err, lr.Close()))
 	copied, err := rc.Commit()
 	must(t, err)
+	if found := copied.s.FindLost(); len(found) != 1 {
+		t.Errorf("after a crash right now, the store would find lost pieces in %v", found)
+	}
 
 	wantErr(t, r.Repair(t.Context(), upTo(0)), IrreparableError{HasAllIntact: true})
 	wantErr(t, r.Repair(t.Context(), upTo(1)), IrreparableError{})

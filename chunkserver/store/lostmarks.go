@@ -18,7 +18,7 @@ import (
 const lostDir = "lost"
 
 // markLost durably lists a log for FindLost, and keeps the releases that lack it from the disk.
-func (d *disk) markLost(id dfs.ChunkID) {
+func (d *disk) markLost(id dfs.ChunkID) error {
 	var f vfs.File
 	err := vfs.MkdirAll(d.FS, lostDir, 0o755)
 	if err == nil {
@@ -27,9 +27,7 @@ func (d *disk) markLost(id dfs.ChunkID) {
 	if err == nil {
 		err = errors.Join(f.Close(), d.FS.SyncDir(lostDir), d.requireLayout(fragmentsLayout))
 	}
-	if err != nil {
-		d.logger.Warn("cannot record that a replica has lost blocks", "disk", d.Name, "chunk", id, "error", err)
-	}
+	return err
 }
 
 // FindLost returns the replicas that still have lost pieces from before the store was
