@@ -35,7 +35,7 @@ func damagedFragment(r *chunks.Record, all []Remnant) (damaged *Remnant) {
 
 // giveUpBlocks is Revert for a chunk that has a damagedFragment.
 func (rs *Replicas) giveUpBlocks(ctx context.Context, id dfs.ChunkID, all []Remnant, damaged *Remnant, plan bool) (*Remnant, string, error) {
-	if refusal := rs.awaitedServer(all); refusal != "" {
+	if refusal := rs.awaitedServer(slices.Concat(all, rs.remnants(id, &chunks.Record{}))); refusal != "" {
 		return nil, refusal, nil
 	}
 	if plan {

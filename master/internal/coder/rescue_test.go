@@ -38,6 +38,23 @@ func TestRescue(t *testing.T) {
 		w.Must(w.rescue())
 		w.expectReplicated(1)
 	})
+	run(t, "precedes an accepted loss, also after a passing error", func(w *world) {
+		w.makeCodedWithStray()
+		w.repairs.RecordStray(w.id, repair.Stray{Server: 1})
+		w.Hook("Verify", replicatest.Once(replicatest.Fail(dfserr.ErrBusy)))
+		w.expect(w.coder.Salvage(w.ctx, w.id, true), dfserr.ErrBusy)
+		w.Must(w.coder.Salvage(w.ctx, w.id, true))
+		w.expectReplicated(1)
+	})
+	run(t, "delays an accepted loss until the replica's server is dead", func(w *world) {
+		w.makeCodedWithStray()
+		w.repairs.RecordStray(w.id, repair.Stray{Server: 1})
+		w.Server(1).Stop()
+		w.check(w.coder.Salvage(w.ctx, w.id, true) != nil, "the salvage has not waited")
+		w.expectCoded(fragmentServers...)
+		w.Sleep(2 * w.coder.Settings().DeadAfter)
+		w.Must(w.coder.Salvage(w.ctx, w.id, true))
+	})
 	run(t, "keeps the stripe if a deletion comes first", func(w *world) {
 		w.makeCodedWithStray()
 		w.Hook("Verify", replicatest.After(func() { w.Server(1).Put(w.id, nil) }))

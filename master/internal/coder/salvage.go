@@ -3,7 +3,7 @@ package coder
 import (
 	"cmp"
 	"context"
-	"errors"
+	"fmt"
 	"slices"
 
 	"dfs/internal/dfs"
@@ -25,19 +25,29 @@ var errTooMuchLost = dfserr.Errorf(dfserr.ErrCorrupt, "too much of the chunk is 
 // accepted means that an administrator gives up all that the live servers cannot supply. Errors are
 // those of Decode.
 func (c *Coder) Salvage(ctx context.Context, id dfs.ChunkID, accepted bool) error {
-	var tooOld error
+	var passing error
 	for _, s := range c.repairs.StraysOf(id) {
 		if err := c.Rescue(ctx, id, s.Server); err == nil {
 			return nil
-		} else if errors.Is(err, dfserr.ErrUnsupported) {
-			tooOld = err
+		} else if c.mayRescueLater(s.Server, err) {
+			passing = fmt.Errorf("chunkserver %s may have an intact replica: %w", s.Server, err)
 		}
 	}
 	r, err := c.Records.Chunk(id)
-	if err := cmp.Or(err, tooOld); err != nil {
+	if err := cmp.Or(err, passing); err != nil {
 		return err
 	}
 	return c.awaitDecode(ctx, id, r.Class, accepted)
+}
+
+// mayRescueLater reports whether the error of a rescue leaves open that the replica is usable.
+func (c *Coder) mayRescueLater(server dfs.ServerID, err error) bool {
+	switch dfserr.Sentinel(err) {
+	case dfserr.ErrNoReplica, dfserr.ErrNotExist, dfserr.ErrCorrupt, dfserr.ErrDiskFailed:
+		return false
+	}
+	s, known := c.Fleet.Lookup(server)
+	return known && s.State != cluster.Dead
 }
 
 // allowedLoss returns how many bytes the decode in progress may give up, and which servers. By
