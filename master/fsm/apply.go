@@ -84,7 +84,7 @@ func (f *FSM) applyEntry(index dfs.Index, term uint64, data []byte) (*dfsv1.Resu
 		t.dirty.set(schema.AppendTruncationKey(nil, dfs.Index(over)), nil)
 	}
 	if err == nil && t.rules.clock {
-		err = t.recordClock(cmd.GetTimeNs())
+		err = t.recordClock(cmd)
 	}
 	if err == nil {
 		err = t.stage()
@@ -391,6 +391,8 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		return o.countNames()
 	case *dfsv1.Command_Quota:
 		return o.setQuota(c.Quota)
+	case *dfsv1.Command_Clock:
+		return &dfsv1.Result{}, nil
 	case *dfsv1.Command_Level:
 		return o.raiseLevel(c.Level)
 	case *dfsv1.Command_TakeSnapshot, *dfsv1.Command_DeleteSnapshot, *dfsv1.Command_RenameSnapshot, *dfsv1.Command_Purge,

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -109,8 +110,8 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 	case why != "":
 		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the key would not be valid: %s", why)
 	}
-	if r.GetKeepExpired() && len(gone) <= maxKeys { // the scan must stay bounded
-		gone = nil
+	if r.GetKeepExpired() {
+		gone = o.surplusKeys(gone)
 	}
 	limit := maxKeys
 	if code := r.GetCode(); code != "" {
@@ -132,6 +133,21 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 	}
 	o.t.dirty.set(schema.KeyKey(id), proto.CloneOf(k))
 	return &dfsv1.Result{}, nil
+}
+
+// surplusKeys returns those invalid keys of a user that must go although the time is in doubt,
+// because makeKey's scan must stay bounded. They are the ones with the shortest lifetimes.
+func (o op) surplusKeys(ended []string) []string {
+	if len(ended) <= maxKeys {
+		return nil
+	}
+	life := map[string]int64{}
+	for _, id := range ended {
+		k, _ := o.t.Key(id) // the transaction keeps the error
+		life[id] = k.GetEndsNs() - k.GetMadeNs()
+	}
+	slices.SortStableFunc(ended, func(a, b string) int { return cmp.Compare(life[b], life[a]) })
+	return ended[maxKeys:]
 }
 
 // removeKey deletes keys, which invalidates their tokens and child keys.

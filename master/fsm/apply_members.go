@@ -31,6 +31,11 @@ const maxUsersText = 64 << 10
 // tokenRetention is how long an expired token is kept, so that the error can say why it is invalid.
 const tokenRetention = 30 * 24 * time.Hour
 
+// TokenEnded reports whether a join token was revoked, or has expired at a time.
+func TokenEnded(t *dfsv1.TokenRecord, nowNs int64) bool {
+	return t.GetRevoked() || nowNs > t.GetEndsNs()
+}
+
 // token stores a new join token and deletes old ones. ErrNoAccess means that the member that
 // requested it was expelled in the meantime.
 func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
@@ -58,7 +63,7 @@ func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 	err = o.t.scan(schema.KeyTokens, nil, func(suffix []byte, v any) bool {
 		count++
 		switch t := v.(*dfsv1.TokenRecord); {
-		case t.GetEndsNs() < o.env.Now-int64(tokenRetention):
+		case t.GetEndsNs() < o.env.Now-int64(tokenRetention) && !r.GetKeepExpired():
 			old = append(old, slices.Concat(schema.KeyTokens, suffix))
 		case maker.GetProvisioner() && t.GetMaker() == r.GetToken().GetMaker():
 			own = append(own, stored{slices.Concat(schema.KeyTokens, suffix), t.GetEndsNs()})
@@ -119,7 +124,7 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 		}
 	}
 	switch {
-	case o.env.Now > token.GetEndsNs():
+	case TokenEnded(token, o.env.Now):
 		return refuse("This token expired on %s", time.Unix(0, token.GetEndsNs()).UTC().Format("2006-01-02 15:04 MST"))
 	case len(token.GetJoined()) >= int(token.GetJoins()) && token.GetNamePrefix() != "":
 		return refuse("This token has reached its limit of uses (%d)", token.GetJoins())
@@ -240,9 +245,9 @@ func (o op) revoke(r *dfsv1.RevokeCommand) (*dfsv1.Result, error) {
 	if token == nil {
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "token to be revoked")
 	}
-	if token.GetEndsNs() >= o.env.Now && len(token.GetJoined()) < int(token.GetJoins()) {
+	if (o.t.rules.marksRevoked && !token.GetRevoked() || !TokenEnded(token, o.env.Now)) && len(token.GetJoined()) < int(token.GetJoins()) {
 		token = proto.CloneOf(token)
-		token.EndsNs = o.env.Now - 1
+		token.EndsNs, token.Revoked = min(token.GetEndsNs(), o.env.Now-1), o.t.rules.marksRevoked
 		o.t.dirty.set(key, token)
 	}
 	return &dfsv1.Result{}, nil
@@ -272,7 +277,7 @@ func (v *View) Admits(secretHash, keyHash []byte, role string, now time.Time) (b
 		return false, err
 	}
 	again := slices.ContainsFunc(token.GetJoined(), func(j *dfsv1.TokenRecord_Joined) bool { return bytes.Equal(j.GetKeyHash(), keyHash) })
-	return again || now.UnixNano() <= token.GetEndsNs() && len(token.GetJoined()) < int(token.GetJoins()), nil
+	return again || !TokenEnded(token, now.UnixNano()) && len(token.GetJoined()) < int(token.GetJoins()), nil
 }
 
 // CheckJoin returns the error that a JoinCommand would produce now.

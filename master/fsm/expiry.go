@@ -103,7 +103,7 @@ func (r *reader) ExpiryPaused(dir dfs.InodeID, rule *dfsv1.ExpiryRecord, nowNs i
 			return "it was set on " + role + " " + name + ", which was expelled or has logged in again", err
 		}
 	}
-	switch rule.GetPause() {
+	switch r.pauseOf(rule) {
 	case dfsv1.ExpiryPause_EXPIRY_PAUSE_NONE:
 		return "", nil
 	case dfsv1.ExpiryPause_EXPIRY_PAUSE_RESTORE:
@@ -136,7 +136,7 @@ func (o op) changeExpiry(r *dfsv1.ExpiryCommand) error {
 	case dropsClauses(old.GetClauses(), rule.GetClauses()): // another user, or the end of a pause, could delete more
 		clauses := rule.GetClauses()
 		rule = proto.CloneOf(old)
-		rule.Clauses = clauses
+		rule.Clauses, rule.Pause = clauses, o.t.pauseOf(old)
 	case len(rule.GetClauses()) > 0:
 		c := o.cmd.GetHeader().GetCaller()
 		rule.Caller = &dfsv1.Caller{Uid: who.UID, Gid: who.GID, Groups: who.Groups, Within: c.GetWithin(), Key: c.GetKey()}

@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"time"
-
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -100,6 +98,8 @@ type rules struct {
 	regular         bool // a create that stores content fails on a fifo, a socket or a device
 	guards          namespace.Guards
 
+	marksRevoked bool // a revoked token stays invalid if the clock is set back
+
 	manyGroups bool // a token's users may take more than MaxClientText bytes
 
 	growsAppendOnly bool // a truncation that only grows a file is allowed when the file is append-only
@@ -152,6 +152,7 @@ func rulesOf(level uint32) rules {
 	r.trashNames, r.arrivals = level >= LevelTrashNames, level >= LevelArrivals
 	r.keeping = level >= LevelKeeping
 	r.codeOwnerless = level >= LevelLosses
+	r.marksRevoked = level >= LevelLosses
 	r.expiry = level >= LevelExpiry
 	r.policies = level >= LevelPolicies
 	if level >= level6 {
@@ -232,47 +233,6 @@ func (o op) raiseLevel(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
 		o.t.beginReview()
 	}
 	return &dfsv1.Result{}, err
-}
-
-// clockStep is the granularity with which the state records the time of commands.
-const clockStep = 100 * time.Millisecond
-
-// recordClock stores a command's time if it is about clockStep or more from the recorded time.
-// Otherwise every command would rewrite the record.
-func (t *txn) recordClock(now int64) error {
-	v, err := t.load(schema.KeyClock)
-	if err != nil {
-		return err
-	}
-	known, _ := v.(*dfsv1.ClockRecord)
-	if ahead := time.Duration(now - known.GetTimeNs()); ahead >= clockStep || ahead < -clockStep {
-		t.dirty.set(schema.KeyClock, &dfsv1.ClockRecord{TimeNs: now})
-	}
-	return nil
-}
-
-// Clock returns a time that is not before the time of any applied command, and at most twice
-// clockStep after the latest. It returns the zero time if the state has no record.
-func (v *View) Clock() (time.Time, error) {
-	c, err := v.load(schema.KeyClock)
-	if known, ok := c.(*dfsv1.ClockRecord); ok {
-		return time.Unix(0, known.GetTimeNs()).Add(clockStep), nil
-	}
-	return time.Time{}, err
-}
-
-// LastChange returns when the newest change in the state was made. A state at level 0 does not
-// record that, so there it scans all inodes for the latest change time.
-func (v *View) LastChange() (time.Time, error) {
-	if at, err := v.Clock(); err != nil || !at.IsZero() {
-		return at, err
-	}
-	var latest int64
-	err := v.Inodes(0, func(_ dfs.InodeID, n *namespace.Inode) bool {
-		latest = max(latest, n.Ctime)
-		return true
-	})
-	return time.Unix(0, latest), err
 }
 
 // cluster returns the cluster's record, nil before FormatCommand. It is shared.

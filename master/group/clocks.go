@@ -21,6 +21,8 @@ import (
 const (
 	// sendTimeEvery is how often a follower announces itself only to compare clocks.
 	sendTimeEvery = 5 * time.Second
+	// recordTimeEvery is how often the leader compares the state's record of the time with its own view.
+	recordTimeEvery = 2 * time.Second
 	// expectEvery is how often the leader looks for servers that have left the cluster.
 	expectEvery = time.Minute
 )
@@ -42,8 +44,8 @@ func (n *Node) compareClock(context.Context) error {
 		return err
 	}
 	defer v.Close()
-	latest, err := v.Clock()
-	n.Clocks.Lead(latest)
+	record, err := v.ClockRecord()
+	n.Clocks.Lead(record)
 	return err
 }
 
@@ -75,10 +77,15 @@ func (l *Leader) expectClocks() error {
 	return err
 }
 
-// RunClocks keeps the list of the servers that may vote on the time current, until ctx ends.
+// RunClocks keeps the state's record of the time and the list of the servers that may vote on it
+// current, until ctx ends.
 func (l *Leader) RunClocks(ctx context.Context) {
-	for async.Sleep(ctx, expectEvery) == nil {
-		_ = l.expectClocks() // a failure of the store is handled elsewhere
+	for listedAt := time.Now(); async.Sleep(ctx, recordTimeEvery) == nil; {
+		_ = l.RecordTime(ctx) // the next round tries again
+		if time.Since(listedAt) >= expectEvery {
+			_ = l.expectClocks() // a failure of the store is handled elsewhere
+			listedAt = time.Now()
+		}
 	}
 }
 

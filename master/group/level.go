@@ -66,6 +66,8 @@ func (n *Node) ProposeFirst(ctx context.Context, cmd *dfsv1.Command) error {
 	}
 	now := term.NewClock(n.Clocks.Now, latest)
 	cmd.TimeNs = now.Now().UnixNano()
+	n.Clocks.Stamp(cmd, level)
+	cmd.TimeUnconfirmed = level >= fsm.LevelLosses // the timekeeper does not know yet whether it is alone
 	number := n.raft.LeaderTerm()
 	fsm.Stamp(cmd, level, number)
 	b, err := fsm.Encode(cmd)

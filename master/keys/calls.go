@@ -60,7 +60,7 @@ func (u keyUser) sees(k Key) bool {
 
 // MakeKey creates a key, a token or a sign-in code.
 func (s *Service) MakeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.MakeKeyReply, error) {
-	if err := cmp.Or(s.CheckLevel(), checkKeyRequest(r)); err != nil {
+	if err := cmp.Or(s.CheckLevel(), checkKeyRequest(r), s.Clocks.CheckVoted()); err != nil {
 		return nil, err
 	}
 	s.awaitGateways(ctx)
@@ -140,8 +140,7 @@ func (s *Service) planKey(ctx context.Context, r *dfsv1.MakeKeyRequest, salt []b
 		return id, nil, err
 	}
 	now := s.Now().UnixNano()
-	_, doubt := s.Clocks.Judge(keptAfterJump)
-	cmd := &dfsv1.KeyCommand{KeepExpired: doubt != "" && s.Level >= fsm.LevelLosses}
+	cmd := &dfsv1.KeyCommand{}
 	ends := now + r.GetLifeMs()*1e6
 	if wantsChild(r) {
 		cmd.Key, err = s.newChild(ctx, v, r)
@@ -234,7 +233,7 @@ func (s *Service) ownKey(ctx context.Context, v *fsm.View, c *dfsv1.Caller, id s
 func (s *Service) ListKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv1.ListKeysReply, error) {
 	s.awaitGateways(ctx)
 	u, err := keyUserOf(ctx, r.GetCaller())
-	if err != nil {
+	if err = cmp.Or(err, s.Clocks.CheckVoted()); err != nil {
 		return nil, err
 	}
 	whose := &u.uid

@@ -60,6 +60,9 @@ func (k Key) info(nowNs int64) *dfsv1.KeyInfo {
 
 // Lookup returns the key with an id, or the reason why it is not valid.
 func (s *Service) Lookup(v *fsm.View, id string) (k Key, why string, err error) {
+	if err := s.Clocks.CheckVoted(); err != nil {
+		return Key{}, "", err
+	}
 	record, err := v.Key(id)
 	if err == nil {
 		why, err = v.KeyEnded(record, s.Now().UnixNano())
@@ -144,9 +147,6 @@ func GatewayRefusal(gateway auth.Users, k Key) string {
 	return ""
 }
 
-// keptAfterJump is for how long a correction of the clock revives the keys that a jump has ended.
-const keptAfterJump = 7 * 24 * time.Hour
-
 // Run deletes expired keys, which would otherwise stay until their user creates another key.
 func (s *Service) Run(ctx context.Context) {
 	tick := time.NewTicker(time.Hour)
@@ -168,8 +168,8 @@ func (s *Service) forgetEndedKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	now, doubt := s.Clocks.Judge(keptAfterJump)
-	if doubt != "" {
+	now, keep := s.Clocks.JudgeKeys()
+	if keep {
 		now = time.Unix(0, 0) // only the keys go that have ended for another reason
 	}
 	_, ended, err := v.Keys(nil, now.UnixNano())

@@ -64,7 +64,7 @@ func (s *Service) Join(ctx context.Context, r *dfsv1.JoinRequest, endedKeys func
 			return nil, err
 		}
 	}
-	if err := auth.CheckKey(r.GetPublicKey()); err != nil {
+	if err := cmp.Or(auth.CheckKey(r.GetPublicKey()), s.Clocks.CheckVoted()); err != nil {
 		return nil, err
 	}
 	secret, key := sha256.Sum256(r.GetSecret()), sha256.Sum256(r.GetPublicKey())
@@ -273,7 +273,7 @@ func (s *Service) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, er
 		return bad("token for %d members named %s: each would replace the previous one; create a token with a different name for each, or one with a name prefix",
 			joins, name)
 	}
-	if err := o.checkProvisioning(s.Level); err != nil {
+	if err := cmp.Or(o.checkProvisioning(s.Level), s.Clocks.CheckVoted()); err != nil {
 		return auth.Token{}, err
 	}
 	if !role.Numbered() {
@@ -307,6 +307,9 @@ func NoCA() error {
 
 // ListTokens returns the tokens that can still be used. A provisioner gets only its own.
 func (s *Service) ListTokens(ctx context.Context, _ *dfsv1.ListTokensRequest) (*dfsv1.ListTokensReply, error) {
+	if err := s.Clocks.CheckVoted(); err != nil {
+		return nil, err
+	}
 	v, err := s.Read(ctx, 0)
 	if err != nil {
 		return nil, err
@@ -314,7 +317,7 @@ func (s *Service) ListTokens(ctx context.Context, _ *dfsv1.ListTokensRequest) (*
 	defer v.Close()
 	reply, now := &dfsv1.ListTokensReply{}, s.Now().UnixNano()
 	err = v.Tokens(func(hash []byte, t *dfsv1.TokenRecord) bool {
-		if info := tokenInfo(hash, t); info.GetLeft() > 0 && now <= info.GetEndsNs() && authz.MaySeeToken(ctx, t) {
+		if info := tokenInfo(hash, t); info.GetLeft() > 0 && !fsm.TokenEnded(t, now) && authz.MaySeeToken(ctx, t) {
 			reply.Tokens = append(reply.Tokens, info)
 		}
 		return true

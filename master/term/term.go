@@ -171,6 +171,7 @@ func (t *Term) Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, 
 		defer func() { t.moves.leave(applied) }()
 	}
 	cmd.TimeNs, cmd.TruncationsOver = t.Now().UnixNano(), t.Coherence.TakeFinishedTruncations()
+	t.Clocks.Stamp(cmd, t.Level)
 	fsm.Stamp(cmd, t.Level, t.number)
 	b, err := fsm.Encode(cmd)
 	if err != nil {

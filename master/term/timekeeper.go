@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 const (
@@ -15,6 +17,8 @@ const (
 	// dissentFor is how long a server must insist on another time before that counts. After a
 	// stall, the leader reads old messages of all servers at once, and those must not outvote it.
 	dissentFor = 2 * time.Second
+	// voteWithin is how long a new leader needs to get the votes of the servers that are running.
+	voteWithin = 15 * time.Second
 	// countEvery is how long the result of a vote is used.
 	countEvery = time.Second
 	// maxCorrection is the largest change of the cluster's time that is no jump if it comes from a
@@ -46,9 +50,19 @@ type Timekeeper struct {
 	voters    map[string]voter
 	countedAt time.Time
 	doubt     string    // from the last count; never doubtJumped
-	jumpedAt  time.Time // by the monotonic clock; zero for never
-	newJump   bool      // RulesPaused has not been called since
+	confirmed bool      // another machine has agreed with the cluster's time since this process started
+	voteDueAt time.Time // until when CheckVoted may fail
+	jump      jump      // the last one
 }
+
+// jump is a sudden change of the cluster's time. The zero value stands for none.
+type jump struct {
+	toNs       int64 // the cluster's time just after it
+	unpaused   bool  // RulesPaused has not been called since
+	unrecorded bool  // the state may lack it
+}
+
+func jumpTo(now time.Time) jump { return jump{toNs: now.UnixNano(), unpaused: true, unrecorded: true} }
 
 // reading is what a clock showed at an instant of this process's monotonic clock.
 type reading struct{ shown, at time.Time }
@@ -82,7 +96,7 @@ func (k *Timekeeper) Judge(age time.Duration) (now time.Time, doubt string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now = k.readLocked()
-	if k.doubt == "" && !k.jumpedAt.IsZero() && k.last.at.Sub(k.jumpedAt) < age {
+	if k.doubt == "" && k.jump.toNs != 0 && max(0, now.Sub(time.Unix(0, k.jump.toNs))) < age {
 		return now, doubtJumped
 	}
 	return now, k.doubt
@@ -93,24 +107,46 @@ func (k *Timekeeper) MustPauseRules() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.readLocked()
-	return k.newJump || k.doubt == doubtSplit
+	return k.jump.unpaused || k.doubt == doubtSplit
 }
 
 // RulesPaused records that all expiry rules are paused.
 func (k *Timekeeper) RulesPaused() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.newJump = false
+	k.jump.unpaused = false
 }
 
-// Lead begins a term. latest is the time of the state's last command.
-func (k *Timekeeper) Lead(latest time.Time) {
+// Lead begins a term with the state's record of the time, which may be nil.
+func (k *Timekeeper) Lead(r *dfsv1.ClockRecord) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if latest.Sub(k.readLocked()) > maxCorrection {
-		k.jumpedAt, k.newJump = k.last.at, true
+	now := k.readLocked()
+	gap := now.Sub(time.Unix(0, r.GetTimeNs()))
+	if gap.Abs() > maxCorrection {
+		k.voteDueAt = k.last.at.Add(voteWithin)
+	}
+	// After unconfirmed dates, nobody can tell downtime from a clock that was behind.
+	if gap < -maxCorrection || gap > maxCorrection && r.GetUnconfirmed() {
+		k.jump = jumpTo(now)
+	} else if !k.jump.unrecorded {
+		k.jump.toNs = r.GetJumpedNs()
 	}
 }
+
+// CheckVoted returns ErrUnavailable in the first seconds of a term, while neither another machine
+// nor the state's last command supports the time. Keys and tokens then wait. The wait is bounded,
+// because an administrator may need a token to bring the other machines back.
+func (k *Timekeeper) CheckVoted() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.readLocked(); k.unconfirmedLocked() && k.last.at.Before(k.voteDueAt) {
+		return dfserr.Errorf(dfserr.ErrUnavailable, "%s yet: try again in a few seconds", doubtUnconfirmed)
+	}
+	return nil
+}
+
+func (k *Timekeeper) unconfirmedLocked() bool { return !k.confirmed && k.doubt != "" }
 
 // Follow adopts a time that the leader does not doubt, so that this master dates its first commands
 // correctly if it takes over.
@@ -122,7 +158,7 @@ func (k *Timekeeper) Follow(leader time.Time) {
 	if k.offset = leader.Sub(k.last.shown); k.offset.Abs() <= dfs.MaxClockSkew {
 		k.offset = 0
 	}
-	k.jumpedAt, k.newJump = time.Time{}, false
+	k.jump, k.confirmed = jump{}, true // the state has the jumps that matter
 }
 
 // Expect sets the other servers of the cluster, as a map from their names to their machines.
@@ -220,11 +256,13 @@ func (k *Timekeeper) countLocked() (doubt string) {
 	} else if !mostAreNear(all, next, dfs.MaxClockSkew) {
 		return doubtSplit
 	}
-	// If a majority sets the time back, earlier dates are too late, and nothing seems too old.
-	if by := next - k.offset; by > maxCorrection || alone && by.Abs() > dfs.MaxClockSkew {
-		k.jumpedAt, k.newJump = k.last.at, true
+	// If a majority sets the time back, earlier dates are too late, and nothing seems too old. But
+	// the wait after an earlier jump must not begin in the future.
+	now := k.last.shown.Add(next)
+	if by := next - k.offset; by > maxCorrection || alone && by.Abs() > dfs.MaxClockSkew || time.Unix(0, k.jump.toNs).Sub(now) > maxCorrection {
+		k.jump = jumpTo(now)
 	}
-	k.offset = next
+	k.offset, k.confirmed = next, k.confirmed || !alone
 	return ""
 }
 

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"dfs/internal/bubble"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 const year = 365 * 24 * time.Hour
@@ -86,7 +88,7 @@ func TestOneMachineNoticesJumps(t *testing.T) {
 		k.want(year, doubtJumped)
 		time.Sleep(time.Hour)
 		k.want(year, "")
-		k.Lead(time.Now().Add(2 * year))
+		k.Lead(&dfsv1.ClockRecord{TimeNs: time.Now().Add(2 * year).UnixNano()})
 		k.want(year, doubtJumped)
 	})
 }
@@ -117,5 +119,23 @@ func TestOldMessagesOutvoteNoLeader(t *testing.T) {
 		k.want(0, doubtUnconfirmed)
 		k.listen(1, otherClock{"b", 0}, otherClock{"c", 0})
 		k.want(0, "")
+	})
+}
+
+func TestUnconfirmedLeaderKeepsTokens(t *testing.T) {
+	withKeeper(t, year, func(k *keeperRig) {
+		k.Lead(&dfsv1.ClockRecord{TimeNs: time.Now().UnixNano()})
+		k.Expect(map[string]string{"0": "b"})
+		early := k.CheckVoted()
+		time.Sleep(voteWithin)
+		if late := k.CheckVoted(); early == nil || late != nil {
+			k.t.Errorf("at first: %v; later: %v", early, late)
+		}
+		for level, want := range map[uint32]bool{fsm.LevelLosses - 1: false, fsm.LevelLosses: true} {
+			cmd := &dfsv1.Command{Op: &dfsv1.Command_Token{Token: &dfsv1.TokenCommand{}}}
+			if k.Stamp(cmd, level); cmd.GetToken().GetKeepExpired() != want || cmd.GetTimeUnconfirmed() != want {
+				k.t.Errorf("at level %d: %v", level, cmd)
+			}
+		}
 	})
 }

@@ -26,6 +26,6 @@ func (v *Verdict) clocks(r *client.ClusterReport) {
 	if r.TimeDoubt != "" && !r.SafeMode { // a new leader has not heard the others yet
 		v.add(timeInDoubt, 1, "deletions by age are paused: "+r.TimeDoubt, "",
 			Step{"Start the servers that are down, and check the clocks. After a jump, the trash waits for one trash_interval; " +
-				"if the time is right, a restart of the leader ends that wait.", "timedatectl"})
+				"'dfs expunge -immediate' does not wait.", "timedatectl"})
 	}
 }

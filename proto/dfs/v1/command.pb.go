@@ -10,11 +10,12 @@
 package dfsv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -89,6 +90,7 @@ type Command struct {
 	//	*Command_Policy
 	//	*Command_Class
 	//	*Command_Date
+	//	*Command_Clock
 	//	*Command_Renew
 	//	*Command_BeginEncode
 	//	*Command_FinishEncode
@@ -120,9 +122,13 @@ type Command struct {
 	// For a commit_length, from apply level 21: the session is not the file's sole writer, so another may have written later.
 	NotSoleWriter bool `protobuf:"varint,102,opt,name=not_sole_writer,json=notSoleWriter,proto3" json:"not_sole_writer,omitempty"`
 	// From apply level 17: the batch removes expired files, or moves them into a trash.
-	Expires       *ExpiryGuard `protobuf:"bytes,121,opt,name=expires,proto3" json:"expires,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Expires *ExpiryGuard `protobuf:"bytes,121,opt,name=expires,proto3" json:"expires,omitempty"`
+	// From apply level 21: the time just after a jump of the cluster's time, until the proposer knows that the state has it.
+	JumpedNs int64 `protobuf:"varint,122,opt,name=jumped_ns,json=jumpedNs,proto3" json:"jumped_ns,omitempty"`
+	// From apply level 21: no other machine has confirmed the proposer's time since the proposer started.
+	TimeUnconfirmed bool `protobuf:"varint,123,opt,name=time_unconfirmed,json=timeUnconfirmed,proto3" json:"time_unconfirmed,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Command) Reset() {
@@ -707,6 +713,15 @@ func (x *Command) GetDate() *DateCommand {
 	return nil
 }
 
+func (x *Command) GetClock() *ClockCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Clock); ok {
+			return x.Clock
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetRenew() *RenewCommand {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Renew); ok {
@@ -827,6 +842,20 @@ func (x *Command) GetExpires() *ExpiryGuard {
 		return x.Expires
 	}
 	return nil
+}
+
+func (x *Command) GetJumpedNs() int64 {
+	if x != nil {
+		return x.JumpedNs
+	}
+	return 0
+}
+
+func (x *Command) GetTimeUnconfirmed() bool {
+	if x != nil {
+		return x.TimeUnconfirmed
+	}
+	return false
 }
 
 type isCommand_Op interface {
@@ -1070,6 +1099,10 @@ type Command_Date struct {
 	Date *DateCommand `protobuf:"bytes,142,opt,name=date,proto3,oneof"` // from apply level 21
 }
 
+type Command_Clock struct {
+	Clock *ClockCommand `protobuf:"bytes,143,opt,name=clock,proto3,oneof"` // from apply level 21
+}
+
 type Command_Renew struct {
 	// From apply level 20. Each of these is refused with STALE_VERSION unless its chunk or stripe has expect_version.
 	Renew *RenewCommand `protobuf:"bytes,130,opt,name=renew,proto3,oneof"`
@@ -1209,6 +1242,8 @@ func (*Command_Class) isCommand_Op() {}
 
 func (*Command_Date) isCommand_Op() {}
 
+func (*Command_Clock) isCommand_Op() {}
+
 func (*Command_Renew) isCommand_Op() {}
 
 func (*Command_BeginEncode) isCommand_Op() {}
@@ -1219,6 +1254,43 @@ func (*Command_FinishDecode) isCommand_Op() {}
 
 func (*Command_FinishRebuild) isCommand_Op() {}
 
+// ClockCommand only updates the ClockRecord, as every command does.
+type ClockCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClockCommand) Reset() {
+	*x = ClockCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClockCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClockCommand) ProtoMessage() {}
+
+func (x *ClockCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClockCommand.ProtoReflect.Descriptor instead.
+func (*ClockCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{1}
+}
+
 type Directories struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inodes        []uint64               `protobuf:"varint,1,rep,packed,name=inodes,proto3" json:"inodes,omitempty"`
@@ -1228,7 +1300,7 @@ type Directories struct {
 
 func (x *Directories) Reset() {
 	*x = Directories{}
-	mi := &file_dfs_v1_command_proto_msgTypes[1]
+	mi := &file_dfs_v1_command_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1240,7 +1312,7 @@ func (x *Directories) String() string {
 func (*Directories) ProtoMessage() {}
 
 func (x *Directories) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[1]
+	mi := &file_dfs_v1_command_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1253,7 +1325,7 @@ func (x *Directories) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Directories.ProtoReflect.Descriptor instead.
 func (*Directories) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{1}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Directories) GetInodes() []uint64 {
@@ -1277,7 +1349,7 @@ type OpenSessionCommand struct {
 
 func (x *OpenSessionCommand) Reset() {
 	*x = OpenSessionCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[2]
+	mi := &file_dfs_v1_command_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1289,7 +1361,7 @@ func (x *OpenSessionCommand) String() string {
 func (*OpenSessionCommand) ProtoMessage() {}
 
 func (x *OpenSessionCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[2]
+	mi := &file_dfs_v1_command_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1302,7 +1374,7 @@ func (x *OpenSessionCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionCommand.ProtoReflect.Descriptor instead.
 func (*OpenSessionCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{2}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *OpenSessionCommand) GetClient() string {
@@ -1357,7 +1429,7 @@ type EndSessionCommand struct {
 
 func (x *EndSessionCommand) Reset() {
 	*x = EndSessionCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[3]
+	mi := &file_dfs_v1_command_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1369,7 +1441,7 @@ func (x *EndSessionCommand) String() string {
 func (*EndSessionCommand) ProtoMessage() {}
 
 func (x *EndSessionCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[3]
+	mi := &file_dfs_v1_command_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1382,7 +1454,7 @@ func (x *EndSessionCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSessionCommand.ProtoReflect.Descriptor instead.
 func (*EndSessionCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{3}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *EndSessionCommand) GetSession() uint64 {
@@ -1411,7 +1483,7 @@ type OpenTailCommand struct {
 
 func (x *OpenTailCommand) Reset() {
 	*x = OpenTailCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[4]
+	mi := &file_dfs_v1_command_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1495,7 @@ func (x *OpenTailCommand) String() string {
 func (*OpenTailCommand) ProtoMessage() {}
 
 func (x *OpenTailCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[4]
+	mi := &file_dfs_v1_command_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1508,7 @@ func (x *OpenTailCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenTailCommand.ProtoReflect.Descriptor instead.
 func (*OpenTailCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{4}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *OpenTailCommand) GetInode() uint64 {
@@ -1471,7 +1543,7 @@ type EndBehindCommand struct {
 
 func (x *EndBehindCommand) Reset() {
 	*x = EndBehindCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[5]
+	mi := &file_dfs_v1_command_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1555,7 @@ func (x *EndBehindCommand) String() string {
 func (*EndBehindCommand) ProtoMessage() {}
 
 func (x *EndBehindCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[5]
+	mi := &file_dfs_v1_command_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1568,7 @@ func (x *EndBehindCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndBehindCommand.ProtoReflect.Descriptor instead.
 func (*EndBehindCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{5}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EndBehindCommand) GetInode() uint64 {
@@ -1524,7 +1596,7 @@ type EndNamesCommand struct {
 
 func (x *EndNamesCommand) Reset() {
 	*x = EndNamesCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[6]
+	mi := &file_dfs_v1_command_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1536,7 +1608,7 @@ func (x *EndNamesCommand) String() string {
 func (*EndNamesCommand) ProtoMessage() {}
 
 func (x *EndNamesCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[6]
+	mi := &file_dfs_v1_command_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1549,7 +1621,7 @@ func (x *EndNamesCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndNamesCommand.ProtoReflect.Descriptor instead.
 func (*EndNamesCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{6}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EndNamesCommand) GetRights() []*BehindRight {
@@ -1570,7 +1642,7 @@ type FenceFileCommand struct {
 
 func (x *FenceFileCommand) Reset() {
 	*x = FenceFileCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[7]
+	mi := &file_dfs_v1_command_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1582,7 +1654,7 @@ func (x *FenceFileCommand) String() string {
 func (*FenceFileCommand) ProtoMessage() {}
 
 func (x *FenceFileCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[7]
+	mi := &file_dfs_v1_command_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1595,7 +1667,7 @@ func (x *FenceFileCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceFileCommand.ProtoReflect.Descriptor instead.
 func (*FenceFileCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{7}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *FenceFileCommand) GetInode() uint64 {
@@ -1621,7 +1693,7 @@ type SettleTailCommand struct {
 
 func (x *SettleTailCommand) Reset() {
 	*x = SettleTailCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[8]
+	mi := &file_dfs_v1_command_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1633,7 +1705,7 @@ func (x *SettleTailCommand) String() string {
 func (*SettleTailCommand) ProtoMessage() {}
 
 func (x *SettleTailCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[8]
+	mi := &file_dfs_v1_command_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1646,7 +1718,7 @@ func (x *SettleTailCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleTailCommand.ProtoReflect.Descriptor instead.
 func (*SettleTailCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{8}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SettleTailCommand) GetInode() uint64 {
@@ -1698,7 +1770,7 @@ type ContentCommand struct {
 
 func (x *ContentCommand) Reset() {
 	*x = ContentCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[9]
+	mi := &file_dfs_v1_command_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1710,7 +1782,7 @@ func (x *ContentCommand) String() string {
 func (*ContentCommand) ProtoMessage() {}
 
 func (x *ContentCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[9]
+	mi := &file_dfs_v1_command_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1723,7 +1795,7 @@ func (x *ContentCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContentCommand.ProtoReflect.Descriptor instead.
 func (*ContentCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{9}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ContentCommand) GetInode() uint64 {
@@ -1766,7 +1838,7 @@ type DropEmptyCommand struct {
 
 func (x *DropEmptyCommand) Reset() {
 	*x = DropEmptyCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[10]
+	mi := &file_dfs_v1_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1778,7 +1850,7 @@ func (x *DropEmptyCommand) String() string {
 func (*DropEmptyCommand) ProtoMessage() {}
 
 func (x *DropEmptyCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[10]
+	mi := &file_dfs_v1_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1791,7 +1863,7 @@ func (x *DropEmptyCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropEmptyCommand.ProtoReflect.Descriptor instead.
 func (*DropEmptyCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{10}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DropEmptyCommand) GetInode() uint64 {
@@ -1829,7 +1901,7 @@ type ReconfigureCommand struct {
 
 func (x *ReconfigureCommand) Reset() {
 	*x = ReconfigureCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[11]
+	mi := &file_dfs_v1_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +1913,7 @@ func (x *ReconfigureCommand) String() string {
 func (*ReconfigureCommand) ProtoMessage() {}
 
 func (x *ReconfigureCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[11]
+	mi := &file_dfs_v1_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +1926,7 @@ func (x *ReconfigureCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconfigureCommand.ProtoReflect.Descriptor instead.
 func (*ReconfigureCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{11}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReconfigureCommand) GetChunk() uint64 {
@@ -1896,7 +1968,7 @@ type GiveUpCommand struct {
 
 func (x *GiveUpCommand) Reset() {
 	*x = GiveUpCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[12]
+	mi := &file_dfs_v1_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1908,7 +1980,7 @@ func (x *GiveUpCommand) String() string {
 func (*GiveUpCommand) ProtoMessage() {}
 
 func (x *GiveUpCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[12]
+	mi := &file_dfs_v1_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1921,7 +1993,7 @@ func (x *GiveUpCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GiveUpCommand.ProtoReflect.Descriptor instead.
 func (*GiveUpCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{12}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GiveUpCommand) GetChunk() uint64 {
@@ -1953,7 +2025,7 @@ type CutDoneCommand struct {
 
 func (x *CutDoneCommand) Reset() {
 	*x = CutDoneCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[13]
+	mi := &file_dfs_v1_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1965,7 +2037,7 @@ func (x *CutDoneCommand) String() string {
 func (*CutDoneCommand) ProtoMessage() {}
 
 func (x *CutDoneCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[13]
+	mi := &file_dfs_v1_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1978,7 +2050,7 @@ func (x *CutDoneCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDoneCommand.ProtoReflect.Descriptor instead.
 func (*CutDoneCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{13}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CutDoneCommand) GetChunk() uint64 {
@@ -2026,7 +2098,7 @@ type BornCommand struct {
 
 func (x *BornCommand) Reset() {
 	*x = BornCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[14]
+	mi := &file_dfs_v1_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2038,7 +2110,7 @@ func (x *BornCommand) String() string {
 func (*BornCommand) ProtoMessage() {}
 
 func (x *BornCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[14]
+	mi := &file_dfs_v1_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2051,7 +2123,7 @@ func (x *BornCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BornCommand.ProtoReflect.Descriptor instead.
 func (*BornCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{14}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *BornCommand) GetChunks() []uint64 {
@@ -2075,7 +2147,7 @@ type ReclaimCommand struct {
 
 func (x *ReclaimCommand) Reset() {
 	*x = ReclaimCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[15]
+	mi := &file_dfs_v1_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2087,7 +2159,7 @@ func (x *ReclaimCommand) String() string {
 func (*ReclaimCommand) ProtoMessage() {}
 
 func (x *ReclaimCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[15]
+	mi := &file_dfs_v1_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2100,7 +2172,7 @@ func (x *ReclaimCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimCommand.ProtoReflect.Descriptor instead.
 func (*ReclaimCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReclaimCommand) GetInodes() []uint64 {
@@ -2133,7 +2205,7 @@ type GarbageDoneCommand struct {
 
 func (x *GarbageDoneCommand) Reset() {
 	*x = GarbageDoneCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[16]
+	mi := &file_dfs_v1_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2145,7 +2217,7 @@ func (x *GarbageDoneCommand) String() string {
 func (*GarbageDoneCommand) ProtoMessage() {}
 
 func (x *GarbageDoneCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[16]
+	mi := &file_dfs_v1_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2158,7 +2230,7 @@ func (x *GarbageDoneCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageDoneCommand.ProtoReflect.Descriptor instead.
 func (*GarbageDoneCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GarbageDoneCommand) GetItems() []*GarbageDoneCommand_Item {
@@ -2180,7 +2252,7 @@ type ServerCommand struct {
 
 func (x *ServerCommand) Reset() {
 	*x = ServerCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	mi := &file_dfs_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2192,7 +2264,7 @@ func (x *ServerCommand) String() string {
 func (*ServerCommand) ProtoMessage() {}
 
 func (x *ServerCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	mi := &file_dfs_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2205,7 +2277,7 @@ func (x *ServerCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerCommand.ProtoReflect.Descriptor instead.
 func (*ServerCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ServerCommand) GetServer() uint64 {
@@ -2247,7 +2319,7 @@ type DrainCommand struct {
 
 func (x *DrainCommand) Reset() {
 	*x = DrainCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[18]
+	mi := &file_dfs_v1_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2259,7 +2331,7 @@ func (x *DrainCommand) String() string {
 func (*DrainCommand) ProtoMessage() {}
 
 func (x *DrainCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[18]
+	mi := &file_dfs_v1_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2272,7 +2344,7 @@ func (x *DrainCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCommand.ProtoReflect.Descriptor instead.
 func (*DrainCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DrainCommand) GetServer() uint64 {
@@ -2299,7 +2371,7 @@ type UsedCommand struct {
 
 func (x *UsedCommand) Reset() {
 	*x = UsedCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[19]
+	mi := &file_dfs_v1_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2311,7 +2383,7 @@ func (x *UsedCommand) String() string {
 func (*UsedCommand) ProtoMessage() {}
 
 func (x *UsedCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[19]
+	mi := &file_dfs_v1_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2324,7 +2396,7 @@ func (x *UsedCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedCommand.ProtoReflect.Descriptor instead.
 func (*UsedCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UsedCommand) GetUsedBytes() int64 {
@@ -2344,7 +2416,7 @@ type NotedCommand struct {
 
 func (x *NotedCommand) Reset() {
 	*x = NotedCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[20]
+	mi := &file_dfs_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2356,7 +2428,7 @@ func (x *NotedCommand) String() string {
 func (*NotedCommand) ProtoMessage() {}
 
 func (x *NotedCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[20]
+	mi := &file_dfs_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2369,7 +2441,7 @@ func (x *NotedCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotedCommand.ProtoReflect.Descriptor instead.
 func (*NotedCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *NotedCommand) GetNotes() []*NotedCommand_Note {
@@ -2390,7 +2462,7 @@ type MasterCommand struct {
 
 func (x *MasterCommand) Reset() {
 	*x = MasterCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[21]
+	mi := &file_dfs_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2402,7 +2474,7 @@ func (x *MasterCommand) String() string {
 func (*MasterCommand) ProtoMessage() {}
 
 func (x *MasterCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[21]
+	mi := &file_dfs_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2415,7 +2487,7 @@ func (x *MasterCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterCommand.ProtoReflect.Descriptor instead.
 func (*MasterCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MasterCommand) GetMaster() uint64 {
@@ -2443,7 +2515,7 @@ type SettingsCommand struct {
 
 func (x *SettingsCommand) Reset() {
 	*x = SettingsCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[22]
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2455,7 +2527,7 @@ func (x *SettingsCommand) String() string {
 func (*SettingsCommand) ProtoMessage() {}
 
 func (x *SettingsCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[22]
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2468,7 +2540,7 @@ func (x *SettingsCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsCommand.ProtoReflect.Descriptor instead.
 func (*SettingsCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SettingsCommand) GetChanges() []*SettingsCommand_Change {
@@ -2489,7 +2561,7 @@ type FormatCommand struct {
 
 func (x *FormatCommand) Reset() {
 	*x = FormatCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2501,7 +2573,7 @@ func (x *FormatCommand) String() string {
 func (*FormatCommand) ProtoMessage() {}
 
 func (x *FormatCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2514,7 +2586,7 @@ func (x *FormatCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormatCommand.ProtoReflect.Descriptor instead.
 func (*FormatCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FormatCommand) GetClusterId() uint64 {
@@ -2549,7 +2621,7 @@ type LevelCommand struct {
 
 func (x *LevelCommand) Reset() {
 	*x = LevelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2561,7 +2633,7 @@ func (x *LevelCommand) String() string {
 func (*LevelCommand) ProtoMessage() {}
 
 func (x *LevelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2574,7 +2646,7 @@ func (x *LevelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelCommand.ProtoReflect.Descriptor instead.
 func (*LevelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LevelCommand) GetLevel() uint32 {
@@ -2593,7 +2665,7 @@ type IndexChunksCommand struct {
 
 func (x *IndexChunksCommand) Reset() {
 	*x = IndexChunksCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2605,7 +2677,7 @@ func (x *IndexChunksCommand) String() string {
 func (*IndexChunksCommand) ProtoMessage() {}
 
 func (x *IndexChunksCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2618,7 +2690,7 @@ func (x *IndexChunksCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexChunksCommand.ProtoReflect.Descriptor instead.
 func (*IndexChunksCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 // CountNamesCommand adds the next directory entries to the directories' sums, from apply level 13.
@@ -2630,7 +2702,7 @@ type CountNamesCommand struct {
 
 func (x *CountNamesCommand) Reset() {
 	*x = CountNamesCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2642,7 +2714,7 @@ func (x *CountNamesCommand) String() string {
 func (*CountNamesCommand) ProtoMessage() {}
 
 func (x *CountNamesCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2655,7 +2727,7 @@ func (x *CountNamesCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountNamesCommand.ProtoReflect.Descriptor instead.
 func (*CountNamesCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 // QuotaCommand changes a directory's limits, from apply level 13.
@@ -2670,7 +2742,7 @@ type QuotaCommand struct {
 
 func (x *QuotaCommand) Reset() {
 	*x = QuotaCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2682,7 +2754,7 @@ func (x *QuotaCommand) String() string {
 func (*QuotaCommand) ProtoMessage() {}
 
 func (x *QuotaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2695,7 +2767,7 @@ func (x *QuotaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaCommand.ProtoReflect.Descriptor instead.
 func (*QuotaCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *QuotaCommand) GetInode() uint64 {
@@ -2735,7 +2807,7 @@ type TakeSnapshotCommand struct {
 
 func (x *TakeSnapshotCommand) Reset() {
 	*x = TakeSnapshotCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2747,7 +2819,7 @@ func (x *TakeSnapshotCommand) String() string {
 func (*TakeSnapshotCommand) ProtoMessage() {}
 
 func (x *TakeSnapshotCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2760,7 +2832,7 @@ func (x *TakeSnapshotCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotCommand.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TakeSnapshotCommand) GetDirectory() uint64 {
@@ -2809,7 +2881,7 @@ type DeleteSnapshotCommand struct {
 
 func (x *DeleteSnapshotCommand) Reset() {
 	*x = DeleteSnapshotCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2821,7 +2893,7 @@ func (x *DeleteSnapshotCommand) String() string {
 func (*DeleteSnapshotCommand) ProtoMessage() {}
 
 func (x *DeleteSnapshotCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2834,7 +2906,7 @@ func (x *DeleteSnapshotCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotCommand.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DeleteSnapshotCommand) GetSnapshot() uint64 {
@@ -2861,7 +2933,7 @@ type RenameSnapshotCommand struct {
 
 func (x *RenameSnapshotCommand) Reset() {
 	*x = RenameSnapshotCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2873,7 +2945,7 @@ func (x *RenameSnapshotCommand) String() string {
 func (*RenameSnapshotCommand) ProtoMessage() {}
 
 func (x *RenameSnapshotCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2886,7 +2958,7 @@ func (x *RenameSnapshotCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameSnapshotCommand.ProtoReflect.Descriptor instead.
 func (*RenameSnapshotCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RenameSnapshotCommand) GetSnapshot() uint64 {
@@ -2915,7 +2987,7 @@ type PurgeCommand struct {
 
 func (x *PurgeCommand) Reset() {
 	*x = PurgeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2927,7 +2999,7 @@ func (x *PurgeCommand) String() string {
 func (*PurgeCommand) ProtoMessage() {}
 
 func (x *PurgeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2940,7 +3012,7 @@ func (x *PurgeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeCommand.ProtoReflect.Descriptor instead.
 func (*PurgeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PurgeCommand) GetLimit() uint32 {
@@ -2961,7 +3033,7 @@ type AllowSnapshotsCommand struct {
 
 func (x *AllowSnapshotsCommand) Reset() {
 	*x = AllowSnapshotsCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	mi := &file_dfs_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2973,7 +3045,7 @@ func (x *AllowSnapshotsCommand) String() string {
 func (*AllowSnapshotsCommand) ProtoMessage() {}
 
 func (x *AllowSnapshotsCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	mi := &file_dfs_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2986,7 +3058,7 @@ func (x *AllowSnapshotsCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowSnapshotsCommand.ProtoReflect.Descriptor instead.
 func (*AllowSnapshotsCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{32}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AllowSnapshotsCommand) GetDirectory() uint64 {
@@ -3015,7 +3087,7 @@ type ScheduleCommand struct {
 
 func (x *ScheduleCommand) Reset() {
 	*x = ScheduleCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[33]
+	mi := &file_dfs_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3027,7 +3099,7 @@ func (x *ScheduleCommand) String() string {
 func (*ScheduleCommand) ProtoMessage() {}
 
 func (x *ScheduleCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[33]
+	mi := &file_dfs_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3040,7 +3112,7 @@ func (x *ScheduleCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleCommand.ProtoReflect.Descriptor instead.
 func (*ScheduleCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{33}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ScheduleCommand) GetDirectory() uint64 {
@@ -3070,7 +3142,7 @@ type KeepCommand struct {
 
 func (x *KeepCommand) Reset() {
 	*x = KeepCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[34]
+	mi := &file_dfs_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3082,7 +3154,7 @@ func (x *KeepCommand) String() string {
 func (*KeepCommand) ProtoMessage() {}
 
 func (x *KeepCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[34]
+	mi := &file_dfs_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3095,7 +3167,7 @@ func (x *KeepCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepCommand.ProtoReflect.Descriptor instead.
 func (*KeepCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *KeepCommand) GetChunk() uint64 {
@@ -3116,7 +3188,7 @@ type DateCommand struct {
 
 func (x *DateCommand) Reset() {
 	*x = DateCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[35]
+	mi := &file_dfs_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3128,7 +3200,7 @@ func (x *DateCommand) String() string {
 func (*DateCommand) ProtoMessage() {}
 
 func (x *DateCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[35]
+	mi := &file_dfs_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3141,7 +3213,7 @@ func (x *DateCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DateCommand.ProtoReflect.Descriptor instead.
 func (*DateCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DateCommand) GetInode() uint64 {
@@ -3176,7 +3248,7 @@ type AdoptCommand struct {
 
 func (x *AdoptCommand) Reset() {
 	*x = AdoptCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[36]
+	mi := &file_dfs_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3188,7 +3260,7 @@ func (x *AdoptCommand) String() string {
 func (*AdoptCommand) ProtoMessage() {}
 
 func (x *AdoptCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[36]
+	mi := &file_dfs_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3201,7 +3273,7 @@ func (x *AdoptCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptCommand.ProtoReflect.Descriptor instead.
 func (*AdoptCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AdoptCommand) GetInode() uint64 {
@@ -3251,7 +3323,7 @@ type RenewCommand struct {
 
 func (x *RenewCommand) Reset() {
 	*x = RenewCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[37]
+	mi := &file_dfs_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3263,7 +3335,7 @@ func (x *RenewCommand) String() string {
 func (*RenewCommand) ProtoMessage() {}
 
 func (x *RenewCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[37]
+	mi := &file_dfs_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3276,7 +3348,7 @@ func (x *RenewCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCommand.ProtoReflect.Descriptor instead.
 func (*RenewCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RenewCommand) GetChunk() uint64 {
@@ -3309,7 +3381,7 @@ type BeginEncodeCommand struct {
 
 func (x *BeginEncodeCommand) Reset() {
 	*x = BeginEncodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[38]
+	mi := &file_dfs_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3321,7 +3393,7 @@ func (x *BeginEncodeCommand) String() string {
 func (*BeginEncodeCommand) ProtoMessage() {}
 
 func (x *BeginEncodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[38]
+	mi := &file_dfs_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3334,7 +3406,7 @@ func (x *BeginEncodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginEncodeCommand.ProtoReflect.Descriptor instead.
 func (*BeginEncodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *BeginEncodeCommand) GetChunk() uint64 {
@@ -3390,7 +3462,7 @@ type FinishEncodeCommand struct {
 
 func (x *FinishEncodeCommand) Reset() {
 	*x = FinishEncodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[39]
+	mi := &file_dfs_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3402,7 +3474,7 @@ func (x *FinishEncodeCommand) String() string {
 func (*FinishEncodeCommand) ProtoMessage() {}
 
 func (x *FinishEncodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[39]
+	mi := &file_dfs_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3415,7 +3487,7 @@ func (x *FinishEncodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishEncodeCommand.ProtoReflect.Descriptor instead.
 func (*FinishEncodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *FinishEncodeCommand) GetStripe() *Stripe {
@@ -3445,7 +3517,7 @@ type FinishDecodeCommand struct {
 
 func (x *FinishDecodeCommand) Reset() {
 	*x = FinishDecodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[40]
+	mi := &file_dfs_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3457,7 +3529,7 @@ func (x *FinishDecodeCommand) String() string {
 func (*FinishDecodeCommand) ProtoMessage() {}
 
 func (x *FinishDecodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[40]
+	mi := &file_dfs_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3470,7 +3542,7 @@ func (x *FinishDecodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishDecodeCommand.ProtoReflect.Descriptor instead.
 func (*FinishDecodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FinishDecodeCommand) GetChunk() uint64 {
@@ -3514,7 +3586,7 @@ type FinishRebuildCommand struct {
 
 func (x *FinishRebuildCommand) Reset() {
 	*x = FinishRebuildCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[41]
+	mi := &file_dfs_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3526,7 +3598,7 @@ func (x *FinishRebuildCommand) String() string {
 func (*FinishRebuildCommand) ProtoMessage() {}
 
 func (x *FinishRebuildCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[41]
+	mi := &file_dfs_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3539,7 +3611,7 @@ func (x *FinishRebuildCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRebuildCommand.ProtoReflect.Descriptor instead.
 func (*FinishRebuildCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *FinishRebuildCommand) GetStripe() uint64 {
@@ -3575,13 +3647,14 @@ type TokenCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	SecretHash    []byte                 `protobuf:"bytes,1,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"` // SHA-256
 	Token         *TokenRecord           `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	KeepExpired   bool                   `protobuf:"varint,3,opt,name=keep_expired,json=keepExpired,proto3" json:"keep_expired,omitempty"` // from apply level 21: the leader doubts its time, so the expired tokens stay
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TokenCommand) Reset() {
 	*x = TokenCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[42]
+	mi := &file_dfs_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3593,7 +3666,7 @@ func (x *TokenCommand) String() string {
 func (*TokenCommand) ProtoMessage() {}
 
 func (x *TokenCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[42]
+	mi := &file_dfs_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3606,7 +3679,7 @@ func (x *TokenCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenCommand.ProtoReflect.Descriptor instead.
 func (*TokenCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TokenCommand) GetSecretHash() []byte {
@@ -3623,6 +3696,13 @@ func (x *TokenCommand) GetToken() *TokenRecord {
 	return nil
 }
 
+func (x *TokenCommand) GetKeepExpired() bool {
+	if x != nil {
+		return x.KeepExpired
+	}
+	return false
+}
+
 // JoinCommand admits the holder of a key as a member. If the token has already admitted that holder, the command
 // returns the same result again.
 type JoinCommand struct {
@@ -3637,7 +3717,7 @@ type JoinCommand struct {
 
 func (x *JoinCommand) Reset() {
 	*x = JoinCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[43]
+	mi := &file_dfs_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3649,7 +3729,7 @@ func (x *JoinCommand) String() string {
 func (*JoinCommand) ProtoMessage() {}
 
 func (x *JoinCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[43]
+	mi := &file_dfs_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3662,7 +3742,7 @@ func (x *JoinCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinCommand.ProtoReflect.Descriptor instead.
 func (*JoinCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *JoinCommand) GetSecretHash() []byte {
@@ -3705,7 +3785,7 @@ type ExpelCommand struct {
 
 func (x *ExpelCommand) Reset() {
 	*x = ExpelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[44]
+	mi := &file_dfs_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3717,7 +3797,7 @@ func (x *ExpelCommand) String() string {
 func (*ExpelCommand) ProtoMessage() {}
 
 func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[44]
+	mi := &file_dfs_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3730,7 +3810,7 @@ func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpelCommand.ProtoReflect.Descriptor instead.
 func (*ExpelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ExpelCommand) GetRole() string {
@@ -3757,7 +3837,7 @@ type RevokeCommand struct {
 
 func (x *RevokeCommand) Reset() {
 	*x = RevokeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[45]
+	mi := &file_dfs_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3769,7 +3849,7 @@ func (x *RevokeCommand) String() string {
 func (*RevokeCommand) ProtoMessage() {}
 
 func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[45]
+	mi := &file_dfs_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3782,7 +3862,7 @@ func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCommand.ProtoReflect.Descriptor instead.
 func (*RevokeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RevokeCommand) GetSecretHash() []byte {
@@ -3805,7 +3885,7 @@ type LockCommand struct {
 
 func (x *LockCommand) Reset() {
 	*x = LockCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[46]
+	mi := &file_dfs_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3817,7 +3897,7 @@ func (x *LockCommand) String() string {
 func (*LockCommand) ProtoMessage() {}
 
 func (x *LockCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[46]
+	mi := &file_dfs_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3830,7 +3910,7 @@ func (x *LockCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockCommand.ProtoReflect.Descriptor instead.
 func (*LockCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LockCommand) GetRequest() *LockRequest {
@@ -3886,7 +3966,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_dfs_v1_command_proto_msgTypes[47]
+	mi := &file_dfs_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3898,7 +3978,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[47]
+	mi := &file_dfs_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3911,7 +3991,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Result) GetErrorReason() string {
@@ -4106,7 +4186,7 @@ type GarbageDoneCommand_Item struct {
 
 func (x *GarbageDoneCommand_Item) Reset() {
 	*x = GarbageDoneCommand_Item{}
-	mi := &file_dfs_v1_command_proto_msgTypes[48]
+	mi := &file_dfs_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4118,7 +4198,7 @@ func (x *GarbageDoneCommand_Item) String() string {
 func (*GarbageDoneCommand_Item) ProtoMessage() {}
 
 func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[48]
+	mi := &file_dfs_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4131,7 +4211,7 @@ func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageDoneCommand_Item.ProtoReflect.Descriptor instead.
 func (*GarbageDoneCommand_Item) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17, 0}
 }
 
 func (x *GarbageDoneCommand_Item) GetIndex() uint64 {
@@ -4158,7 +4238,7 @@ type NotedCommand_Note struct {
 
 func (x *NotedCommand_Note) Reset() {
 	*x = NotedCommand_Note{}
-	mi := &file_dfs_v1_command_proto_msgTypes[49]
+	mi := &file_dfs_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4170,7 +4250,7 @@ func (x *NotedCommand_Note) String() string {
 func (*NotedCommand_Note) ProtoMessage() {}
 
 func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[49]
+	mi := &file_dfs_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4183,7 +4263,7 @@ func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotedCommand_Note.ProtoReflect.Descriptor instead.
 func (*NotedCommand_Note) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21, 0}
 }
 
 func (x *NotedCommand_Note) GetServer() uint64 {
@@ -4210,7 +4290,7 @@ type SettingsCommand_Change struct {
 
 func (x *SettingsCommand_Change) Reset() {
 	*x = SettingsCommand_Change{}
-	mi := &file_dfs_v1_command_proto_msgTypes[50]
+	mi := &file_dfs_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4222,7 +4302,7 @@ func (x *SettingsCommand_Change) String() string {
 func (*SettingsCommand_Change) ProtoMessage() {}
 
 func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[50]
+	mi := &file_dfs_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4235,7 +4315,7 @@ func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsCommand_Change.ProtoReflect.Descriptor instead.
 func (*SettingsCommand_Change) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23, 0}
 }
 
 func (x *SettingsCommand_Change) GetName() string {
@@ -4256,7 +4336,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/expiry.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\x93\x1f\n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/expiry.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\x8a \n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -4327,6 +4407,7 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x06policy\x18\x8c\x01 \x01(\v2\x15.dfs.v1.PolicyCommandH\x00R\x06policy\x12-\n" +
 	"\x05class\x18\x8d\x01 \x01(\v2\x14.dfs.v1.ClassCommandH\x00R\x05class\x12*\n" +
 	"\x04date\x18\x8e\x01 \x01(\v2\x13.dfs.v1.DateCommandH\x00R\x04date\x12-\n" +
+	"\x05clock\x18\x8f\x01 \x01(\v2\x14.dfs.v1.ClockCommandH\x00R\x05clock\x12-\n" +
 	"\x05renew\x18\x82\x01 \x01(\v2\x14.dfs.v1.RenewCommandH\x00R\x05renew\x12@\n" +
 	"\fbegin_encode\x18\x83\x01 \x01(\v2\x1a.dfs.v1.BeginEncodeCommandH\x00R\vbeginEncode\x12C\n" +
 	"\rfinish_encode\x18\x84\x01 \x01(\v2\x1b.dfs.v1.FinishEncodeCommandH\x00R\ffinishEncode\x12C\n" +
@@ -4343,8 +4424,11 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x0ewatches_writes\x18d \x01(\bR\rwatchesWrites\x12!\n" +
 	"\fothers_write\x18e \x01(\bR\vothersWrite\x12&\n" +
 	"\x0fnot_sole_writer\x18f \x01(\bR\rnotSoleWriter\x12-\n" +
-	"\aexpires\x18y \x01(\v2\x13.dfs.v1.ExpiryGuardR\aexpiresB\x04\n" +
-	"\x02op\"%\n" +
+	"\aexpires\x18y \x01(\v2\x13.dfs.v1.ExpiryGuardR\aexpires\x12\x1b\n" +
+	"\tjumped_ns\x18z \x01(\x03R\bjumpedNs\x12)\n" +
+	"\x10time_unconfirmed\x18{ \x01(\bR\x0ftimeUnconfirmedB\x04\n" +
+	"\x02op\"\x0e\n" +
+	"\fClockCommand\"%\n" +
 	"\vDirectories\x12\x16\n" +
 	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\"\xa5\x01\n" +
 	"\x12OpenSessionCommand\x12\x16\n" +
@@ -4503,11 +4587,12 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x06stripe\x18\x01 \x01(\x04R\x06stripe\x12%\n" +
 	"\x0eexpect_version\x18\x02 \x01(\x04R\rexpectVersion\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\rR\x05index\x12\x16\n" +
-	"\x06server\x18\x04 \x01(\x04R\x06server\"Z\n" +
+	"\x06server\x18\x04 \x01(\x04R\x06server\"}\n" +
 	"\fTokenCommand\x12\x1f\n" +
 	"\vsecret_hash\x18\x01 \x01(\fR\n" +
 	"secretHash\x12)\n" +
-	"\x05token\x18\x02 \x01(\v2\x13.dfs.v1.TokenRecordR\x05token\"q\n" +
+	"\x05token\x18\x02 \x01(\v2\x13.dfs.v1.TokenRecordR\x05token\x12!\n" +
+	"\fkeep_expired\x18\x03 \x01(\bR\vkeepExpired\"q\n" +
 	"\vJoinCommand\x12\x1f\n" +
 	"\vsecret_hash\x18\x01 \x01(\fR\n" +
 	"secretHash\x12\x12\n" +
@@ -4568,181 +4653,186 @@ func file_dfs_v1_command_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_command_proto_rawDescData
 }
 
-var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
-var file_dfs_v1_command_proto_goTypes = []any{
-	(*Command)(nil),                 // 0: dfs.v1.Command
-	(*Directories)(nil),             // 1: dfs.v1.Directories
-	(*OpenSessionCommand)(nil),      // 2: dfs.v1.OpenSessionCommand
-	(*EndSessionCommand)(nil),       // 3: dfs.v1.EndSessionCommand
-	(*OpenTailCommand)(nil),         // 4: dfs.v1.OpenTailCommand
-	(*EndBehindCommand)(nil),        // 5: dfs.v1.EndBehindCommand
-	(*EndNamesCommand)(nil),         // 6: dfs.v1.EndNamesCommand
-	(*FenceFileCommand)(nil),        // 7: dfs.v1.FenceFileCommand
-	(*SettleTailCommand)(nil),       // 8: dfs.v1.SettleTailCommand
-	(*ContentCommand)(nil),          // 9: dfs.v1.ContentCommand
-	(*DropEmptyCommand)(nil),        // 10: dfs.v1.DropEmptyCommand
-	(*ReconfigureCommand)(nil),      // 11: dfs.v1.ReconfigureCommand
-	(*GiveUpCommand)(nil),           // 12: dfs.v1.GiveUpCommand
-	(*CutDoneCommand)(nil),          // 13: dfs.v1.CutDoneCommand
-	(*BornCommand)(nil),             // 14: dfs.v1.BornCommand
-	(*ReclaimCommand)(nil),          // 15: dfs.v1.ReclaimCommand
-	(*GarbageDoneCommand)(nil),      // 16: dfs.v1.GarbageDoneCommand
-	(*ServerCommand)(nil),           // 17: dfs.v1.ServerCommand
-	(*DrainCommand)(nil),            // 18: dfs.v1.DrainCommand
-	(*UsedCommand)(nil),             // 19: dfs.v1.UsedCommand
-	(*NotedCommand)(nil),            // 20: dfs.v1.NotedCommand
-	(*MasterCommand)(nil),           // 21: dfs.v1.MasterCommand
-	(*SettingsCommand)(nil),         // 22: dfs.v1.SettingsCommand
-	(*FormatCommand)(nil),           // 23: dfs.v1.FormatCommand
-	(*LevelCommand)(nil),            // 24: dfs.v1.LevelCommand
-	(*IndexChunksCommand)(nil),      // 25: dfs.v1.IndexChunksCommand
-	(*CountNamesCommand)(nil),       // 26: dfs.v1.CountNamesCommand
-	(*QuotaCommand)(nil),            // 27: dfs.v1.QuotaCommand
-	(*TakeSnapshotCommand)(nil),     // 28: dfs.v1.TakeSnapshotCommand
-	(*DeleteSnapshotCommand)(nil),   // 29: dfs.v1.DeleteSnapshotCommand
-	(*RenameSnapshotCommand)(nil),   // 30: dfs.v1.RenameSnapshotCommand
-	(*PurgeCommand)(nil),            // 31: dfs.v1.PurgeCommand
-	(*AllowSnapshotsCommand)(nil),   // 32: dfs.v1.AllowSnapshotsCommand
-	(*ScheduleCommand)(nil),         // 33: dfs.v1.ScheduleCommand
-	(*KeepCommand)(nil),             // 34: dfs.v1.KeepCommand
-	(*DateCommand)(nil),             // 35: dfs.v1.DateCommand
-	(*AdoptCommand)(nil),            // 36: dfs.v1.AdoptCommand
-	(*RenewCommand)(nil),            // 37: dfs.v1.RenewCommand
-	(*BeginEncodeCommand)(nil),      // 38: dfs.v1.BeginEncodeCommand
-	(*FinishEncodeCommand)(nil),     // 39: dfs.v1.FinishEncodeCommand
-	(*FinishDecodeCommand)(nil),     // 40: dfs.v1.FinishDecodeCommand
-	(*FinishRebuildCommand)(nil),    // 41: dfs.v1.FinishRebuildCommand
-	(*TokenCommand)(nil),            // 42: dfs.v1.TokenCommand
-	(*JoinCommand)(nil),             // 43: dfs.v1.JoinCommand
-	(*ExpelCommand)(nil),            // 44: dfs.v1.ExpelCommand
-	(*RevokeCommand)(nil),           // 45: dfs.v1.RevokeCommand
-	(*LockCommand)(nil),             // 46: dfs.v1.LockCommand
-	(*Result)(nil),                  // 47: dfs.v1.Result
-	(*GarbageDoneCommand_Item)(nil), // 48: dfs.v1.GarbageDoneCommand.Item
-	(*NotedCommand_Note)(nil),       // 49: dfs.v1.NotedCommand.Note
-	(*SettingsCommand_Change)(nil),  // 50: dfs.v1.SettingsCommand.Change
-	(*MutationHeader)(nil),          // 51: dfs.v1.MutationHeader
-	(*CreateRequest)(nil),           // 52: dfs.v1.CreateRequest
-	(*RemoveRequest)(nil),           // 53: dfs.v1.RemoveRequest
-	(*RenameRequest)(nil),           // 54: dfs.v1.RenameRequest
-	(*LinkRequest)(nil),             // 55: dfs.v1.LinkRequest
-	(*SetAttrRequest)(nil),          // 56: dfs.v1.SetAttrRequest
-	(*TruncateRequest)(nil),         // 57: dfs.v1.TruncateRequest
-	(*SetXattrRequest)(nil),         // 58: dfs.v1.SetXattrRequest
-	(*RemoveXattrRequest)(nil),      // 59: dfs.v1.RemoveXattrRequest
-	(*WriteInlineRequest)(nil),      // 60: dfs.v1.WriteInlineRequest
-	(*AddChunkRequest)(nil),         // 61: dfs.v1.AddChunkRequest
-	(*CommitLengthRequest)(nil),     // 62: dfs.v1.CommitLengthRequest
-	(*AccessedRequest)(nil),         // 63: dfs.v1.AccessedRequest
-	(*ChangeNamesRequest)(nil),      // 64: dfs.v1.ChangeNamesRequest
-	(*BatchRequest)(nil),            // 65: dfs.v1.BatchRequest
-	(*KeyCommand)(nil),              // 66: dfs.v1.KeyCommand
-	(*RemoveKeyCommand)(nil),        // 67: dfs.v1.RemoveKeyCommand
-	(*ExpiryCommand)(nil),           // 68: dfs.v1.ExpiryCommand
-	(*PolicyCommand)(nil),           // 69: dfs.v1.PolicyCommand
-	(*ClassCommand)(nil),            // 70: dfs.v1.ClassCommand
-	(*ExpiryGuard)(nil),             // 71: dfs.v1.ExpiryGuard
-	(*BehindRight)(nil),             // 72: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 73: dfs.v1.MasterRecord
-	(*QuotaLimits)(nil),             // 74: dfs.v1.QuotaLimits
-	(*Schedule)(nil),                // 75: dfs.v1.Schedule
-	(*Stripe)(nil),                  // 76: dfs.v1.Stripe
-	(*TokenRecord)(nil),             // 77: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 78: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 79: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 80: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 81: dfs.v1.RefusedChange
-	(*SettingRecord)(nil),           // 82: dfs.v1.SettingRecord
-}
+var (
+	file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+	file_dfs_v1_command_proto_goTypes  = []any{
+		(*Command)(nil),                 // 0: dfs.v1.Command
+		(*ClockCommand)(nil),            // 1: dfs.v1.ClockCommand
+		(*Directories)(nil),             // 2: dfs.v1.Directories
+		(*OpenSessionCommand)(nil),      // 3: dfs.v1.OpenSessionCommand
+		(*EndSessionCommand)(nil),       // 4: dfs.v1.EndSessionCommand
+		(*OpenTailCommand)(nil),         // 5: dfs.v1.OpenTailCommand
+		(*EndBehindCommand)(nil),        // 6: dfs.v1.EndBehindCommand
+		(*EndNamesCommand)(nil),         // 7: dfs.v1.EndNamesCommand
+		(*FenceFileCommand)(nil),        // 8: dfs.v1.FenceFileCommand
+		(*SettleTailCommand)(nil),       // 9: dfs.v1.SettleTailCommand
+		(*ContentCommand)(nil),          // 10: dfs.v1.ContentCommand
+		(*DropEmptyCommand)(nil),        // 11: dfs.v1.DropEmptyCommand
+		(*ReconfigureCommand)(nil),      // 12: dfs.v1.ReconfigureCommand
+		(*GiveUpCommand)(nil),           // 13: dfs.v1.GiveUpCommand
+		(*CutDoneCommand)(nil),          // 14: dfs.v1.CutDoneCommand
+		(*BornCommand)(nil),             // 15: dfs.v1.BornCommand
+		(*ReclaimCommand)(nil),          // 16: dfs.v1.ReclaimCommand
+		(*GarbageDoneCommand)(nil),      // 17: dfs.v1.GarbageDoneCommand
+		(*ServerCommand)(nil),           // 18: dfs.v1.ServerCommand
+		(*DrainCommand)(nil),            // 19: dfs.v1.DrainCommand
+		(*UsedCommand)(nil),             // 20: dfs.v1.UsedCommand
+		(*NotedCommand)(nil),            // 21: dfs.v1.NotedCommand
+		(*MasterCommand)(nil),           // 22: dfs.v1.MasterCommand
+		(*SettingsCommand)(nil),         // 23: dfs.v1.SettingsCommand
+		(*FormatCommand)(nil),           // 24: dfs.v1.FormatCommand
+		(*LevelCommand)(nil),            // 25: dfs.v1.LevelCommand
+		(*IndexChunksCommand)(nil),      // 26: dfs.v1.IndexChunksCommand
+		(*CountNamesCommand)(nil),       // 27: dfs.v1.CountNamesCommand
+		(*QuotaCommand)(nil),            // 28: dfs.v1.QuotaCommand
+		(*TakeSnapshotCommand)(nil),     // 29: dfs.v1.TakeSnapshotCommand
+		(*DeleteSnapshotCommand)(nil),   // 30: dfs.v1.DeleteSnapshotCommand
+		(*RenameSnapshotCommand)(nil),   // 31: dfs.v1.RenameSnapshotCommand
+		(*PurgeCommand)(nil),            // 32: dfs.v1.PurgeCommand
+		(*AllowSnapshotsCommand)(nil),   // 33: dfs.v1.AllowSnapshotsCommand
+		(*ScheduleCommand)(nil),         // 34: dfs.v1.ScheduleCommand
+		(*KeepCommand)(nil),             // 35: dfs.v1.KeepCommand
+		(*DateCommand)(nil),             // 36: dfs.v1.DateCommand
+		(*AdoptCommand)(nil),            // 37: dfs.v1.AdoptCommand
+		(*RenewCommand)(nil),            // 38: dfs.v1.RenewCommand
+		(*BeginEncodeCommand)(nil),      // 39: dfs.v1.BeginEncodeCommand
+		(*FinishEncodeCommand)(nil),     // 40: dfs.v1.FinishEncodeCommand
+		(*FinishDecodeCommand)(nil),     // 41: dfs.v1.FinishDecodeCommand
+		(*FinishRebuildCommand)(nil),    // 42: dfs.v1.FinishRebuildCommand
+		(*TokenCommand)(nil),            // 43: dfs.v1.TokenCommand
+		(*JoinCommand)(nil),             // 44: dfs.v1.JoinCommand
+		(*ExpelCommand)(nil),            // 45: dfs.v1.ExpelCommand
+		(*RevokeCommand)(nil),           // 46: dfs.v1.RevokeCommand
+		(*LockCommand)(nil),             // 47: dfs.v1.LockCommand
+		(*Result)(nil),                  // 48: dfs.v1.Result
+		(*GarbageDoneCommand_Item)(nil), // 49: dfs.v1.GarbageDoneCommand.Item
+		(*NotedCommand_Note)(nil),       // 50: dfs.v1.NotedCommand.Note
+		(*SettingsCommand_Change)(nil),  // 51: dfs.v1.SettingsCommand.Change
+		(*MutationHeader)(nil),          // 52: dfs.v1.MutationHeader
+		(*CreateRequest)(nil),           // 53: dfs.v1.CreateRequest
+		(*RemoveRequest)(nil),           // 54: dfs.v1.RemoveRequest
+		(*RenameRequest)(nil),           // 55: dfs.v1.RenameRequest
+		(*LinkRequest)(nil),             // 56: dfs.v1.LinkRequest
+		(*SetAttrRequest)(nil),          // 57: dfs.v1.SetAttrRequest
+		(*TruncateRequest)(nil),         // 58: dfs.v1.TruncateRequest
+		(*SetXattrRequest)(nil),         // 59: dfs.v1.SetXattrRequest
+		(*RemoveXattrRequest)(nil),      // 60: dfs.v1.RemoveXattrRequest
+		(*WriteInlineRequest)(nil),      // 61: dfs.v1.WriteInlineRequest
+		(*AddChunkRequest)(nil),         // 62: dfs.v1.AddChunkRequest
+		(*CommitLengthRequest)(nil),     // 63: dfs.v1.CommitLengthRequest
+		(*AccessedRequest)(nil),         // 64: dfs.v1.AccessedRequest
+		(*ChangeNamesRequest)(nil),      // 65: dfs.v1.ChangeNamesRequest
+		(*BatchRequest)(nil),            // 66: dfs.v1.BatchRequest
+		(*KeyCommand)(nil),              // 67: dfs.v1.KeyCommand
+		(*RemoveKeyCommand)(nil),        // 68: dfs.v1.RemoveKeyCommand
+		(*ExpiryCommand)(nil),           // 69: dfs.v1.ExpiryCommand
+		(*PolicyCommand)(nil),           // 70: dfs.v1.PolicyCommand
+		(*ClassCommand)(nil),            // 71: dfs.v1.ClassCommand
+		(*ExpiryGuard)(nil),             // 72: dfs.v1.ExpiryGuard
+		(*BehindRight)(nil),             // 73: dfs.v1.BehindRight
+		(*MasterRecord)(nil),            // 74: dfs.v1.MasterRecord
+		(*QuotaLimits)(nil),             // 75: dfs.v1.QuotaLimits
+		(*Schedule)(nil),                // 76: dfs.v1.Schedule
+		(*Stripe)(nil),                  // 77: dfs.v1.Stripe
+		(*TokenRecord)(nil),             // 78: dfs.v1.TokenRecord
+		(*LockRequest)(nil),             // 79: dfs.v1.LockRequest
+		(*Attr)(nil),                    // 80: dfs.v1.Attr
+		(*ChunkConfig)(nil),             // 81: dfs.v1.ChunkConfig
+		(*RefusedChange)(nil),           // 82: dfs.v1.RefusedChange
+		(*SettingRecord)(nil),           // 83: dfs.v1.SettingRecord
+	}
+)
+
 var file_dfs_v1_command_proto_depIdxs = []int32{
-	51, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
-	52, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
-	53, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
-	54, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
-	55, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
-	56, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
-	57, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
-	58, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
-	59, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
-	60, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
-	61, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
-	62, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
-	63, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
-	64, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
-	65, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
-	2,  // 15: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
-	3,  // 16: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
-	4,  // 17: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
-	11, // 18: dfs.v1.Command.reconfigure:type_name -> dfs.v1.ReconfigureCommand
-	13, // 19: dfs.v1.Command.cut_done:type_name -> dfs.v1.CutDoneCommand
-	15, // 20: dfs.v1.Command.reclaim:type_name -> dfs.v1.ReclaimCommand
-	16, // 21: dfs.v1.Command.garbage_done:type_name -> dfs.v1.GarbageDoneCommand
-	17, // 22: dfs.v1.Command.server:type_name -> dfs.v1.ServerCommand
-	23, // 23: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
-	8,  // 24: dfs.v1.Command.settle_tail:type_name -> dfs.v1.SettleTailCommand
-	5,  // 25: dfs.v1.Command.end_behind:type_name -> dfs.v1.EndBehindCommand
-	7,  // 26: dfs.v1.Command.fence_file:type_name -> dfs.v1.FenceFileCommand
-	10, // 27: dfs.v1.Command.drop_empty:type_name -> dfs.v1.DropEmptyCommand
-	6,  // 28: dfs.v1.Command.end_names:type_name -> dfs.v1.EndNamesCommand
-	24, // 29: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
-	18, // 30: dfs.v1.Command.drain:type_name -> dfs.v1.DrainCommand
-	22, // 31: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
-	9,  // 32: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
-	20, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
-	21, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
-	46, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
-	19, // 36: dfs.v1.Command.used:type_name -> dfs.v1.UsedCommand
-	25, // 37: dfs.v1.Command.index_chunks:type_name -> dfs.v1.IndexChunksCommand
-	26, // 38: dfs.v1.Command.count_names:type_name -> dfs.v1.CountNamesCommand
-	27, // 39: dfs.v1.Command.quota:type_name -> dfs.v1.QuotaCommand
-	42, // 40: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
-	43, // 41: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
-	44, // 42: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
-	45, // 43: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
-	66, // 44: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
-	67, // 45: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
-	28, // 46: dfs.v1.Command.take_snapshot:type_name -> dfs.v1.TakeSnapshotCommand
-	29, // 47: dfs.v1.Command.delete_snapshot:type_name -> dfs.v1.DeleteSnapshotCommand
-	30, // 48: dfs.v1.Command.rename_snapshot:type_name -> dfs.v1.RenameSnapshotCommand
-	31, // 49: dfs.v1.Command.purge:type_name -> dfs.v1.PurgeCommand
-	32, // 50: dfs.v1.Command.allow_snapshots:type_name -> dfs.v1.AllowSnapshotsCommand
-	33, // 51: dfs.v1.Command.schedule:type_name -> dfs.v1.ScheduleCommand
-	34, // 52: dfs.v1.Command.keep:type_name -> dfs.v1.KeepCommand
-	36, // 53: dfs.v1.Command.adopt:type_name -> dfs.v1.AdoptCommand
-	12, // 54: dfs.v1.Command.give_up:type_name -> dfs.v1.GiveUpCommand
-	14, // 55: dfs.v1.Command.born:type_name -> dfs.v1.BornCommand
-	68, // 56: dfs.v1.Command.expiry:type_name -> dfs.v1.ExpiryCommand
-	69, // 57: dfs.v1.Command.policy:type_name -> dfs.v1.PolicyCommand
-	70, // 58: dfs.v1.Command.class:type_name -> dfs.v1.ClassCommand
-	35, // 59: dfs.v1.Command.date:type_name -> dfs.v1.DateCommand
-	37, // 60: dfs.v1.Command.renew:type_name -> dfs.v1.RenewCommand
-	38, // 61: dfs.v1.Command.begin_encode:type_name -> dfs.v1.BeginEncodeCommand
-	39, // 62: dfs.v1.Command.finish_encode:type_name -> dfs.v1.FinishEncodeCommand
-	40, // 63: dfs.v1.Command.finish_decode:type_name -> dfs.v1.FinishDecodeCommand
-	41, // 64: dfs.v1.Command.finish_rebuild:type_name -> dfs.v1.FinishRebuildCommand
-	1,  // 65: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
-	71, // 66: dfs.v1.Command.expires:type_name -> dfs.v1.ExpiryGuard
-	72, // 67: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	48, // 68: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	49, // 69: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	73, // 70: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	50, // 71: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	74, // 72: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
-	75, // 73: dfs.v1.ScheduleCommand.schedule:type_name -> dfs.v1.Schedule
-	76, // 74: dfs.v1.FinishEncodeCommand.stripe:type_name -> dfs.v1.Stripe
-	77, // 75: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	78, // 76: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	79, // 77: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	80, // 78: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	79, // 79: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	72, // 80: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	81, // 81: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	82, // 82: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	83, // [83:83] is the sub-list for method output_type
-	83, // [83:83] is the sub-list for method input_type
-	83, // [83:83] is the sub-list for extension type_name
-	83, // [83:83] is the sub-list for extension extendee
-	0,  // [0:83] is the sub-list for field type_name
+	52, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
+	53, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
+	54, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
+	55, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
+	56, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
+	57, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
+	58, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
+	59, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
+	60, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
+	61, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
+	62, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
+	63, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
+	64, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
+	65, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
+	66, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
+	3,  // 15: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
+	4,  // 16: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
+	5,  // 17: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
+	12, // 18: dfs.v1.Command.reconfigure:type_name -> dfs.v1.ReconfigureCommand
+	14, // 19: dfs.v1.Command.cut_done:type_name -> dfs.v1.CutDoneCommand
+	16, // 20: dfs.v1.Command.reclaim:type_name -> dfs.v1.ReclaimCommand
+	17, // 21: dfs.v1.Command.garbage_done:type_name -> dfs.v1.GarbageDoneCommand
+	18, // 22: dfs.v1.Command.server:type_name -> dfs.v1.ServerCommand
+	24, // 23: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
+	9,  // 24: dfs.v1.Command.settle_tail:type_name -> dfs.v1.SettleTailCommand
+	6,  // 25: dfs.v1.Command.end_behind:type_name -> dfs.v1.EndBehindCommand
+	8,  // 26: dfs.v1.Command.fence_file:type_name -> dfs.v1.FenceFileCommand
+	11, // 27: dfs.v1.Command.drop_empty:type_name -> dfs.v1.DropEmptyCommand
+	7,  // 28: dfs.v1.Command.end_names:type_name -> dfs.v1.EndNamesCommand
+	25, // 29: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
+	19, // 30: dfs.v1.Command.drain:type_name -> dfs.v1.DrainCommand
+	23, // 31: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
+	10, // 32: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
+	21, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
+	22, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
+	47, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
+	20, // 36: dfs.v1.Command.used:type_name -> dfs.v1.UsedCommand
+	26, // 37: dfs.v1.Command.index_chunks:type_name -> dfs.v1.IndexChunksCommand
+	27, // 38: dfs.v1.Command.count_names:type_name -> dfs.v1.CountNamesCommand
+	28, // 39: dfs.v1.Command.quota:type_name -> dfs.v1.QuotaCommand
+	43, // 40: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
+	44, // 41: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
+	45, // 42: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
+	46, // 43: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
+	67, // 44: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
+	68, // 45: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
+	29, // 46: dfs.v1.Command.take_snapshot:type_name -> dfs.v1.TakeSnapshotCommand
+	30, // 47: dfs.v1.Command.delete_snapshot:type_name -> dfs.v1.DeleteSnapshotCommand
+	31, // 48: dfs.v1.Command.rename_snapshot:type_name -> dfs.v1.RenameSnapshotCommand
+	32, // 49: dfs.v1.Command.purge:type_name -> dfs.v1.PurgeCommand
+	33, // 50: dfs.v1.Command.allow_snapshots:type_name -> dfs.v1.AllowSnapshotsCommand
+	34, // 51: dfs.v1.Command.schedule:type_name -> dfs.v1.ScheduleCommand
+	35, // 52: dfs.v1.Command.keep:type_name -> dfs.v1.KeepCommand
+	37, // 53: dfs.v1.Command.adopt:type_name -> dfs.v1.AdoptCommand
+	13, // 54: dfs.v1.Command.give_up:type_name -> dfs.v1.GiveUpCommand
+	15, // 55: dfs.v1.Command.born:type_name -> dfs.v1.BornCommand
+	69, // 56: dfs.v1.Command.expiry:type_name -> dfs.v1.ExpiryCommand
+	70, // 57: dfs.v1.Command.policy:type_name -> dfs.v1.PolicyCommand
+	71, // 58: dfs.v1.Command.class:type_name -> dfs.v1.ClassCommand
+	36, // 59: dfs.v1.Command.date:type_name -> dfs.v1.DateCommand
+	1,  // 60: dfs.v1.Command.clock:type_name -> dfs.v1.ClockCommand
+	38, // 61: dfs.v1.Command.renew:type_name -> dfs.v1.RenewCommand
+	39, // 62: dfs.v1.Command.begin_encode:type_name -> dfs.v1.BeginEncodeCommand
+	40, // 63: dfs.v1.Command.finish_encode:type_name -> dfs.v1.FinishEncodeCommand
+	41, // 64: dfs.v1.Command.finish_decode:type_name -> dfs.v1.FinishDecodeCommand
+	42, // 65: dfs.v1.Command.finish_rebuild:type_name -> dfs.v1.FinishRebuildCommand
+	2,  // 66: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	72, // 67: dfs.v1.Command.expires:type_name -> dfs.v1.ExpiryGuard
+	73, // 68: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	49, // 69: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	50, // 70: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	74, // 71: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	51, // 72: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	75, // 73: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
+	76, // 74: dfs.v1.ScheduleCommand.schedule:type_name -> dfs.v1.Schedule
+	77, // 75: dfs.v1.FinishEncodeCommand.stripe:type_name -> dfs.v1.Stripe
+	78, // 76: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	79, // 77: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	80, // 78: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	81, // 79: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	80, // 80: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	73, // 81: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	82, // 82: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	83, // 83: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	84, // [84:84] is the sub-list for method output_type
+	84, // [84:84] is the sub-list for method input_type
+	84, // [84:84] is the sub-list for extension type_name
+	84, // [84:84] is the sub-list for extension extendee
+	0,  // [0:84] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -4817,20 +4907,21 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_Policy)(nil),
 		(*Command_Class)(nil),
 		(*Command_Date)(nil),
+		(*Command_Clock)(nil),
 		(*Command_Renew)(nil),
 		(*Command_BeginEncode)(nil),
 		(*Command_FinishEncode)(nil),
 		(*Command_FinishDecode)(nil),
 		(*Command_FinishRebuild)(nil),
 	}
-	file_dfs_v1_command_proto_msgTypes[11].OneofWrappers = []any{}
+	file_dfs_v1_command_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_command_proto_rawDesc), len(file_dfs_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   51,
+			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

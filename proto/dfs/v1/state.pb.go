@@ -10,11 +10,12 @@
 package dfsv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -2034,8 +2035,12 @@ func (*LockMark) Descriptor() ([]byte, []int) {
 // ClockRecord is the value under z/clock, from apply level 1: the timestamp of a command. No later command has a
 // timestamp more than 0.1 s earlier, unless a clock was wrong.
 type ClockRecord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	TimeNs        int64                  `protobuf:"varint,1,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	TimeNs int64                  `protobuf:"varint,1,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`
+	// The other fields exist from apply level 21.
+	JumpedNs      int64  `protobuf:"varint,2,opt,name=jumped_ns,json=jumpedNs,proto3" json:"jumped_ns,omitempty"`          // the time just after the last jump of the cluster's time; 0 if there was none
+	JumpedIndex   uint64 `protobuf:"varint,3,opt,name=jumped_index,json=jumpedIndex,proto3" json:"jumped_index,omitempty"` // of the command that recorded that jump; expiry rules with a lower index are paused
+	Unconfirmed   bool   `protobuf:"varint,4,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`                    // inodes or that jump were dated by a clock that no other machine has confirmed since
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2075,6 +2080,27 @@ func (x *ClockRecord) GetTimeNs() int64 {
 		return x.TimeNs
 	}
 	return 0
+}
+
+func (x *ClockRecord) GetJumpedNs() int64 {
+	if x != nil {
+		return x.JumpedNs
+	}
+	return 0
+}
+
+func (x *ClockRecord) GetJumpedIndex() uint64 {
+	if x != nil {
+		return x.JumpedIndex
+	}
+	return 0
+}
+
+func (x *ClockRecord) GetUnconfirmed() bool {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return false
 }
 
 // ServerIndexRecord is the value under z/index, from apply level 12: how far the keys e/<server><chunk> have been built.
@@ -3040,6 +3066,7 @@ type TokenRecord struct {
 	Provisioner    bool   `protobuf:"varint,23,opt,name=provisioner,proto3" json:"provisioner,omitempty"`           // from level 19: the bearer becomes a provisioner
 	// From level 19, in place of name: each bearer's name is this prefix, "-" and a suffix that the bearer chooses.
 	NamePrefix    string `protobuf:"bytes,24,opt,name=name_prefix,json=namePrefix,proto3" json:"name_prefix,omitempty"`
+	Revoked       bool   `protobuf:"varint,25,opt,name=revoked,proto3" json:"revoked,omitempty"` // from level 21: the token has ended, whatever the time is
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3149,6 +3176,13 @@ func (x *TokenRecord) GetNamePrefix() string {
 		return x.NamePrefix
 	}
 	return ""
+}
+
+func (x *TokenRecord) GetRevoked() bool {
+	if x != nil {
+		return x.Revoked
+	}
+	return false
 }
 
 // MemberRecord is the value under z/member/<role>/<name>: a machine that has or had a certificate.
@@ -3574,9 +3608,12 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x05since\x18\a \x01(\x04R\x05since\x12\x14\n" +
 	"\x05guard\x18\b \x01(\bR\x05guard\"\n" +
 	"\n" +
-	"\bLockMark\"&\n" +
+	"\bLockMark\"\x88\x01\n" +
 	"\vClockRecord\x12\x17\n" +
-	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"E\n" +
+	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12\x1b\n" +
+	"\tjumped_ns\x18\x02 \x01(\x03R\bjumpedNs\x12!\n" +
+	"\fjumped_index\x18\x03 \x01(\x04R\vjumpedIndex\x12 \n" +
+	"\vunconfirmed\x18\x04 \x01(\bR\vunconfirmed\"E\n" +
 	"\x11ServerIndexRecord\x12\x1a\n" +
 	"\bcomplete\x18\x01 \x01(\bR\bcomplete\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\"\x90\x03\n" +
@@ -3666,7 +3703,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12&\n" +
 	"\x0fformatted_at_ns\x18\x02 \x01(\x03R\rformattedAtNs\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"\xa4\x03\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"\xbe\x03\n" +
 	"\vTokenRecord\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x17\n" +
@@ -3679,7 +3716,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\tkeep_keys\x18\x16 \x01(\bR\bkeepKeys\x12 \n" +
 	"\vprovisioner\x18\x17 \x01(\bR\vprovisioner\x12\x1f\n" +
 	"\vname_prefix\x18\x18 \x01(\tR\n" +
-	"namePrefix\x1aU\n" +
+	"namePrefix\x12\x18\n" +
+	"\arevoked\x18\x19 \x01(\bR\arevoked\x1aU\n" +
 	"\x06Joined\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bkey_hash\x18\x02 \x01(\fR\akeyHash\x12\x1c\n" +
@@ -3716,54 +3754,57 @@ func file_dfs_v1_state_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_state_proto_rawDescData
 }
 
-var file_dfs_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
-var file_dfs_v1_state_proto_goTypes = []any{
-	(DirectorySums_Link)(0),    // 0: dfs.v1.DirectorySums.Link
-	(*Inode)(nil),              // 1: dfs.v1.Inode
-	(*SnapshotRange)(nil),      // 2: dfs.v1.SnapshotRange
-	(*Dentry)(nil),             // 3: dfs.v1.Dentry
-	(*Xattr)(nil),              // 4: dfs.v1.Xattr
-	(*ChunkRef)(nil),           // 5: dfs.v1.ChunkRef
-	(*ChunkRecord)(nil),        // 6: dfs.v1.ChunkRecord
-	(*StripeRecord)(nil),       // 7: dfs.v1.StripeRecord
-	(*Garbage)(nil),            // 8: dfs.v1.Garbage
-	(*Truncation)(nil),         // 9: dfs.v1.Truncation
-	(*SnapshotRecord)(nil),     // 10: dfs.v1.SnapshotRecord
-	(*DirectorySnapshots)(nil), // 11: dfs.v1.DirectorySnapshots
-	(*Schedule)(nil),           // 12: dfs.v1.Schedule
-	(*SnapshotTotals)(nil),     // 13: dfs.v1.SnapshotTotals
-	(*OldValue)(nil),           // 14: dfs.v1.OldValue
-	(*GivenUpChunk)(nil),       // 15: dfs.v1.GivenUpChunk
-	(*OldValueReference)(nil),  // 16: dfs.v1.OldValueReference
-	(*SessionRecord)(nil),      // 17: dfs.v1.SessionRecord
-	(*NonceRecord)(nil),        // 18: dfs.v1.NonceRecord
-	(*CachedReply)(nil),        // 19: dfs.v1.CachedReply
-	(*FileLocks)(nil),          // 20: dfs.v1.FileLocks
-	(*HeldLock)(nil),           // 21: dfs.v1.HeldLock
-	(*LockMark)(nil),           // 22: dfs.v1.LockMark
-	(*ClockRecord)(nil),        // 23: dfs.v1.ClockRecord
-	(*ServerIndexRecord)(nil),  // 24: dfs.v1.ServerIndexRecord
-	(*DirectorySums)(nil),      // 25: dfs.v1.DirectorySums
-	(*DirectoryName)(nil),      // 26: dfs.v1.DirectoryName
-	(*FurtherNames)(nil),       // 27: dfs.v1.FurtherNames
-	(*QuotaMark)(nil),          // 28: dfs.v1.QuotaMark
-	(*CountRecord)(nil),        // 29: dfs.v1.CountRecord
-	(*UsedRecord)(nil),         // 30: dfs.v1.UsedRecord
-	(*Orphan)(nil),             // 31: dfs.v1.Orphan
-	(*ServerRecord)(nil),       // 32: dfs.v1.ServerRecord
-	(*MasterRecord)(nil),       // 33: dfs.v1.MasterRecord
-	(*Counters)(nil),           // 34: dfs.v1.Counters
-	(*ClusterRecord)(nil),      // 35: dfs.v1.ClusterRecord
-	(*TokenRecord)(nil),        // 36: dfs.v1.TokenRecord
-	(*MemberRecord)(nil),       // 37: dfs.v1.MemberRecord
-	(*SettingRecord)(nil),      // 38: dfs.v1.SettingRecord
-	(*TokenRecord_Joined)(nil), // 39: dfs.v1.TokenRecord.Joined
-	(*Stripe)(nil),             // 40: dfs.v1.Stripe
-	(*QuotaLimits)(nil),        // 41: dfs.v1.QuotaLimits
-	(*StoragePolicy)(nil),      // 42: dfs.v1.StoragePolicy
-	(*DayUsed)(nil),            // 43: dfs.v1.DayUsed
-}
+var (
+	file_dfs_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+	file_dfs_v1_state_proto_msgTypes  = make([]protoimpl.MessageInfo, 39)
+	file_dfs_v1_state_proto_goTypes   = []any{
+		DirectorySums_Link(0),      // 0: dfs.v1.DirectorySums.Link
+		(*Inode)(nil),              // 1: dfs.v1.Inode
+		(*SnapshotRange)(nil),      // 2: dfs.v1.SnapshotRange
+		(*Dentry)(nil),             // 3: dfs.v1.Dentry
+		(*Xattr)(nil),              // 4: dfs.v1.Xattr
+		(*ChunkRef)(nil),           // 5: dfs.v1.ChunkRef
+		(*ChunkRecord)(nil),        // 6: dfs.v1.ChunkRecord
+		(*StripeRecord)(nil),       // 7: dfs.v1.StripeRecord
+		(*Garbage)(nil),            // 8: dfs.v1.Garbage
+		(*Truncation)(nil),         // 9: dfs.v1.Truncation
+		(*SnapshotRecord)(nil),     // 10: dfs.v1.SnapshotRecord
+		(*DirectorySnapshots)(nil), // 11: dfs.v1.DirectorySnapshots
+		(*Schedule)(nil),           // 12: dfs.v1.Schedule
+		(*SnapshotTotals)(nil),     // 13: dfs.v1.SnapshotTotals
+		(*OldValue)(nil),           // 14: dfs.v1.OldValue
+		(*GivenUpChunk)(nil),       // 15: dfs.v1.GivenUpChunk
+		(*OldValueReference)(nil),  // 16: dfs.v1.OldValueReference
+		(*SessionRecord)(nil),      // 17: dfs.v1.SessionRecord
+		(*NonceRecord)(nil),        // 18: dfs.v1.NonceRecord
+		(*CachedReply)(nil),        // 19: dfs.v1.CachedReply
+		(*FileLocks)(nil),          // 20: dfs.v1.FileLocks
+		(*HeldLock)(nil),           // 21: dfs.v1.HeldLock
+		(*LockMark)(nil),           // 22: dfs.v1.LockMark
+		(*ClockRecord)(nil),        // 23: dfs.v1.ClockRecord
+		(*ServerIndexRecord)(nil),  // 24: dfs.v1.ServerIndexRecord
+		(*DirectorySums)(nil),      // 25: dfs.v1.DirectorySums
+		(*DirectoryName)(nil),      // 26: dfs.v1.DirectoryName
+		(*FurtherNames)(nil),       // 27: dfs.v1.FurtherNames
+		(*QuotaMark)(nil),          // 28: dfs.v1.QuotaMark
+		(*CountRecord)(nil),        // 29: dfs.v1.CountRecord
+		(*UsedRecord)(nil),         // 30: dfs.v1.UsedRecord
+		(*Orphan)(nil),             // 31: dfs.v1.Orphan
+		(*ServerRecord)(nil),       // 32: dfs.v1.ServerRecord
+		(*MasterRecord)(nil),       // 33: dfs.v1.MasterRecord
+		(*Counters)(nil),           // 34: dfs.v1.Counters
+		(*ClusterRecord)(nil),      // 35: dfs.v1.ClusterRecord
+		(*TokenRecord)(nil),        // 36: dfs.v1.TokenRecord
+		(*MemberRecord)(nil),       // 37: dfs.v1.MemberRecord
+		(*SettingRecord)(nil),      // 38: dfs.v1.SettingRecord
+		(*TokenRecord_Joined)(nil), // 39: dfs.v1.TokenRecord.Joined
+		(*Stripe)(nil),             // 40: dfs.v1.Stripe
+		(*QuotaLimits)(nil),        // 41: dfs.v1.QuotaLimits
+		(*StoragePolicy)(nil),      // 42: dfs.v1.StoragePolicy
+		(*DayUsed)(nil),            // 43: dfs.v1.DayUsed
+	}
+)
+
 var file_dfs_v1_state_proto_depIdxs = []int32{
 	2,  // 0: dfs.v1.Inode.left:type_name -> dfs.v1.SnapshotRange
 	40, // 1: dfs.v1.ChunkRecord.stripe:type_name -> dfs.v1.Stripe
