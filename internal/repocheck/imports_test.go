@@ -104,7 +104,7 @@ func mayImport() map[string][]string {
 		"master/term":    {"master/coherence", "master/fsm", "master/kv", "master/raftlog", "proto/…", "internal/…"},
 		"master/gc":      {"master/term", "master/fsm", "master/session", "proto/…", "internal/…"},
 		"master/emptier": {"master/fsm", "proto/…", "internal/…"},
-		"master/group":   {"master/term", "master/datadir", "master/fsm", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
+		"master/group":   {"master/term", "master/cluster", "master/datadir", "master/fsm", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
 		"master/members": {"master/term", "master/authz", "master/group", "master/fsm", "master/pki", "master/replicas", "proto/…", "internal/…"},
 		"master/keys":    {"master/term", "master/fsm", "master/pki", "proto/…", "internal/…"},
 		"master/authz":   {"master/term", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},

@@ -201,7 +201,7 @@ func (s *State) Known(id dfs.ServerID, addr, rack, class string) {
 	if s.servers[id] != nil {
 		return
 	}
-	s.servers[id] = &server{id: id, addr: addr, machine: machineOf(addr), rack: rack, class: class, counted: true, heardAt: s.startedAt}
+	s.servers[id] = &server{id: id, addr: addr, machine: MachineOf(addr), rack: rack, class: class, counted: true, heardAt: s.startedAt}
 	s.known++
 	s.touch(s.servers[id])
 }
@@ -263,7 +263,7 @@ func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
 	s.lastStream++
 	sv.reported = sv.reported && sv.incarnation == h.Incarnation
 	sv.addr, sv.local, sv.rack, sv.class, sv.software, sv.incarnation = h.Addr, h.Local, h.Rack, h.Class, h.Software, h.Incarnation
-	sv.machine = machineOf(h.Addr)
+	sv.machine = MachineOf(h.Addr)
 	sv.registered, sv.goneAt, sv.dead, sv.refusal = true, time.Time{}, false, ""
 	sv.stream = s.lastStream
 	sv.heardAt, sv.beat = now, b

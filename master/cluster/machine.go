@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// machineOf names the machine of a chunkserver: the host of its advertised address. The metadata
+// MachineOf names the machine of a server: the host of its advertised address. The metadata
 // has that for servers of every release, also while they are down (docs/design/failure-domains.md).
-func machineOf(addr string) string {
+func MachineOf(addr string) string {
 	host, _, err := net.SplitHostPort(strings.ToLower(addr))
 	switch {
 	case err != nil:

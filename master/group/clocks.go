@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"net"
 	"slices"
 	"time"
 
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
+	"dfs/master/cluster"
 	"dfs/master/fsm"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -27,14 +27,13 @@ const (
 	expectEvery = time.Minute
 )
 
-// machineOf returns the machine of the server at addr, for the master at own. As for placement, a
-// machine is the host of an advertised address.
-func machineOf(addr, own string) string {
-	host, _, _ := net.SplitHostPort(addr) // an invalid address gives no vote
-	if ownHost, _, _ := net.SplitHostPort(own); host == ownHost || rpc.IsLoopback(addr) && !rpc.IsLoopback(own) {
+// voterOf returns the machine for which the server at addr votes, at the master at own.
+func voterOf(addr, own string) string {
+	machine := cluster.MachineOf(addr)
+	if machine == cluster.MachineOf(own) || rpc.IsLoopback(addr) && !rpc.IsLoopback(own) {
 		return term.OwnMachine
 	}
-	return host
+	return machine
 }
 
 // compareClock compares the time with that of the last command, before this leader commits any.
@@ -64,11 +63,11 @@ func (l *Leader) expectClocks() error {
 	servers, own := map[string]string{}, l.self.PublicAddr()
 	for id, r := range masters {
 		if id != l.ID && !r.GetRemoved() && r.GetLevel() >= fsm.LevelLosses { // earlier releases send no time
-			servers["master "+FormatID(id)] = machineOf(r.GetAddr(), own)
+			servers["master "+FormatID(id)] = voterOf(r.GetAddr(), own)
 		}
 	}
 	err = v.Servers(func(id dfs.ServerID, r *dfsv1.ServerRecord) bool {
-		servers[id.String()] = machineOf(r.GetAddr(), own)
+		servers[id.String()] = voterOf(r.GetAddr(), own)
 		return true
 	})
 	if err == nil {
@@ -91,13 +90,13 @@ func (l *Leader) RunClocks(ctx context.Context) {
 
 // ChunkserverClock returns the function that takes the times in a chunkserver's heartbeats.
 func (n *Node) ChunkserverClock(id dfs.ServerID, addr string) func(timeNs int64) {
-	name, machine := id.String(), machineOf(addr, n.PublicAddr())
+	name, machine := id.String(), voterOf(addr, n.PublicAddr())
 	return func(timeNs int64) { n.Clocks.Hear(name, machine, timeNs) }
 }
 
 // exchangeTime records the time of an accepted announcement, and returns the reply.
 func (l *Leader) exchangeTime(r *dfsv1.AnnounceRequest) *dfsv1.AnnounceReply {
-	l.Clocks.Hear("master "+FormatID(r.GetMaster()), machineOf(r.GetRecord().GetAddr(), l.self.PublicAddr()), r.GetTimeNs())
+	l.Clocks.Hear("master "+FormatID(r.GetMaster()), voterOf(r.GetRecord().GetAddr(), l.self.PublicAddr()), r.GetTimeNs())
 	if now, doubt := l.Clocks.Judge(0); doubt == "" {
 		return &dfsv1.AnnounceReply{TimeNs: now.UnixNano()}
 	}
@@ -108,9 +107,8 @@ func (l *Leader) exchangeTime(r *dfsv1.AnnounceRequest) *dfsv1.AnnounceReply {
 func (l *Leader) ClockReport(age time.Duration) *dfsv1.ClockReport {
 	report, wrong := &dfsv1.ClockReport{}, l.Clocks.Wrong()
 	_, report.Doubt = l.Clocks.Judge(age)
-	ownHost, _, _ := net.SplitHostPort(l.self.PublicAddr())
 	for _, machine := range slices.Sorted(maps.Keys(wrong)) {
-		name := cmp.Or(machine, ownHost, "localhost")
+		name := cmp.Or(machine, cluster.MachineOf(l.self.PublicAddr()), "localhost")
 		report.Wrong = append(report.Wrong, &dfsv1.ClockReport_Clock{Machine: name, AheadNs: int64(wrong[machine])})
 	}
 	return report
