@@ -150,6 +150,9 @@ func (c *Client) readDirPage(ctx context.Context, r *dfsv1.Ref, after []byte, li
 		return page{err: err}
 	}
 	entries, err := infosOf(reply.GetEntries(), nil)
+	if err == nil {
+		err = c.listCounts.check(string(after), reply, entries)
+	}
 	return page{entries, reply.GetEnd() || len(entries) == 0, reply.GetIndex(), err}
 }
 

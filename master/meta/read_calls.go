@@ -138,7 +138,9 @@ func (s *Service) ReadDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.
 	if err := s.completeEntries(ctx, &page); err != nil {
 		return nil, err
 	}
-	reply := &dfsv1.ReadDirReply{Entries: page.Entries, End: page.End, Index: uint64(index), Dir: page.Dir, Parent: uint64(page.Parent), XattrValues: values}
+	reply := &dfsv1.ReadDirReply{
+		Entries: page.Entries, End: page.End, Total: page.Total, Index: uint64(index), Dir: page.Dir, Parent: uint64(page.Parent), XattrValues: values,
+	}
 	if session := dfs.SessionID(r.GetSession()); session != 0 && !r.GetNamesOnly() && !page.Partial {
 		s.grantEntries(session, &page, reply, index)
 	}

@@ -121,7 +121,7 @@ func (s *Service) ReadDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.
 			}
 			return &dfsv1.ReadDirReply{
 				XattrValues: values, Entries: page.Entries, End: page.End, Index: uint64(dir.View.Index()), Dir: dir.Attr(),
-				Parent: uint64(dir.Parent.Inode), ParentSnapshot: uint64(dir.Parent.Snapshot),
+				Parent: uint64(dir.Parent.Inode), ParentSnapshot: uint64(dir.Parent.Snapshot), Total: page.Total,
 			}, err
 		},
 	})

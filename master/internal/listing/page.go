@@ -29,6 +29,7 @@ type Page struct {
 	Dir     *dfsv1.Attr
 	Parent  dfs.InodeID
 	Entries *dfsv1.DirEntries
+	Total   int64       // the entries of all pages; 0 if Partial
 	End     bool        // no name follows
 	Partial bool        // the caller sees only the path to the subtree to which it is confined
 	Open    []OpenEntry // ascending
@@ -209,6 +210,9 @@ func readDir(v schema.Records, within *namespace.Limit, id dfs.InodeID, dir *nam
 	})
 	err = cmp.Or(err, inner)
 	p.Parent, p.Partial = dir.Parent, within.Above(id)
+	if !p.Partial {
+		p.Total = dir.Entries
+	}
 	// A scan of a damaged table ends early without an error, and a mirror would delete the rest.
 	if err == nil && len(after) == 0 && p.End && !p.Partial && int64(p.count) < dir.Entries {
 		err = v.Fail(dfserr.Errorf(dfserr.ErrCorrupt, "directory %d has %d of its %d entries", id, p.count, dir.Entries))
