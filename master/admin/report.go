@@ -42,6 +42,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 	if err != nil {
 		return nil, err
 	}
+	a.cfg.Replicas.Repairer.PruneMargins()
 	st := a.cfg.Replicas.Repairer.Status()
 	reply := &dfsv1.ClusterReportReply{
 		Totals: totals, UnderReplicated: st.Under, Missing: st.Missing, Corrupt: st.Corrupt, OneRack: st.OneRack,

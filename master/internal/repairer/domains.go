@@ -3,7 +3,6 @@ package repairer
 import (
 	"cmp"
 	"slices"
-	"sync"
 	"time"
 
 	"dfs/internal/dfs"
@@ -79,7 +78,7 @@ func (r *Repairer) Placed(id dfs.ChunkID, servers []dfs.ServerID) {
 	if v.Misplaced() {
 		r.Changed(id)
 	} else {
-		r.settled.add(v.Margin)
+		r.settled.add(id, v.Margin)
 	}
 }
 
@@ -143,42 +142,4 @@ func (r *Repairer) marginLocked(c *repair.Chunk) placement.Margin {
 		}
 	}
 	return placement.Survives(r.placer.Ring().Sites(good), max(1, c.Data))
-}
-
-// leastMargin is the minimum of some margins. Its lock comes after all others.
-type leastMargin struct {
-	mu    sync.Mutex
-	least *placement.Margin // guarded by mu; nil if there is none; not modified
-}
-
-func (l *leastMargin) add(m placement.Margin) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.least = lower(l.least, m)
-}
-
-func (l *leastMargin) reset() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.least = nil
-}
-
-// with returns the minimum with another margin, which may be nil.
-func (l *leastMargin) with(other *placement.Margin) *placement.Margin {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if other == nil {
-		return l.least
-	}
-	return lower(l.least, *other)
-}
-
-// lower returns the minimum of m and least, which may be nil.
-func lower(least *placement.Margin, m placement.Margin) *placement.Margin {
-	if least != nil {
-		if m = m.Min(*least); m == *least {
-			return least
-		}
-	}
-	return new(m)
 }

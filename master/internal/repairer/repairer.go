@@ -79,7 +79,7 @@ type Repairer struct {
 
 	// settled has the chunks without a problem that were scanned or created since the last full
 	// scan began.
-	settled leastMargin
+	settled margins
 
 	mu            sync.Mutex
 	planner       *repair.Planner                // guarded by mu
@@ -97,7 +97,8 @@ type Repairer struct {
 	converting    map[dfs.ChunkID][]dfs.ServerID // guarded by mu; for each conversion in progress, the servers whose logs it spares
 	rackLimits    map[stripeShape]int            // guarded by mu; results of Ring.PerRack for the placer's ring
 	machineLimits map[machineShape]int           // guarded by mu; likewise of Ring.PerMachine
-	margin        *placement.Margin              // guarded by mu; from the last finished scan
+	unsettled     *margins                       // guarded by mu; the chunks with a problem in the last finished scan
+	margin        *placement.Margin              // guarded by mu; the least of settled before an unfinished full scan
 	steps         map[step]bool                  // guarded by mu; other commands in progress; true if planned again meanwhile
 	changes       uint64                         // guarded by mu; incremented by every event that may change the totals
 	scanned       uint64                         // guarded by mu; changes at the start of the last finished scan
@@ -475,6 +476,6 @@ func (r *Repairer) Status() Status {
 	}
 	return Status{
 		Totals: r.totals, Waiting: r.findings[repair.Waiting], Stripes: r.stripes, Outside: r.outside,
-		Running: r.planner.Running(), Exact: r.scanned == r.changes, Counted: true, Margin: r.settled.with(r.margin),
+		Running: r.planner.Running(), Exact: r.scanned == r.changes, Counted: true, Margin: r.settled.with(r.unsettled.with(r.margin)),
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"dfs/master/fsm"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/records"
-	"dfs/master/placement"
 	"dfs/master/repair"
 )
 
@@ -252,7 +251,7 @@ type scanResult struct {
 	left     chunksLeft
 	outside  map[string]Outside
 	stripes  Stripes
-	margin   *placement.Margin // the least of the chunks with a problem
+	margins  margins // of the chunks with a problem
 
 	toActivate, gone, corrupt int // chunks that need each of the jobs
 
@@ -274,6 +273,7 @@ func (r *Repairer) scan(ctx context.Context, in records.Scope, troubled []dfs.Se
 	began := r.changes
 	r.coverage.begin(in.All, r.placer.Ring().Racks() > 1)
 	if in.All {
+		r.margin = r.settled.with(r.margin)
 		r.settled.reset()
 	}
 	if !in.All { // a partial scan must not miss what changed after its scope was chosen
@@ -315,7 +315,7 @@ func (r *Repairer) scan(ctx context.Context, in records.Scope, troubled []dfs.Se
 	same := maps.Equal(r.findings, found.findings)
 	r.totals, r.findings, r.left, r.toCopy = found.totals, found.findings, found.left, found.bytes
 	r.outside, r.stripes = found.outside, found.stripes
-	r.margin = r.settled.with(found.margin)
+	r.unsettled, r.margin = &found.margins, nil // only a full scan follows an unfinished one
 	r.planner.TakeDropped()
 	if r.strayN < maxStrays/2 {
 		for id := range r.strayOverflow {
@@ -371,7 +371,7 @@ func (r *Repairer) examineLocked(found *scanResult, v *fsm.View, id dfs.ChunkID,
 	found.toActivate += btoi(activate)
 	healthy, outside := r.healthyLocked(id, rec, states), r.outsideLocked(rec)
 	if placed := r.judgeLocked(rec); healthy && !outside && !placed.Misplaced() {
-		r.settled.add(placed.Margin)
+		r.settled.add(id, placed.Margin)
 		found.totals.Chunks++
 		r.planner.Forget(id)
 		capped := len(rec.Replicas) < int(rec.SnapshotReplication()) // any new server raises the cap
@@ -379,7 +379,7 @@ func (r *Repairer) examineLocked(found *scanResult, v *fsm.View, id dfs.ChunkID,
 	}
 	found.gone += btoi(r.hasMissingLocked(id, rec))
 	c := r.chunkLocked(id, rec, bytesOf(v, rec), states)
-	found.margin = lower(found.margin, r.marginLocked(&c))
+	found.margins.add(id, r.marginLocked(&c))
 	a := r.planner.Observe(c)
 	found.bytes.count(&c, a, states)
 	found.totals.Add(a)
