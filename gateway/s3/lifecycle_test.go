@@ -68,6 +68,11 @@ func testLifecycle(g *rig) {
 		g.must(g.root.Chown(g.Context(), dir, owner, -1))
 	}
 	g.has(g.ok(get, ""), "<Status>Disabled</Status>")
+	paused := g.ok(get, "").body
+	g.fails(s3err.InvalidRequest, put, paused) // this disabled the rule for good
+	g.ok(put, strings.ReplaceAll(paused, "Disabled", "Enabled"))
+	g.has(g.ok(get, ""), on)
+	g.ok(put, paused)
 	g.ok("DELETE /lifecycle?lifecycle", "")
 	g.has(g.send(g.request(get, "")), "NoSuchLifecycleConfiguration")
 
