@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs/vfstest"
 )
@@ -96,48 +97,50 @@ func TestCrashWhileALogIsDropped(t *testing.T) {
 // entries, because its replies were lost. It keeps these entries and the membership that they
 // define, also across a restart.
 func TestMembersAfterASnapshotFromTheLeader(t *testing.T) {
-	g := newGroup(t, func(c *Config) { c.CheckpointBytes = -1 })
-	defer g.close()
-	id, n := g.leader("")
-	late := g.follower(id)
-	g.reaches(late, propose(t, n, "first"))
-	must(t, n.Snapshot(context.Background()))
-	must(t, n.raft.AddNonvoter("d", "d", 0, 0).Error())
-	g.reaches(late, propose(t, n, "second"))
-	members := func(when string) {
-		t.Helper()
-		f := g.nodes[late].raft.GetConfiguration()
-		must(t, f.Error())
-		if c := f.Configuration(); len(c.Servers) != 4 {
-			t.Errorf("%s the follower knows of %d members, want 4", when, len(c.Servers))
+	bubble.Test(t, func(t *testing.T) {
+		g := newGroup(t, func(c *Config) { c.CheckpointBytes = -1 })
+		defer g.close()
+		id, n := g.leader("")
+		late := g.follower(id)
+		g.reaches(late, propose(t, n, "first"))
+		must(t, n.Snapshot(context.Background()))
+		must(t, n.raft.AddNonvoter("d", "d", 0, 0).Error())
+		g.reaches(late, propose(t, n, "second"))
+		members := func(when string) {
+			t.Helper()
+			f := g.nodes[late].raft.GetConfiguration()
+			must(t, f.Error())
+			if c := f.Configuration(); len(c.Servers) != 4 {
+				t.Errorf("%s the follower knows of %d members, want 4", when, len(c.Servers))
+			}
 		}
-	}
-	members("before")
+		members("before")
 
-	rec, _ := n.snaps.newest()
-	meta, stream, err := n.snaps.Open(fileName(recordPrefix, rec.index))
-	must(t, err)
-	req := &raft.InstallSnapshotRequest{
-		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: []byte(id)},
-		SnapshotVersion: meta.Version, Term: n.Term(), Leader: []byte(id),
-		LastLogIndex: meta.Index, LastLogTerm: meta.Term, Size: meta.Size,
-		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex,
-	}
-	var resp raft.InstallSnapshotResponse
-	err = n.trans.InstallSnapshot(raft.ServerID(late), raft.ServerAddress(late), req, &resp, stream)
-	must(t, stream.Close())
-	if g.nodes[late].Err() != nil { // its process starts again
-		_ = g.nodes[late].Close()
+		rec, _ := n.snaps.newest()
+		meta, stream, err := n.snaps.Open(fileName(recordPrefix, rec.index))
+		must(t, err)
+		req := &raft.InstallSnapshotRequest{
+			RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: []byte(id)},
+			SnapshotVersion: meta.Version, Term: n.Term(), Leader: []byte(id),
+			LastLogIndex: meta.Index, LastLogTerm: meta.Term, Size: meta.Size,
+			Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex,
+		}
+		var resp raft.InstallSnapshotResponse
+		err = n.trans.InstallSnapshot(raft.ServerID(late), raft.ServerAddress(late), req, &resp, stream)
+		must(t, stream.Close())
+		if g.nodes[late].Err() != nil { // its process starts again
+			_ = g.nodes[late].Close()
+			g.start(late)
+		} else if err != nil || !resp.Success {
+			t.Fatalf("the snapshot was refused: %v", err)
+		}
+		members("after the snapshot")
+		last := propose(t, n, "third")
+		g.reaches(late, last)
+		members("after more entries")
+		must(t, g.nodes[late].Snapshot(context.Background()))
+		g.stop(late)
 		g.start(late)
-	} else if err != nil || !resp.Success {
-		t.Fatalf("the snapshot was refused: %v", err)
-	}
-	members("after the snapshot")
-	last := propose(t, n, "third")
-	g.reaches(late, last)
-	members("after more entries")
-	must(t, g.nodes[late].Snapshot(context.Background()))
-	g.stop(late)
-	g.start(late)
-	members("after a snapshot of its own, and another start,")
+		members("after a snapshot of its own, and another start,")
+	})
 }

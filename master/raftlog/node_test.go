@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
@@ -132,7 +133,7 @@ func TestOnLead(t *testing.T) {
 	}
 }
 
-// group is three nodes.
+// group is three nodes. It needs virtual time, because a real stall of 120 ms deposes its leader.
 type group struct {
 	t       *testing.T
 	network *pipes
@@ -229,76 +230,80 @@ func (g *group) reaches(id string, index dfs.Index) {
 }
 
 func TestThreeVoters(t *testing.T) {
-	g := newGroup(t, nil)
-	defer g.close()
-	id, n := g.leader("")
-	var last dfs.Index
-	for i := range 30 {
-		last = propose(t, n, fmt.Sprint(i))
-	}
-	for other := range g.nodes {
-		g.reaches(other, last)
-	}
-	if read, err := n.ReadBarrier(context.Background()); err != nil || read < last {
-		t.Fatalf("barrier %d, %v", read, err)
-	}
-	for other, node := range g.nodes {
-		if other == id {
-			continue
+	bubble.Test(t, func(t *testing.T) {
+		g := newGroup(t, nil)
+		defer g.close()
+		id, n := g.leader("")
+		var last dfs.Index
+		for i := range 30 {
+			last = propose(t, n, fmt.Sprint(i))
 		}
-		if _, err := node.ReadBarrier(context.Background()); !errors.Is(err, dfserr.ErrNotLeader) {
-			t.Fatalf("barrier on a follower: %v", err)
+		for other := range g.nodes {
+			g.reaches(other, last)
 		}
-		if _, _, err := node.Propose(context.Background(), node.Term(), []byte("x")); !errors.Is(err, dfserr.ErrNotLeader) {
-			t.Fatalf("propose on a follower: %v", err)
+		if read, err := n.ReadBarrier(context.Background()); err != nil || read < last {
+			t.Fatalf("barrier %d, %v", read, err)
 		}
-	}
-	// The leader is partitioned away. A new leader has all entries, and the old one no longer
-	// serves reads.
-	g.network.isolate(id, true)
-	next, successor := g.leader(id)
-	after := propose(t, successor, "after")
-	if _, err := n.ReadBarrier(context.Background()); err == nil {
-		t.Fatal("a leader that was cut off answered a barrier")
-	}
-	g.network.isolate(id, false)
-	g.reaches(id, after)
-	if a, b := g.states[id].data(), g.states[next].data(); !slices.Equal(a, b) {
-		t.Fatalf("states differ: %d and %d entries", len(a), len(b))
-	}
+		for other, node := range g.nodes {
+			if other == id {
+				continue
+			}
+			if _, err := node.ReadBarrier(context.Background()); !errors.Is(err, dfserr.ErrNotLeader) {
+				t.Fatalf("barrier on a follower: %v", err)
+			}
+			if _, _, err := node.Propose(context.Background(), node.Term(), []byte("x")); !errors.Is(err, dfserr.ErrNotLeader) {
+				t.Fatalf("propose on a follower: %v", err)
+			}
+		}
+		// The leader is partitioned away. A new leader has all entries, and the old one no longer
+		// serves reads.
+		g.network.isolate(id, true)
+		next, successor := g.leader(id)
+		after := propose(t, successor, "after")
+		if _, err := n.ReadBarrier(context.Background()); err == nil {
+			t.Fatal("a leader that was cut off answered a barrier")
+		}
+		g.network.isolate(id, false)
+		g.reaches(id, after)
+		if a, b := g.states[id].data(), g.states[next].data(); !slices.Equal(a, b) {
+			t.Fatalf("states differ: %d and %d entries", len(a), len(b))
+		}
+	})
 }
 
 // TestFollowerCatchesUpBySnapshot: the leader's log no longer reaches back to where a follower
 // stopped.
 func TestFollowerCatchesUpBySnapshot(t *testing.T) {
-	g := newGroup(t, func(c *Config) {
-		c.SnapshotEntries, c.TrailingEntries, c.SegmentBytes, c.CheckpointBytes = 10, 5, 1<<10, -1
+	bubble.Test(t, func(t *testing.T) {
+		g := newGroup(t, func(c *Config) {
+			c.SnapshotEntries, c.TrailingEntries, c.SegmentBytes, c.CheckpointBytes = 10, 5, 1<<10, -1
+		})
+		defer g.close()
+		id, n := g.leader("")
+		late := g.follower(id)
+		g.reaches(late, propose(t, n, "first"))
+		g.stop(late)
+		var last dfs.Index
+		for i := range 200 {
+			last = propose(t, n, fmt.Sprint(i))
+		}
+		must(t, n.Snapshot(context.Background()))
+		first, _ := n.log.FirstIndex()
+		if first < 20 {
+			t.Fatalf("the log still begins at %d", first)
+		}
+		g.start(late)
+		g.reaches(late, last)
+		if a, b := g.states[id].data(), g.states[late].data(); !slices.Equal(a, b) {
+			t.Fatalf("states differ: %d and %d entries", len(a), len(b))
+		}
+		last = propose(t, n, "more")
+		g.reaches(late, last)
+		// The follower also restarts from what it now has on disk.
+		g.stop(late)
+		g.start(late)
+		g.reaches(late, propose(t, n, "and more"))
 	})
-	defer g.close()
-	id, n := g.leader("")
-	late := g.follower(id)
-	g.reaches(late, propose(t, n, "first"))
-	g.stop(late)
-	var last dfs.Index
-	for i := range 200 {
-		last = propose(t, n, fmt.Sprint(i))
-	}
-	must(t, n.Snapshot(context.Background()))
-	first, _ := n.log.FirstIndex()
-	if first < 20 {
-		t.Fatalf("the log still begins at %d", first)
-	}
-	g.start(late)
-	g.reaches(late, last)
-	if a, b := g.states[id].data(), g.states[late].data(); !slices.Equal(a, b) {
-		t.Fatalf("states differ: %d and %d entries", len(a), len(b))
-	}
-	last = propose(t, n, "more")
-	g.reaches(late, last)
-	// The follower also restarts from what it now has on disk.
-	g.stop(late)
-	g.start(late)
-	g.reaches(late, propose(t, n, "and more"))
 }
 
 func TestNodeFailsForGoodAtTheFirstDiskError(t *testing.T) {

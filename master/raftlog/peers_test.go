@@ -102,87 +102,93 @@ func TestDeposedLeaderIsQuiet(t *testing.T) {
 
 // TestLongEntries has a follower catch up with entries that do not fit into one message.
 func TestLongEntries(t *testing.T) {
-	args := &raft.AppendEntriesRequest{}
-	for i, size := range []int{maxMessage + 1, 10, maxMessage - 15, 10, 10} {
-		args.Entries = append(args.Entries, &raft.Log{Index: uint64(i), Data: make([]byte, size)})
-	}
-	all := args.Entries
-	for _, want := range []int{1, 2, 2} {
-		args.Entries = all
-		if bound(args); len(args.Entries) != want {
-			t.Fatalf("%d entries of %d, want %d", len(args.Entries), len(all), want)
+	bubble.Test(t, func(t *testing.T) {
+		args := &raft.AppendEntriesRequest{}
+		for i, size := range []int{maxMessage + 1, 10, maxMessage - 15, 10, 10} {
+			args.Entries = append(args.Entries, &raft.Log{Index: uint64(i), Data: make([]byte, size)})
 		}
-		all = all[want:]
-	}
-	g := newGroup(t, nil)
-	defer g.close()
-	id, n := g.leader("")
-	away := g.follower(id)
-	g.stop(away)
-	for i := range 12 {
-		propose(t, n, strings.Repeat(fmt.Sprint(i%10), 400<<10))
-	}
-	g.start(away)
-	g.reaches(away, propose(t, n, "last"))
-	if a, b := g.states[id].data(), g.states[away].data(); !slices.Equal(a, b) {
-		t.Fatalf("states differ: %d and %d entries", len(a), len(b))
-	}
+		all := args.Entries
+		for _, want := range []int{1, 2, 2} {
+			args.Entries = all
+			if bound(args); len(args.Entries) != want {
+				t.Fatalf("%d entries of %d, want %d", len(args.Entries), len(all), want)
+			}
+			all = all[want:]
+		}
+		g := newGroup(t, nil)
+		defer g.close()
+		id, n := g.leader("")
+		away := g.follower(id)
+		g.stop(away)
+		for i := range 12 {
+			propose(t, n, strings.Repeat(fmt.Sprint(i%10), 400<<10))
+		}
+		g.start(away)
+		g.reaches(away, propose(t, n, "last"))
+		if a, b := g.states[id].data(), g.states[away].data(); !slices.Equal(a, b) {
+			t.Fatalf("states differ: %d and %d entries", len(a), len(b))
+		}
+	})
 }
 
 // TestHangingAppend hangs the leader's disk. Another master takes over if the others form a quorum.
 func TestHangingAppend(t *testing.T) {
-	slow := &slowDisk{FS: vfstest.NewMem()}
-	g := newGroup(t, func(c *Config) {
-		if c.ID == "a" {
-			c.FS = slow
+	bubble.Test(t, func(t *testing.T) {
+		slow := &slowDisk{FS: vfstest.NewMem()}
+		g := newGroup(t, func(c *Config) {
+			if c.ID == "a" {
+				c.FS = slow
+			}
+		})
+		defer g.close()
+		old := g.nodes["a"]
+		propose(t, old, "before")
+		answer := sync.OnceFunc(slow.hang())
+		defer answer()
+		go func() { _, _, _ = old.Propose(context.Background(), old.Term(), []byte("hangs")) }()
+		_, next := g.leader("a")
+		propose(t, next, "after")
+		wantErr(t, old.Err(), dfserr.ErrDiskFailed, "an append has taken")
+		answer()
+
+		id, last := g.leader("a")
+		g.stop(g.follower(id))
+		requestSeq := last.trans.next()
+		if _, err := last.ReadBarrier(context.Background()); err == nil && last.trans.confirm(requestSeq, last.Term(), "") {
+			t.Error("one of three is a majority")
 		}
 	})
-	defer g.close()
-	old := g.nodes["a"]
-	propose(t, old, "before")
-	answer := sync.OnceFunc(slow.hang())
-	defer answer()
-	go func() { _, _, _ = old.Propose(context.Background(), old.Term(), []byte("hangs")) }()
-	_, next := g.leader("a")
-	propose(t, next, "after")
-	wantErr(t, old.Err(), dfserr.ErrDiskFailed, "an append has taken")
-	answer()
-
-	id, last := g.leader("a")
-	g.stop(g.follower(id))
-	requestSeq := last.trans.next()
-	if _, err := last.ReadBarrier(context.Background()); err == nil && last.trans.confirm(requestSeq, last.Term(), "") {
-		t.Error("one of three is a majority")
-	}
 }
 
 // TestSnapshotEndsWithMembershipChange uses a snapshot whose last entry is a membership change,
 // which the state never sees. A follower that receives it can restart.
 func TestSnapshotEndsWithMembershipChange(t *testing.T) {
-	g := newGroup(t, func(c *Config) {
-		c.SnapshotEntries, c.TrailingEntries, c.SegmentBytes, c.CheckpointBytes = 10, 5, 1<<10, -1
+	bubble.Test(t, func(t *testing.T) {
+		g := newGroup(t, func(c *Config) {
+			c.SnapshotEntries, c.TrailingEntries, c.SegmentBytes, c.CheckpointBytes = 10, 5, 1<<10, -1
+		})
+		defer g.close()
+		id, n := g.leader("")
+		late := g.follower(id)
+		g.stop(late)
+		for i := range 100 {
+			propose(t, n, fmt.Sprint(i))
+		}
+		change := n.raft.AddNonvoter("d", "d", 0, 0)
+		must(t, change.Error())
+		must(t, n.Snapshot(context.Background()))
+		if rec, _ := n.snaps.newest(); rec.index != change.Index() || uint64(rec.state) >= rec.index {
+			t.Fatalf("the snapshot of index %d has state %d", rec.index, rec.state)
+		}
+		g.start(late)
+		g.reaches(late, n.Applied())
+		g.stop(late)
+		g.start(late)
+		g.reaches(late, propose(t, n, "more"))
+		if a, b := g.states[id].data(), g.states[late].data(); !slices.Equal(a, b) {
+			t.Fatalf("states differ: %d and %d entries", len(a), len(b))
+		}
 	})
-	defer g.close()
-	id, n := g.leader("")
-	late := g.follower(id)
-	g.stop(late)
-	for i := range 100 {
-		propose(t, n, fmt.Sprint(i))
-	}
-	change := n.raft.AddNonvoter("d", "d", 0, 0)
-	must(t, change.Error())
-	must(t, n.Snapshot(context.Background()))
-	if rec, _ := n.snaps.newest(); rec.index != change.Index() || uint64(rec.state) >= rec.index {
-		t.Fatalf("the snapshot of index %d has state %d", rec.index, rec.state)
-	}
-	g.start(late)
-	g.reaches(late, n.Applied())
-	g.stop(late)
-	g.start(late)
-	g.reaches(late, propose(t, n, "more"))
-	if a, b := g.states[id].data(), g.states[late].data(); !slices.Equal(a, b) {
-		t.Fatalf("states differ: %d and %d entries", len(a), len(b))
-	}
 }
 
 // TestVoteIsOneWrite checks that a power loss between the two halves of a vote leaves both or

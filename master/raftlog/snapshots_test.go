@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs/vfstest"
@@ -32,44 +33,46 @@ func (s *slowSync) SyncTo() (dfs.Index, error) {
 // TestSnapshotFromTheLeaderDuringOwn sends a newer snapshot to a follower that is still writing its
 // own. The newer one wins, and the follower restarts from it.
 func TestSnapshotFromTheLeaderDuringOwn(t *testing.T) {
-	slow := map[string]*slowSync{}
-	g := newGroup(t, func(c *Config) {
-		c.SnapshotEntries, c.TrailingEntries, c.SegmentBytes, c.CheckpointBytes = 10, 5, 1<<10, -1
-		if slow[c.ID] == nil {
-			slow[c.ID] = &slowSync{listState: c.State.(*listState), begun: make(chan struct{}), finish: make(chan struct{})}
+	bubble.Test(t, func(t *testing.T) {
+		slow := map[string]*slowSync{}
+		g := newGroup(t, func(c *Config) {
+			c.SnapshotEntries, c.TrailingEntries, c.SegmentBytes, c.CheckpointBytes = 10, 5, 1<<10, -1
+			if slow[c.ID] == nil {
+				slow[c.ID] = &slowSync{listState: c.State.(*listState), begun: make(chan struct{}), finish: make(chan struct{})}
+			}
+			c.State = slow[c.ID]
+		})
+		defer g.close()
+		id, n := g.leader("")
+		late := g.follower(id)
+		g.reaches(late, propose(t, n, "first"))
+
+		slow[late].waits.Store(true)
+		own := make(chan error, 1)
+		go func() { own <- g.nodes[late].Snapshot(context.Background()) }()
+		<-slow[late].begun
+		g.network.isolate(late, true)
+		var last dfs.Index
+		for i := range 200 {
+			last = propose(t, n, fmt.Sprint(i))
 		}
-		c.State = slow[c.ID]
+		must(t, n.Snapshot(context.Background()))
+		g.network.isolate(late, false)
+		g.reaches(late, last)
+		_, n = g.leader("")
+		g.reaches(late, propose(t, n, "more"))
+		received, _ := g.nodes[late].snaps.newest()
+
+		close(slow[late].finish)
+		wantErr(t, <-own, dfserr.ErrUnavailable)
+		if rec, _ := g.nodes[late].snaps.newest(); rec.index < received.index {
+			t.Errorf("the newest snapshot was of index %d, and is of %d now", received.index, rec.index)
+		}
+		g.stop(late)
+		g.start(late)
+		_, n = g.leader("")
+		g.reaches(late, propose(t, n, "and more"))
 	})
-	defer g.close()
-	id, n := g.leader("")
-	late := g.follower(id)
-	g.reaches(late, propose(t, n, "first"))
-
-	slow[late].waits.Store(true)
-	own := make(chan error, 1)
-	go func() { own <- g.nodes[late].Snapshot(context.Background()) }()
-	<-slow[late].begun
-	g.network.isolate(late, true)
-	var last dfs.Index
-	for i := range 200 {
-		last = propose(t, n, fmt.Sprint(i))
-	}
-	must(t, n.Snapshot(context.Background()))
-	g.network.isolate(late, false)
-	g.reaches(late, last)
-	_, n = g.leader("")
-	g.reaches(late, propose(t, n, "more"))
-	received, _ := g.nodes[late].snaps.newest()
-
-	close(slow[late].finish)
-	wantErr(t, <-own, dfserr.ErrUnavailable)
-	if rec, _ := g.nodes[late].snaps.newest(); rec.index < received.index {
-		t.Errorf("the newest snapshot was of index %d, and is of %d now", received.index, rec.index)
-	}
-	g.stop(late)
-	g.start(late)
-	_, n = g.leader("")
-	g.reaches(late, propose(t, n, "and more"))
 }
 
 // TestOwnSnapshotDropsNoLog checks that only a snapshot from the leader can contradict the log. A
