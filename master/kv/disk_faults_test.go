@@ -205,9 +205,11 @@ func sufferFault(t *testing.T, disk, at string, fault diskFault) {
 
 // TestDeletionsAtTheFloor deletes keys on a nearly full disk for as long as the limits allow, with
 // the memtable and level 0 nearly full. The compaction that follows used to kill the process.
+//
+// It must not run in parallel with tests that reopen a store, because each child process holds
+// copies of their file locks until it calls exec.
 func TestDeletionsAtTheFloor(t *testing.T) {
 	suite.Long(t)
-	t.Parallel()
 	disk := os.Getenv(childDisk)
 	if disk == "" {
 		disk, _ = ext4(t, 400)
