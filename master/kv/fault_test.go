@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/dgraph-io/badger/v4"
 
@@ -60,6 +61,13 @@ func TestKilledProcessComesBackWithEverything(t *testing.T) {
 		t.Fatal(err)
 	}
 	fill(t, db, 30001, 500)
+	// The copy is not atomic, so it must wait until Badger has replaced the full memtable's log with
+	// a table.
+	for began := time.Now(); len(files(t, dir, "*.mem")) > 1; time.Sleep(time.Millisecond) {
+		if time.Since(began) > time.Minute {
+			t.Fatal("the full memtable is not flushed")
+		}
+	}
 	again := mustOpen(t, killed(t, dir), small)
 	defer again.Close()
 	if again.Clean() || again.Applied() != 30500 || again.Synced() != 30000 || again.Hash() != db.Hash() {
