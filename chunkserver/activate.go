@@ -197,7 +197,7 @@ func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64) err
 	}
 	defer func() { <-c.token }() // runActivation processes the queue when it ends
 	cfg := g.cfg
-	a := &activation{c: c, cfg: cfg, number: c.srv.random()}
+	a := &activation{c: c, cfg: cfg, number: c.srv.random(), requiredSeq: g.requiredSeq}
 	if err := a.begin(); err != nil {
 		return a.localError(err)
 	}

@@ -22,6 +22,7 @@ type activation struct {
 	needsSeedOrTrunc bool           // the configuration has a seed or truncation that may be unapplied
 	others           []peerLog
 	kept             dfs.Seq // the local log had the mutations up to this one before the activation
+	requiredSeq      dfs.Seq // as in grantReply
 	first            bool    // the chunk is new: its first mutation prepares the secondaries
 }
 
@@ -206,6 +207,9 @@ func (a *activation) alignSelf(ctx context.Context) error {
 			a.others[i].ready = false
 		}
 	}
+	if err := a.checkRequired(); err != nil {
+		return a.localError(err)
+	}
 	if err := a.applySeedAndTruncation(); err != nil {
 		return a.localError(err)
 	}
@@ -215,6 +219,16 @@ func (a *activation) alignSelf(ctx context.Context) error {
 	}
 	a.state, a.own = state, endOf(state)
 	return nil
+}
+
+// checkRequired fails if the local log, which is now the longest, lacks recorded writes that no
+// pending truncation removes. They would read as zeros, and later mutations would hide the loss.
+func (a *activation) checkRequired() error {
+	state, err := a.rep.State()
+	if err != nil || state.LastSeq >= a.requiredSeq || a.cfg.truncVersion != 0 && state.Length >= a.cfg.truncLength {
+		return err
+	}
+	return dfserr.Errorf(dfserr.ErrNoReplica, "every replica has lost unsynced writes of a closed file")
 }
 
 // create creates the replica of a new chunk, with its seed. The caller holds the token.

@@ -3,6 +3,7 @@ package chunkio
 import (
 	"context"
 	"errors"
+	"math"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -73,6 +74,17 @@ func (w *Writer) Sync(ctx context.Context) (last bool, err error) {
 		}
 	}
 	return last, err
+}
+
+// UnsyncedSeq returns the mutation that a log must reach to have all of the Writer's unsynced
+// writes, or 0 if there are none. If some are known to be lost, no log reaches it.
+func (w *Writer) UnsyncedSeq() dfs.Seq {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.unsynced.lost {
+		return math.MaxUint64
+	}
+	return w.unsynced.last.seq
 }
 
 // BeginTruncate announces a truncation of the chunk at off. The caller calls done after it has

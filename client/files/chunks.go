@@ -18,6 +18,7 @@ type openChunk struct {
 	paused   bool            // usable again after the pause (tail.go), unless the tail is finalized
 	written  bool            // since the last sync
 	unsynced bool            // written, and not acknowledged as being on stable storage
+	begun    bool            // the chunk has no bytes from before this client's writes
 	count    holeCount       // to report to the leader; zero if there is nothing to report
 }
 
@@ -29,11 +30,16 @@ func (k *openChunk) idle() bool {
 	return !k.written && k.count == (holeCount{}) && k.writer.Idle()
 }
 
-// holes returns count in wire form.
-func (k *openChunk) holes() *dfsv1.HoleCount {
-	return &dfsv1.HoleCount{
+// countLocked returns a chunk's count in wire form. The loss of a required mutation blocks the
+// whole chunk, so it requires none if a program may rely on synced bytes there.
+func (in *inode) countLocked(k *openChunk) *dfsv1.HoleCount {
+	count := &dfsv1.HoleCount{
 		Chunk: uint64(k.writer.Location().Chunk), Version: uint64(k.count.version), Seq: uint64(k.count.seq), ChunkLength: k.count.length, Holes: k.count.holes,
 	}
+	if k.begun && !in.everSynced {
+		count.RequiredSeq = uint64(k.writer.UnsyncedSeq())
+	}
+	return count
 }
 
 // writerLocked returns a chunk's Writer, or nil if the client must first ask the leader.
@@ -71,6 +77,7 @@ func (in *inode) ackedLocked(index int64, w *chunkio.Writer, res chunkio.Result)
 	}
 	k := in.chunks[index]
 	k.written, k.unsynced = true, k.unsynced || !res.Synced
+	k.begun = k.begun || res.Seq == 1 || res.Seq == 2 && in.wasEmpty // a seed is the first mutation
 	if !res.Synced && in.t.Caches {
 		in.markUnflushedLocked()
 	}

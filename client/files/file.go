@@ -190,6 +190,7 @@ func (f *File) attach(p *pending.File, a *metacache.Attr) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.handles[f] = struct{}{}
+	f.wasEmpty = f.wasEmpty || a.Length == 0 && !a.TailOpen
 	f.learnLayoutLocked(a)
 }
 

@@ -36,6 +36,7 @@ func (in *inode) markUnflushedLocked() {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	in.everSynced = in.everSynced || in.flushRound != 0 // a flush has taken the earlier writes
 	in.flushRound = u.round.Load()
 	if _, ok := u.files[in.id]; ok {
 		return

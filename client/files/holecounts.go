@@ -52,7 +52,7 @@ func (f *File) takeCounts() (counts []*dfsv1.HoleCount, more bool) {
 		if len(counts) == countsPerCall {
 			return counts, true
 		}
-		counts = append(counts, k.holes())
+		counts = append(counts, f.countLocked(k))
 		k.count = holeCount{}
 	}
 	return counts, false

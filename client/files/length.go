@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"dfs/client/masters"
@@ -108,7 +109,7 @@ func (f *File) recordWriteBack(ctx context.Context, at time.Time) bool {
 		return false
 	}
 	r := f.denseCommit(at)
-	if r == nil || !f.pending.Record(ctx, f.Caller, r, func(closed bool) { f.recordFallback(at, closed) }) {
+	if r == nil || !f.pending.Record(ctx, f.Caller, r, func(closed bool) { f.recordFallback(at, r.GetCounts(), closed) }) {
 		return false
 	}
 	f.mu.Lock()
@@ -136,7 +137,7 @@ func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
 		case k.count.holes > 0, len(r.GetCounts()) == countsPerCall:
 			return nil
 		default:
-			r.Counts = append(r.Counts, k.holes())
+			r.Counts = append(r.Counts, f.countLocked(k))
 		}
 	}
 	return r
@@ -145,10 +146,10 @@ func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
 // recordFallback records the length synchronously after the leader has refused a write-back record,
 // because the chunk got a new version or the delegation under which the file was created ended. If
 // the handle is closed, recordFallback then reports the close.
-func (f *File) recordFallback(at time.Time, closed bool) {
+func (f *File) recordFallback(at time.Time, counts []*dfsv1.HoleCount, closed bool) {
 	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
 	defer cancel()
-	err := f.commitLength(ctx, lastCommit{modified: true, at: at})
+	err := f.commitLength(ctx, lastCommit{modified: true, at: at, refused: counts})
 	if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
 		f.t.Logger.Warn("cannot commit a file's length; the master will get it from the chunkservers", "inode", f.id, "error", err)
 	}
@@ -239,6 +240,7 @@ type lastCommit struct {
 	finalizes bool                 // further writes will ask the leader first, so it may finalize the tail
 	release   bool                 // also release the handle
 	rename    *dfsv1.RenameRequest // also apply this rename, unless nil
+	refused   []*dfsv1.HoleCount   // the counts of a refused record, which are sent again
 }
 
 // commitLength records the written length and the modification at the leader. After an error the
@@ -260,6 +262,7 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 	if err != nil {
 		return err
 	}
+	counts = slices.Concat(last.refused[:min(len(last.refused), countsPerCall-len(counts))], counts)
 	modifiedNS := int64(0)
 	if !last.at.IsZero() {
 		modifiedNS = last.at.UnixNano()

@@ -33,6 +33,7 @@ func (f *File) Sync(ctx context.Context, all bool) error {
 		f.round = r
 	}
 	r.all = r.all || all
+	f.everSynced = true
 	if !f.syncing {
 		f.syncing = true
 		f.t.Tasks.Go(f.syncRounds)

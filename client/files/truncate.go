@@ -119,6 +119,7 @@ func (in *inode) truncated(size int64, begun uint64) {
 	defer in.mu.Unlock()
 	maps.DeleteFunc(in.chunks, func(i int64, _ *openChunk) bool { return i*in.chunkSize >= size })
 	in.tail = -1
+	in.wasEmpty = in.wasEmpty || size == 0
 	in.limit.truncated(size)
 	in.t.quotas.shrink(&in.share, size)
 	in.known = min(in.known, (size+in.chunkSize-1)/in.chunkSize)

@@ -100,6 +100,7 @@ type Record struct {
 	TruncateVersion dfs.Version
 	Holes           int64    // the chunk's part of File.Holes
 	Counted         Mutation // the mutation after which Holes was counted
+	RequiredSeq     dfs.Seq  // a log that ends earlier has lost recorded writes; 0 if unknown
 
 	// Pins are the snapshot indexes whose states the replicas must keep, ascending. The slice is
 	// never modified in place.
@@ -431,6 +432,7 @@ func RecordDone(tx Txn, id dfs.ChunkID, d Done) (Record, error) {
 	changed := false
 	if d.TruncateVersion != 0 && r.TruncateVersion == d.TruncateVersion {
 		r.TruncateVersion, r.TruncateLength, changed = 0, 0, true
+		r.RequiredSeq = 0 // the truncation may have removed what was lost
 	}
 	if d.SeedStored && len(r.Seed) > 0 {
 		r.Seed, r.Born, changed = nil, true, true

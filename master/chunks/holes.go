@@ -13,6 +13,8 @@ type Count struct {
 	At     Mutation
 	Length int64 // of the chunk
 	Holes  int64 // bytes below Length that are holes
+
+	RequiredSeq dfs.Seq // replaces that of the record, unless it is 0
 }
 
 // Counted records the holes that primaries have counted in a file's chunks. It ignores counts for
@@ -36,6 +38,9 @@ func Counted(tx Txn, f *File, counts []Count) error {
 		}
 		f.setHoles(&r, min(span, max(0, c.Holes+span-c.Length)))
 		r.Counted = c.At
+		if c.RequiredSeq != 0 && len(r.Pins) == 0 && r.Replicated() { // a loss must not block a snapshot
+			r.RequiredSeq = c.RequiredSeq
+		}
 		tx.SetChunk(c.Chunk, r)
 	}
 	return nil

@@ -35,9 +35,22 @@ func Encode(cmd *dfsv1.Command) ([]byte, error) {
 }
 
 // Stamp ties a command to the Raft term in which it is proposed, if the apply level permits that.
+// It also clears the fields of a client's request at which a master of that level would stop.
 func Stamp(cmd *dfsv1.Command, level uint32, term uint64) {
 	if level >= LevelTerms {
 		cmd.Term = term
+	}
+	if level < LevelLosses {
+		clearRequiredSeqs(cmd.GetCommitLength())
+		for _, c := range cmd.GetChangeNames().GetChanges() {
+			clearRequiredSeqs(c.GetCommit())
+		}
+	}
+}
+
+func clearRequiredSeqs(r *dfsv1.CommitLengthRequest) {
+	for _, c := range r.GetCounts() {
+		c.RequiredSeq = 0
 	}
 }
 

@@ -138,6 +138,9 @@ func (o op) commitLength(r *dfsv1.CommitLengthRequest) (*dfsv1.Result, error) {
 			Chunk: dfs.ChunkID(c.GetChunk()), At: chunks.Mutation{Version: dfs.Version(c.GetVersion()), Seq: dfs.Seq(c.GetSeq())},
 			Length: c.GetChunkLength(), Holes: c.GetHoles(),
 		}
+		if o.t.rules.requiredSeqs {
+			counts[i].RequiredSeq = dfs.Seq(c.GetRequiredSeq())
+		}
 	}
 	err = chunks.CommitLength(o.t, &f, chunks.Commit{
 		Length: r.GetLength(), Chunk: dfs.ChunkID(r.GetChunk()), Version: dfs.Version(r.GetVersion()), Modified: r.GetModified(), Closing: r.GetClosing(),
@@ -283,6 +286,10 @@ func (o op) reconfigure(r *dfsv1.ReconfigureCommand) (*dfsv1.Result, error) {
 	rec, err := chunks.Reconfigure(o.t, o.chunkEnv(), id, dfs.Version(r.GetExpectVersion()), schema.ServerIDs(r.GetReplicas()))
 	if err != nil {
 		return nil, err
+	}
+	if r.RevertedTo != nil && rec.RequiredSeq != 0 {
+		rec.RequiredSeq = 0
+		o.t.SetChunk(id, rec)
 	}
 	if r.RevertedTo != nil && o.t.hasSnapshots() {
 		rec.Lose(dfs.Index(r.GetRevertedTo()), o.env.Index)

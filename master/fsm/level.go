@@ -123,6 +123,7 @@ type rules struct {
 
 	codeOwnerless bool // a chunk that only snapshots have may be erasure-coded
 	bornByCount   bool // a writer's count of a chunk marks it born
+	requiredSeqs  bool // such a count may name a mutation that the logs must have
 	supersedes    bool // the stripe of a decoded chunk is not kept as garbage
 
 	policies bool // directories may have storage policies, and chunks may be erasure-coded
@@ -148,6 +149,7 @@ func rulesOf(level uint32) rules {
 	r.seenTimes = level >= LevelLosses
 	r.giveUp = level >= LevelGiveUp
 	r.born = level >= LevelBorn
+	r.requiredSeqs = level >= LevelLosses
 	r.bornByCount, r.supersedes = level >= LevelLosses, level >= LevelLosses
 	r.trashNames, r.arrivals = level >= LevelTrashNames, level >= LevelArrivals
 	r.keeping = level >= LevelKeeping

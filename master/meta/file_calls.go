@@ -327,6 +327,7 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 	if err != nil {
 		return nil, err
 	}
+	s.replicas.Repairer.Recorded(r.GetCounts())
 	if r.GetClosing() {
 		if n, err := s.Inode(id); err == nil {
 			s.Coherence.DropStale(id, session, n.DelegationIndex, time.Now())

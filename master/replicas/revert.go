@@ -102,8 +102,11 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 
 // revertedTo returns the version from which a replica may lack mutations that a snapshot needs, or
 // nil if it lacks none. A member that has only lost unsynced writes lacks none, because snapshots
-// are synced.
+// are synced. The result is never nil for a log that lacks the required mutation.
 func (rs *Replicas) revertedTo(best *Remnant, end *dfsv1.ReplicaState, r *chunks.Record) (*uint64, error) {
+	if dfs.Seq(end.GetSeq()) < r.RequiredSeq {
+		return new(end.GetLastVersion()), nil
+	}
 	v, err := rs.Meta.View()
 	if err != nil {
 		return nil, err

@@ -227,12 +227,20 @@ func (ca *Caller) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Record,
 	return lost
 }
 
-// LostByAll reports whether an error from a chunk's primary means that all replicas are missing, as
-// after a power failure before the first sync. The chunk's length is then unknown, and the recorded
-// file length stands.
+// IsShort reports whether a log lacks recorded writes that no pending truncation removes.
+func IsShort(log *dfsv1.ReplicaState, r *chunks.Record) bool {
+	return !log.GetUnusable() && dfs.Seq(log.GetSeq()) < r.RequiredSeq && (r.TruncateVersion == 0 || log.GetLength() < r.TruncateLength)
+}
+
+// LostByAll reports whether an error from a chunk's primary means that all replicas are missing or
+// short, as after a power failure before the first sync. The chunk's length is then unknown, and
+// the recorded file length stands.
 func (ca *Caller) LostByAll(ctx context.Context, id dfs.ChunkID, r *chunks.Record, err error) bool {
 	mayHaveIt := func(s dfs.ServerID) bool {
-		_, err := ca.Stat(ctx, s, id)
+		log, err := ca.Stat(ctx, s, id)
+		if err == nil {
+			return !IsShort(log, r)
+		}
 		return !errors.Is(err, dfserr.ErrNotExist)
 	}
 	if !errors.Is(err, dfserr.ErrNoReplica) || r.Coded != nil || slices.ContainsFunc(r.Replicas, mayHaveIt) {

@@ -92,6 +92,7 @@ func (co *Coordinator) AcquireLease(
 		return &dfsv1.AcquireLeaseReply{
 			Config: co.Calls.Sealed(co.Records.Config(id, &again)), LeaseMs: time.Until(lease.Until).Milliseconds(),
 			MinReplicas: uint32(co.Settings().MinReplicas), First: first, ReadOnly: may == readOnly,
+			RequiredSeq: uint64(again.RequiredSeq),
 		}, again, nil
 	}
 }

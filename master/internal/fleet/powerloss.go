@@ -132,3 +132,11 @@ func (in *Inherited) Recovery(id dfs.ServerID, reg *Registration, noneUnsynced b
 	}
 	return server.Reported, reg.Rebooted
 }
+
+// RegisteredBefore reports whether a server's process has been registered since before an index.
+func (f *Fleet) RegisteredBefore(id dfs.ServerID, index dfs.Index) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	reg := f.registrations[id]
+	return reg != nil && reg.Since < index
+}

@@ -126,6 +126,9 @@ func (r *Repairer) synchronize(ctx context.Context, id dfs.ChunkID) error {
 		return r.adoptCopies(ctx, id)
 	}
 	_, _, err = r.configs.Activate(ctx, id)
+	if errors.Is(err, dfserr.ErrNoReplica) && !rec.NeedsActivation {
+		return errors.Join(err, r.checkRequired(ctx, id))
+	}
 	return err
 }
 

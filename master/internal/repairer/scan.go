@@ -262,7 +262,7 @@ type scanResult struct {
 // scan passes the chunks of a scope to the planner, updates the totals and starts the jobs that are
 // needed. troubled holds the servers that had a problem when the scope was chosen.
 func (r *Repairer) scan(ctx context.Context, in records.Scope, troubled []dfs.ServerID) error {
-	if err := r.Defects.markPowerLoss(ctx); err != nil {
+	if err := r.markPowerLoss(ctx); err != nil {
 		return err
 	}
 	reporting, registering := r.awaitedServers()

@@ -18,8 +18,12 @@ type answer struct {
 	defects     Defect
 }
 
-// MayReduceAsking is MayReduceTo for a caller that cannot wait for chunk reports.
+// MayReduceAsking is MayReduceTo for a caller that cannot wait for chunk reports. It also looks at
+// the ends of the logs. The caller holds the chunk's lock.
 func (ds *Defects) MayReduceAsking(ctx context.Context, id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
+	if _, unsure := ds.examineLogs(ctx, id, r, left); unsure {
+		return false
+	}
 	return ds.MayReduceTo(id, r, left) || ds.mayReduceGiven(id, r, left, ds.askUnreported(ctx, id, r, left))
 }
 

@@ -54,21 +54,27 @@ func (ds *Defects) RecordReportedUnsynced(id dfs.ChunkID, server dfs.ServerID) {
 }
 
 // markPowerLoss records DefectUnsynced for every replica for which MayLackUnsynced holds, once no
-// more witnesses are expected.
-func (ds *Defects) markPowerLoss(ctx context.Context) error {
+// more witnesses are expected. It also has the newest chunks of those servers checked for lost ends.
+func (r *Repairer) markPowerLoss(ctx context.Context) error {
+	ds := r.Defects
 	servers := ds.Fleet.Inherited.BeginMarking()
 	if len(servers) == 0 {
 		return nil
 	}
-	err := ds.Records.Walk(ctx, records.OnServers(servers...), func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, _ fleet.States) {
-		for _, s := range r.Replicas {
-			if slices.Contains(servers, s) && ds.Fleet.Inherited.MayLackUnsynced(s, r) {
+	var newest []dfs.ChunkID
+	err := ds.Records.Walk(ctx, records.OnServers(servers...), func(_ *fsm.View, id dfs.ChunkID, rec *chunks.Record, _ fleet.States) {
+		if rec.RequiredSeq != 0 {
+			newest = append(newest[btoi(len(newest) == newestPerServer*len(servers)):], id)
+		}
+		for _, s := range rec.Replicas {
+			if slices.Contains(servers, s) && ds.Fleet.Inherited.MayLackUnsynced(s, rec) {
 				ds.Update(id, s, DefectUnsynced, 0)
 			}
 		}
 	}, func() {})
 	if err == nil {
 		ds.Fleet.Inherited.EndMarking(servers)
+		r.checkRequiredSoon(newest)
 	}
 	return err
 }

@@ -1094,7 +1094,9 @@ type AcquireLeaseReply struct {
 	Granted []*AcquireLeaseReply `protobuf:"bytes,7,rep,name=granted,proto3" json:"granted,omitempty"`
 	// The primary may activate the chunk, serve reads and apply the configuration's seed and truncation, but it orders no
 	// mutation of a client. A renewal by heartbeat does not change that; only the reply to another request does.
-	ReadOnly      bool `protobuf:"varint,8,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	ReadOnly bool `protobuf:"varint,8,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	// As in ChunkRecord. The primary does not activate the chunk if all logs end earlier.
+	RequiredSeq   uint64 `protobuf:"varint,9,opt,name=required_seq,json=requiredSeq,proto3" json:"required_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1183,6 +1185,13 @@ func (x *AcquireLeaseReply) GetReadOnly() bool {
 		return x.ReadOnly
 	}
 	return false
+}
+
+func (x *AcquireLeaseReply) GetRequiredSeq() uint64 {
+	if x != nil {
+		return x.RequiredSeq
+	}
+	return 0
 }
 
 type ReplicaCopiedRequest struct {
@@ -1415,7 +1424,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x1d\n" +
 	"\n" +
 	"new_chunks\x18\x03 \x03(\x04R\tnewChunks\x12\x1b\n" +
-	"\tfor_write\x18\x04 \x01(\bR\bforWrite\"\xa4\x02\n" +
+	"\tfor_write\x18\x04 \x01(\bR\bforWrite\"\xc7\x02\n" +
 	"\x11AcquireLeaseReply\x12+\n" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12\x19\n" +
 	"\blease_ms\x18\x02 \x01(\x03R\aleaseMs\x12!\n" +
@@ -1425,7 +1434,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"appendFrom\x12\x14\n" +
 	"\x05first\x18\x06 \x01(\bR\x05first\x123\n" +
 	"\agranted\x18\a \x03(\v2\x19.dfs.v1.AcquireLeaseReplyR\agranted\x12\x1b\n" +
-	"\tread_only\x18\b \x01(\bR\breadOnly\"\xa9\x01\n" +
+	"\tread_only\x18\b \x01(\bR\breadOnly\x12!\n" +
+	"\frequired_seq\x18\t \x01(\x04R\vrequiredSeq\"\xa9\x01\n" +
 	"\x14ReplicaCopiedRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +

@@ -10,12 +10,11 @@
 package dfsv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1893,7 +1892,7 @@ type ReconfigureCommand struct {
 	ExpectVersion uint64                 `protobuf:"varint,2,opt,name=expect_version,json=expectVersion,proto3" json:"expect_version,omitempty"` // the state machine refuses the command if the chunk's version has changed
 	Replicas      []uint64               `protobuf:"varint,3,rep,packed,name=replicas,proto3" json:"replicas,omitempty"`
 	// From apply level 14, for a revert: the version of the last mutation that the new replicas have, or 0 if that is
-	// unknown. The existing snapshots with a higher index lose their state of the chunk.
+	// unknown. The existing snapshots with a higher index lose their state of the chunk, and its required_seq ends.
 	RevertedTo    *uint64 `protobuf:"varint,4,opt,name=reverted_to,json=revertedTo,proto3,oneof" json:"reverted_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4653,96 +4652,93 @@ func file_dfs_v1_command_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_command_proto_rawDescData
 }
 
-var (
-	file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
-	file_dfs_v1_command_proto_goTypes  = []any{
-		(*Command)(nil),                 // 0: dfs.v1.Command
-		(*ClockCommand)(nil),            // 1: dfs.v1.ClockCommand
-		(*Directories)(nil),             // 2: dfs.v1.Directories
-		(*OpenSessionCommand)(nil),      // 3: dfs.v1.OpenSessionCommand
-		(*EndSessionCommand)(nil),       // 4: dfs.v1.EndSessionCommand
-		(*OpenTailCommand)(nil),         // 5: dfs.v1.OpenTailCommand
-		(*EndBehindCommand)(nil),        // 6: dfs.v1.EndBehindCommand
-		(*EndNamesCommand)(nil),         // 7: dfs.v1.EndNamesCommand
-		(*FenceFileCommand)(nil),        // 8: dfs.v1.FenceFileCommand
-		(*SettleTailCommand)(nil),       // 9: dfs.v1.SettleTailCommand
-		(*ContentCommand)(nil),          // 10: dfs.v1.ContentCommand
-		(*DropEmptyCommand)(nil),        // 11: dfs.v1.DropEmptyCommand
-		(*ReconfigureCommand)(nil),      // 12: dfs.v1.ReconfigureCommand
-		(*GiveUpCommand)(nil),           // 13: dfs.v1.GiveUpCommand
-		(*CutDoneCommand)(nil),          // 14: dfs.v1.CutDoneCommand
-		(*BornCommand)(nil),             // 15: dfs.v1.BornCommand
-		(*ReclaimCommand)(nil),          // 16: dfs.v1.ReclaimCommand
-		(*GarbageDoneCommand)(nil),      // 17: dfs.v1.GarbageDoneCommand
-		(*ServerCommand)(nil),           // 18: dfs.v1.ServerCommand
-		(*DrainCommand)(nil),            // 19: dfs.v1.DrainCommand
-		(*UsedCommand)(nil),             // 20: dfs.v1.UsedCommand
-		(*NotedCommand)(nil),            // 21: dfs.v1.NotedCommand
-		(*MasterCommand)(nil),           // 22: dfs.v1.MasterCommand
-		(*SettingsCommand)(nil),         // 23: dfs.v1.SettingsCommand
-		(*FormatCommand)(nil),           // 24: dfs.v1.FormatCommand
-		(*LevelCommand)(nil),            // 25: dfs.v1.LevelCommand
-		(*IndexChunksCommand)(nil),      // 26: dfs.v1.IndexChunksCommand
-		(*CountNamesCommand)(nil),       // 27: dfs.v1.CountNamesCommand
-		(*QuotaCommand)(nil),            // 28: dfs.v1.QuotaCommand
-		(*TakeSnapshotCommand)(nil),     // 29: dfs.v1.TakeSnapshotCommand
-		(*DeleteSnapshotCommand)(nil),   // 30: dfs.v1.DeleteSnapshotCommand
-		(*RenameSnapshotCommand)(nil),   // 31: dfs.v1.RenameSnapshotCommand
-		(*PurgeCommand)(nil),            // 32: dfs.v1.PurgeCommand
-		(*AllowSnapshotsCommand)(nil),   // 33: dfs.v1.AllowSnapshotsCommand
-		(*ScheduleCommand)(nil),         // 34: dfs.v1.ScheduleCommand
-		(*KeepCommand)(nil),             // 35: dfs.v1.KeepCommand
-		(*DateCommand)(nil),             // 36: dfs.v1.DateCommand
-		(*AdoptCommand)(nil),            // 37: dfs.v1.AdoptCommand
-		(*RenewCommand)(nil),            // 38: dfs.v1.RenewCommand
-		(*BeginEncodeCommand)(nil),      // 39: dfs.v1.BeginEncodeCommand
-		(*FinishEncodeCommand)(nil),     // 40: dfs.v1.FinishEncodeCommand
-		(*FinishDecodeCommand)(nil),     // 41: dfs.v1.FinishDecodeCommand
-		(*FinishRebuildCommand)(nil),    // 42: dfs.v1.FinishRebuildCommand
-		(*TokenCommand)(nil),            // 43: dfs.v1.TokenCommand
-		(*JoinCommand)(nil),             // 44: dfs.v1.JoinCommand
-		(*ExpelCommand)(nil),            // 45: dfs.v1.ExpelCommand
-		(*RevokeCommand)(nil),           // 46: dfs.v1.RevokeCommand
-		(*LockCommand)(nil),             // 47: dfs.v1.LockCommand
-		(*Result)(nil),                  // 48: dfs.v1.Result
-		(*GarbageDoneCommand_Item)(nil), // 49: dfs.v1.GarbageDoneCommand.Item
-		(*NotedCommand_Note)(nil),       // 50: dfs.v1.NotedCommand.Note
-		(*SettingsCommand_Change)(nil),  // 51: dfs.v1.SettingsCommand.Change
-		(*MutationHeader)(nil),          // 52: dfs.v1.MutationHeader
-		(*CreateRequest)(nil),           // 53: dfs.v1.CreateRequest
-		(*RemoveRequest)(nil),           // 54: dfs.v1.RemoveRequest
-		(*RenameRequest)(nil),           // 55: dfs.v1.RenameRequest
-		(*LinkRequest)(nil),             // 56: dfs.v1.LinkRequest
-		(*SetAttrRequest)(nil),          // 57: dfs.v1.SetAttrRequest
-		(*TruncateRequest)(nil),         // 58: dfs.v1.TruncateRequest
-		(*SetXattrRequest)(nil),         // 59: dfs.v1.SetXattrRequest
-		(*RemoveXattrRequest)(nil),      // 60: dfs.v1.RemoveXattrRequest
-		(*WriteInlineRequest)(nil),      // 61: dfs.v1.WriteInlineRequest
-		(*AddChunkRequest)(nil),         // 62: dfs.v1.AddChunkRequest
-		(*CommitLengthRequest)(nil),     // 63: dfs.v1.CommitLengthRequest
-		(*AccessedRequest)(nil),         // 64: dfs.v1.AccessedRequest
-		(*ChangeNamesRequest)(nil),      // 65: dfs.v1.ChangeNamesRequest
-		(*BatchRequest)(nil),            // 66: dfs.v1.BatchRequest
-		(*KeyCommand)(nil),              // 67: dfs.v1.KeyCommand
-		(*RemoveKeyCommand)(nil),        // 68: dfs.v1.RemoveKeyCommand
-		(*ExpiryCommand)(nil),           // 69: dfs.v1.ExpiryCommand
-		(*PolicyCommand)(nil),           // 70: dfs.v1.PolicyCommand
-		(*ClassCommand)(nil),            // 71: dfs.v1.ClassCommand
-		(*ExpiryGuard)(nil),             // 72: dfs.v1.ExpiryGuard
-		(*BehindRight)(nil),             // 73: dfs.v1.BehindRight
-		(*MasterRecord)(nil),            // 74: dfs.v1.MasterRecord
-		(*QuotaLimits)(nil),             // 75: dfs.v1.QuotaLimits
-		(*Schedule)(nil),                // 76: dfs.v1.Schedule
-		(*Stripe)(nil),                  // 77: dfs.v1.Stripe
-		(*TokenRecord)(nil),             // 78: dfs.v1.TokenRecord
-		(*LockRequest)(nil),             // 79: dfs.v1.LockRequest
-		(*Attr)(nil),                    // 80: dfs.v1.Attr
-		(*ChunkConfig)(nil),             // 81: dfs.v1.ChunkConfig
-		(*RefusedChange)(nil),           // 82: dfs.v1.RefusedChange
-		(*SettingRecord)(nil),           // 83: dfs.v1.SettingRecord
-	}
-)
-
+var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_dfs_v1_command_proto_goTypes = []any{
+	(*Command)(nil),                 // 0: dfs.v1.Command
+	(*ClockCommand)(nil),            // 1: dfs.v1.ClockCommand
+	(*Directories)(nil),             // 2: dfs.v1.Directories
+	(*OpenSessionCommand)(nil),      // 3: dfs.v1.OpenSessionCommand
+	(*EndSessionCommand)(nil),       // 4: dfs.v1.EndSessionCommand
+	(*OpenTailCommand)(nil),         // 5: dfs.v1.OpenTailCommand
+	(*EndBehindCommand)(nil),        // 6: dfs.v1.EndBehindCommand
+	(*EndNamesCommand)(nil),         // 7: dfs.v1.EndNamesCommand
+	(*FenceFileCommand)(nil),        // 8: dfs.v1.FenceFileCommand
+	(*SettleTailCommand)(nil),       // 9: dfs.v1.SettleTailCommand
+	(*ContentCommand)(nil),          // 10: dfs.v1.ContentCommand
+	(*DropEmptyCommand)(nil),        // 11: dfs.v1.DropEmptyCommand
+	(*ReconfigureCommand)(nil),      // 12: dfs.v1.ReconfigureCommand
+	(*GiveUpCommand)(nil),           // 13: dfs.v1.GiveUpCommand
+	(*CutDoneCommand)(nil),          // 14: dfs.v1.CutDoneCommand
+	(*BornCommand)(nil),             // 15: dfs.v1.BornCommand
+	(*ReclaimCommand)(nil),          // 16: dfs.v1.ReclaimCommand
+	(*GarbageDoneCommand)(nil),      // 17: dfs.v1.GarbageDoneCommand
+	(*ServerCommand)(nil),           // 18: dfs.v1.ServerCommand
+	(*DrainCommand)(nil),            // 19: dfs.v1.DrainCommand
+	(*UsedCommand)(nil),             // 20: dfs.v1.UsedCommand
+	(*NotedCommand)(nil),            // 21: dfs.v1.NotedCommand
+	(*MasterCommand)(nil),           // 22: dfs.v1.MasterCommand
+	(*SettingsCommand)(nil),         // 23: dfs.v1.SettingsCommand
+	(*FormatCommand)(nil),           // 24: dfs.v1.FormatCommand
+	(*LevelCommand)(nil),            // 25: dfs.v1.LevelCommand
+	(*IndexChunksCommand)(nil),      // 26: dfs.v1.IndexChunksCommand
+	(*CountNamesCommand)(nil),       // 27: dfs.v1.CountNamesCommand
+	(*QuotaCommand)(nil),            // 28: dfs.v1.QuotaCommand
+	(*TakeSnapshotCommand)(nil),     // 29: dfs.v1.TakeSnapshotCommand
+	(*DeleteSnapshotCommand)(nil),   // 30: dfs.v1.DeleteSnapshotCommand
+	(*RenameSnapshotCommand)(nil),   // 31: dfs.v1.RenameSnapshotCommand
+	(*PurgeCommand)(nil),            // 32: dfs.v1.PurgeCommand
+	(*AllowSnapshotsCommand)(nil),   // 33: dfs.v1.AllowSnapshotsCommand
+	(*ScheduleCommand)(nil),         // 34: dfs.v1.ScheduleCommand
+	(*KeepCommand)(nil),             // 35: dfs.v1.KeepCommand
+	(*DateCommand)(nil),             // 36: dfs.v1.DateCommand
+	(*AdoptCommand)(nil),            // 37: dfs.v1.AdoptCommand
+	(*RenewCommand)(nil),            // 38: dfs.v1.RenewCommand
+	(*BeginEncodeCommand)(nil),      // 39: dfs.v1.BeginEncodeCommand
+	(*FinishEncodeCommand)(nil),     // 40: dfs.v1.FinishEncodeCommand
+	(*FinishDecodeCommand)(nil),     // 41: dfs.v1.FinishDecodeCommand
+	(*FinishRebuildCommand)(nil),    // 42: dfs.v1.FinishRebuildCommand
+	(*TokenCommand)(nil),            // 43: dfs.v1.TokenCommand
+	(*JoinCommand)(nil),             // 44: dfs.v1.JoinCommand
+	(*ExpelCommand)(nil),            // 45: dfs.v1.ExpelCommand
+	(*RevokeCommand)(nil),           // 46: dfs.v1.RevokeCommand
+	(*LockCommand)(nil),             // 47: dfs.v1.LockCommand
+	(*Result)(nil),                  // 48: dfs.v1.Result
+	(*GarbageDoneCommand_Item)(nil), // 49: dfs.v1.GarbageDoneCommand.Item
+	(*NotedCommand_Note)(nil),       // 50: dfs.v1.NotedCommand.Note
+	(*SettingsCommand_Change)(nil),  // 51: dfs.v1.SettingsCommand.Change
+	(*MutationHeader)(nil),          // 52: dfs.v1.MutationHeader
+	(*CreateRequest)(nil),           // 53: dfs.v1.CreateRequest
+	(*RemoveRequest)(nil),           // 54: dfs.v1.RemoveRequest
+	(*RenameRequest)(nil),           // 55: dfs.v1.RenameRequest
+	(*LinkRequest)(nil),             // 56: dfs.v1.LinkRequest
+	(*SetAttrRequest)(nil),          // 57: dfs.v1.SetAttrRequest
+	(*TruncateRequest)(nil),         // 58: dfs.v1.TruncateRequest
+	(*SetXattrRequest)(nil),         // 59: dfs.v1.SetXattrRequest
+	(*RemoveXattrRequest)(nil),      // 60: dfs.v1.RemoveXattrRequest
+	(*WriteInlineRequest)(nil),      // 61: dfs.v1.WriteInlineRequest
+	(*AddChunkRequest)(nil),         // 62: dfs.v1.AddChunkRequest
+	(*CommitLengthRequest)(nil),     // 63: dfs.v1.CommitLengthRequest
+	(*AccessedRequest)(nil),         // 64: dfs.v1.AccessedRequest
+	(*ChangeNamesRequest)(nil),      // 65: dfs.v1.ChangeNamesRequest
+	(*BatchRequest)(nil),            // 66: dfs.v1.BatchRequest
+	(*KeyCommand)(nil),              // 67: dfs.v1.KeyCommand
+	(*RemoveKeyCommand)(nil),        // 68: dfs.v1.RemoveKeyCommand
+	(*ExpiryCommand)(nil),           // 69: dfs.v1.ExpiryCommand
+	(*PolicyCommand)(nil),           // 70: dfs.v1.PolicyCommand
+	(*ClassCommand)(nil),            // 71: dfs.v1.ClassCommand
+	(*ExpiryGuard)(nil),             // 72: dfs.v1.ExpiryGuard
+	(*BehindRight)(nil),             // 73: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 74: dfs.v1.MasterRecord
+	(*QuotaLimits)(nil),             // 75: dfs.v1.QuotaLimits
+	(*Schedule)(nil),                // 76: dfs.v1.Schedule
+	(*Stripe)(nil),                  // 77: dfs.v1.Stripe
+	(*TokenRecord)(nil),             // 78: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 79: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 80: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 81: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 82: dfs.v1.RefusedChange
+	(*SettingRecord)(nil),           // 83: dfs.v1.SettingRecord
+}
 var file_dfs_v1_command_proto_depIdxs = []int32{
 	52, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
 	53, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest

@@ -1021,14 +1021,16 @@ type ReplicaState struct {
 	CutVersion  uint64 `protobuf:"varint,10,opt,name=cut_version,json=cutVersion,proto3" json:"cut_version,omitempty"`   // version of the last applied truncation that the master ordered
 	Discarded   bool   `protobuf:"varint,11,opt,name=discarded,proto3" json:"discarded,omitempty"`                       // garbage: the chunk was deleted, and the replica stays until its space is needed
 	// Stale: the replica's disk has missed writes, and the replica has not been compared with the others since.
-	Old           bool            `protobuf:"varint,20,opt,name=old,proto3" json:"old,omitempty"`
-	Unusable      bool            `protobuf:"varint,21,opt,name=unusable,proto3" json:"unusable,omitempty"`                               // the replica is so corrupt that the server cannot determine its contents
-	DiskFailed    bool            `protobuf:"varint,22,opt,name=disk_failed,json=diskFailed,proto3" json:"disk_failed,omitempty"`         // the replica is on a failed disk, so it does not count, whatever its state
-	Pins          []uint64        `protobuf:"varint,23,rep,packed,name=pins,proto3" json:"pins,omitempty"`                                // the pins in the replica's log, ascending
-	CopyBytes     int64           `protobuf:"varint,30,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"`            // estimated size of a whole copy, with the pinned states; 0 from release 0.4.0
-	Fragment      *FragmentHeader `protobuf:"bytes,31,opt,name=fragment,proto3" json:"fragment,omitempty"`                                // set if `chunk` is a stripe, unless the header cannot be read
-	Irreparable   bool            `protobuf:"varint,32,opt,name=irreparable,proto3" json:"irreparable,omitempty"`                         // after mend: some block is corrupt in every replica
-	HasAllIntact  bool            `protobuf:"varint,33,opt,name=has_all_intact,json=hasAllIntact,proto3" json:"has_all_intact,omitempty"` // with irreparable: this replica has each block that is intact in any other
+	Old          bool            `protobuf:"varint,20,opt,name=old,proto3" json:"old,omitempty"`
+	Unusable     bool            `protobuf:"varint,21,opt,name=unusable,proto3" json:"unusable,omitempty"`                               // the replica is so corrupt that the server cannot determine its contents
+	DiskFailed   bool            `protobuf:"varint,22,opt,name=disk_failed,json=diskFailed,proto3" json:"disk_failed,omitempty"`         // the replica is on a failed disk, so it does not count, whatever its state
+	Pins         []uint64        `protobuf:"varint,23,rep,packed,name=pins,proto3" json:"pins,omitempty"`                                // the pins in the replica's log, ascending
+	CopyBytes    int64           `protobuf:"varint,30,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"`            // estimated size of a whole copy, with the pinned states; 0 from release 0.4.0
+	Fragment     *FragmentHeader `protobuf:"bytes,31,opt,name=fragment,proto3" json:"fragment,omitempty"`                                // set if `chunk` is a stripe, unless the header cannot be read
+	Irreparable  bool            `protobuf:"varint,32,opt,name=irreparable,proto3" json:"irreparable,omitempty"`                         // after mend: some block is corrupt in every replica
+	HasAllIntact bool            `protobuf:"varint,33,opt,name=has_all_intact,json=hasAllIntact,proto3" json:"has_all_intact,omitempty"` // with irreparable: this replica has each block that is intact in any other
+	// Recovery has cut a torn tail off the log, and the replica has not caught up since.
+	Torn          bool `protobuf:"varint,34,opt,name=torn,proto3" json:"torn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1192,6 +1194,13 @@ func (x *ReplicaState) GetIrreparable() bool {
 func (x *ReplicaState) GetHasAllIntact() bool {
 	if x != nil {
 		return x.HasAllIntact
+	}
+	return false
+}
+
+func (x *ReplicaState) GetTorn() bool {
+	if x != nil {
+		return x.Torn
 	}
 	return false
 }
@@ -1367,7 +1376,7 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x06newest\x18\f \x01(\x04R\x06newest\"N\n" +
 	"\x0eFragmentHeader\x12&\n" +
 	"\x06stripe\x18\x01 \x01(\v2\x0e.dfs.v1.StripeR\x06stripe\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\rR\x05index\"\xba\x04\n" +
+	"\x05index\x18\x02 \x01(\rR\x05index\"\xce\x04\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x16\n" +
 	"\x06server\x18\x02 \x01(\x04R\x06server\x12\x18\n" +
@@ -1392,7 +1401,8 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"copy_bytes\x18\x1e \x01(\x03R\tcopyBytes\x122\n" +
 	"\bfragment\x18\x1f \x01(\v2\x16.dfs.v1.FragmentHeaderR\bfragment\x12 \n" +
 	"\virreparable\x18  \x01(\bR\virreparable\x12$\n" +
-	"\x0ehas_all_intact\x18! \x01(\bR\fhasAllIntact\"o\n" +
+	"\x0ehas_all_intact\x18! \x01(\bR\fhasAllIntact\x12\x12\n" +
+	"\x04torn\x18\" \x01(\bR\x04torn\"o\n" +
 	"\x06Margin\x12\x18\n" +
 	"\aservers\x18\x01 \x01(\rR\aservers\x12\x1a\n" +
 	"\bmachines\x18\x02 \x01(\rR\bmachines\x12\x14\n" +

@@ -10,12 +10,11 @@
 package dfsv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -702,7 +701,7 @@ type ChunkRecord struct {
 	LostBefore uint64 `protobuf:"varint,20,opt,name=lost_before,json=lostBefore,proto3" json:"lost_before,omitempty"`
 	// From apply level 15: the replication factor of each pin. It is empty if all of them equal replication.
 	PinReplication []uint32 `protobuf:"varint,24,rep,packed,name=pin_replication,json=pinReplication,proto3" json:"pin_replication,omitempty"`
-	// The remaining fields are from apply level 20.
+	// The next five fields are from apply level 20.
 	Class    string `protobuf:"bytes,25,opt,name=class,proto3" json:"class,omitempty"`        // the class of chunkservers on which the replicas or fragments belong; empty for the default class
 	Encoding uint64 `protobuf:"varint,26,opt,name=encoding,proto3" json:"encoding,omitempty"` // the incomplete stripe into which the chunk is being coded; 0 if none
 	// A coded chunk has these two instead of replicas. stripe.chunk is 0, and fragment_servers equals the replicas in the
@@ -711,7 +710,9 @@ type ChunkRecord struct {
 	FragmentServers []uint64 `protobuf:"varint,28,rep,packed,name=fragment_servers,json=fragmentServers,proto3" json:"fragment_servers,omitempty"`
 	// Set in the record of a stripe. Its replicas are the servers of its fragments, in order. Of the other fields it uses
 	// only version, birth_index and class, and born once it is complete.
-	Fragments     *StripeRecord `protobuf:"bytes,29,opt,name=fragments,proto3" json:"fragments,omitempty"`
+	Fragments *StripeRecord `protobuf:"bytes,29,opt,name=fragments,proto3" json:"fragments,omitempty"`
+	// From apply level 21: a log that ends before this mutation has lost recorded writes; 0 if unknown.
+	RequiredSeq   uint64 `protobuf:"varint,30,opt,name=required_seq,json=requiredSeq,proto3" json:"required_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -926,6 +927,13 @@ func (x *ChunkRecord) GetFragments() *StripeRecord {
 		return x.Fragments
 	}
 	return nil
+}
+
+func (x *ChunkRecord) GetRequiredSeq() uint64 {
+	if x != nil {
+		return x.RequiredSeq
+	}
+	return 0
 }
 
 // StripeRecord is the part of a ChunkRecord that only stripes have.
@@ -3490,7 +3498,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x05since\x18\x02 \x01(\x04R\x05since\"6\n" +
 	"\bChunkRef\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x14\n" +
-	"\x05since\x18\x02 \x01(\x04R\x05since\"\xae\x06\n" +
+	"\x05since\x18\x02 \x01(\x04R\x05since\"\xd1\x06\n" +
 	"\vChunkRecord\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x03R\x05index\x12\x18\n" +
@@ -3524,7 +3532,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\bencoding\x18\x1a \x01(\x04R\bencoding\x12&\n" +
 	"\x06stripe\x18\x1b \x01(\v2\x0e.dfs.v1.StripeR\x06stripe\x12)\n" +
 	"\x10fragment_servers\x18\x1c \x03(\x04R\x0ffragmentServers\x122\n" +
-	"\tfragments\x18\x1d \x01(\v2\x14.dfs.v1.StripeRecordR\tfragments\"z\n" +
+	"\tfragments\x18\x1d \x01(\v2\x14.dfs.v1.StripeRecordR\tfragments\x12!\n" +
+	"\frequired_seq\x18\x1e \x01(\x04R\vrequiredSeq\"z\n" +
 	"\fStripeRecord\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\rR\x04data\x12%\n" +
@@ -3754,57 +3763,54 @@ func file_dfs_v1_state_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_state_proto_rawDescData
 }
 
-var (
-	file_dfs_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-	file_dfs_v1_state_proto_msgTypes  = make([]protoimpl.MessageInfo, 39)
-	file_dfs_v1_state_proto_goTypes   = []any{
-		DirectorySums_Link(0),      // 0: dfs.v1.DirectorySums.Link
-		(*Inode)(nil),              // 1: dfs.v1.Inode
-		(*SnapshotRange)(nil),      // 2: dfs.v1.SnapshotRange
-		(*Dentry)(nil),             // 3: dfs.v1.Dentry
-		(*Xattr)(nil),              // 4: dfs.v1.Xattr
-		(*ChunkRef)(nil),           // 5: dfs.v1.ChunkRef
-		(*ChunkRecord)(nil),        // 6: dfs.v1.ChunkRecord
-		(*StripeRecord)(nil),       // 7: dfs.v1.StripeRecord
-		(*Garbage)(nil),            // 8: dfs.v1.Garbage
-		(*Truncation)(nil),         // 9: dfs.v1.Truncation
-		(*SnapshotRecord)(nil),     // 10: dfs.v1.SnapshotRecord
-		(*DirectorySnapshots)(nil), // 11: dfs.v1.DirectorySnapshots
-		(*Schedule)(nil),           // 12: dfs.v1.Schedule
-		(*SnapshotTotals)(nil),     // 13: dfs.v1.SnapshotTotals
-		(*OldValue)(nil),           // 14: dfs.v1.OldValue
-		(*GivenUpChunk)(nil),       // 15: dfs.v1.GivenUpChunk
-		(*OldValueReference)(nil),  // 16: dfs.v1.OldValueReference
-		(*SessionRecord)(nil),      // 17: dfs.v1.SessionRecord
-		(*NonceRecord)(nil),        // 18: dfs.v1.NonceRecord
-		(*CachedReply)(nil),        // 19: dfs.v1.CachedReply
-		(*FileLocks)(nil),          // 20: dfs.v1.FileLocks
-		(*HeldLock)(nil),           // 21: dfs.v1.HeldLock
-		(*LockMark)(nil),           // 22: dfs.v1.LockMark
-		(*ClockRecord)(nil),        // 23: dfs.v1.ClockRecord
-		(*ServerIndexRecord)(nil),  // 24: dfs.v1.ServerIndexRecord
-		(*DirectorySums)(nil),      // 25: dfs.v1.DirectorySums
-		(*DirectoryName)(nil),      // 26: dfs.v1.DirectoryName
-		(*FurtherNames)(nil),       // 27: dfs.v1.FurtherNames
-		(*QuotaMark)(nil),          // 28: dfs.v1.QuotaMark
-		(*CountRecord)(nil),        // 29: dfs.v1.CountRecord
-		(*UsedRecord)(nil),         // 30: dfs.v1.UsedRecord
-		(*Orphan)(nil),             // 31: dfs.v1.Orphan
-		(*ServerRecord)(nil),       // 32: dfs.v1.ServerRecord
-		(*MasterRecord)(nil),       // 33: dfs.v1.MasterRecord
-		(*Counters)(nil),           // 34: dfs.v1.Counters
-		(*ClusterRecord)(nil),      // 35: dfs.v1.ClusterRecord
-		(*TokenRecord)(nil),        // 36: dfs.v1.TokenRecord
-		(*MemberRecord)(nil),       // 37: dfs.v1.MemberRecord
-		(*SettingRecord)(nil),      // 38: dfs.v1.SettingRecord
-		(*TokenRecord_Joined)(nil), // 39: dfs.v1.TokenRecord.Joined
-		(*Stripe)(nil),             // 40: dfs.v1.Stripe
-		(*QuotaLimits)(nil),        // 41: dfs.v1.QuotaLimits
-		(*StoragePolicy)(nil),      // 42: dfs.v1.StoragePolicy
-		(*DayUsed)(nil),            // 43: dfs.v1.DayUsed
-	}
-)
-
+var file_dfs_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_dfs_v1_state_proto_goTypes = []any{
+	(DirectorySums_Link)(0),    // 0: dfs.v1.DirectorySums.Link
+	(*Inode)(nil),              // 1: dfs.v1.Inode
+	(*SnapshotRange)(nil),      // 2: dfs.v1.SnapshotRange
+	(*Dentry)(nil),             // 3: dfs.v1.Dentry
+	(*Xattr)(nil),              // 4: dfs.v1.Xattr
+	(*ChunkRef)(nil),           // 5: dfs.v1.ChunkRef
+	(*ChunkRecord)(nil),        // 6: dfs.v1.ChunkRecord
+	(*StripeRecord)(nil),       // 7: dfs.v1.StripeRecord
+	(*Garbage)(nil),            // 8: dfs.v1.Garbage
+	(*Truncation)(nil),         // 9: dfs.v1.Truncation
+	(*SnapshotRecord)(nil),     // 10: dfs.v1.SnapshotRecord
+	(*DirectorySnapshots)(nil), // 11: dfs.v1.DirectorySnapshots
+	(*Schedule)(nil),           // 12: dfs.v1.Schedule
+	(*SnapshotTotals)(nil),     // 13: dfs.v1.SnapshotTotals
+	(*OldValue)(nil),           // 14: dfs.v1.OldValue
+	(*GivenUpChunk)(nil),       // 15: dfs.v1.GivenUpChunk
+	(*OldValueReference)(nil),  // 16: dfs.v1.OldValueReference
+	(*SessionRecord)(nil),      // 17: dfs.v1.SessionRecord
+	(*NonceRecord)(nil),        // 18: dfs.v1.NonceRecord
+	(*CachedReply)(nil),        // 19: dfs.v1.CachedReply
+	(*FileLocks)(nil),          // 20: dfs.v1.FileLocks
+	(*HeldLock)(nil),           // 21: dfs.v1.HeldLock
+	(*LockMark)(nil),           // 22: dfs.v1.LockMark
+	(*ClockRecord)(nil),        // 23: dfs.v1.ClockRecord
+	(*ServerIndexRecord)(nil),  // 24: dfs.v1.ServerIndexRecord
+	(*DirectorySums)(nil),      // 25: dfs.v1.DirectorySums
+	(*DirectoryName)(nil),      // 26: dfs.v1.DirectoryName
+	(*FurtherNames)(nil),       // 27: dfs.v1.FurtherNames
+	(*QuotaMark)(nil),          // 28: dfs.v1.QuotaMark
+	(*CountRecord)(nil),        // 29: dfs.v1.CountRecord
+	(*UsedRecord)(nil),         // 30: dfs.v1.UsedRecord
+	(*Orphan)(nil),             // 31: dfs.v1.Orphan
+	(*ServerRecord)(nil),       // 32: dfs.v1.ServerRecord
+	(*MasterRecord)(nil),       // 33: dfs.v1.MasterRecord
+	(*Counters)(nil),           // 34: dfs.v1.Counters
+	(*ClusterRecord)(nil),      // 35: dfs.v1.ClusterRecord
+	(*TokenRecord)(nil),        // 36: dfs.v1.TokenRecord
+	(*MemberRecord)(nil),       // 37: dfs.v1.MemberRecord
+	(*SettingRecord)(nil),      // 38: dfs.v1.SettingRecord
+	(*TokenRecord_Joined)(nil), // 39: dfs.v1.TokenRecord.Joined
+	(*Stripe)(nil),             // 40: dfs.v1.Stripe
+	(*QuotaLimits)(nil),        // 41: dfs.v1.QuotaLimits
+	(*StoragePolicy)(nil),      // 42: dfs.v1.StoragePolicy
+	(*DayUsed)(nil),            // 43: dfs.v1.DayUsed
+}
 var file_dfs_v1_state_proto_depIdxs = []int32{
 	2,  // 0: dfs.v1.Inode.left:type_name -> dfs.v1.SnapshotRange
 	40, // 1: dfs.v1.ChunkRecord.stripe:type_name -> dfs.v1.Stripe

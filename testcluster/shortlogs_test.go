@@ -1,0 +1,217 @@
+package testcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/suite"
+	"dfs/internal/vfs/vfstest"
+)
+
+// Tests of logs that exist, but have lost their unsynced end.
+
+// logHalf is the size of each of the two writes of an unsyncedFile.
+const logHalf = 50_000
+
+// unsyncedFile is the open file /f, whose only chunk has had two writes.
+type unsyncedFile struct {
+	*client.File
+	cl    *Cluster
+	disks []*vfstest.Crashable
+	data  []byte
+	log   string // the path of the chunk's log on each disk
+	half  int64  // the length of the logs after the first write
+}
+
+// withUnsyncedFile runs a test on a file with a replica on each server. between may be nil, and
+// runs after the first write.
+func withUnsyncedFile(
+	t *testing.T, servers int, between func(context.Context, *client.Client, *client.File) error,
+	test func(ctx context.Context, t *testing.T, f *unsyncedFile),
+) {
+	disks, on := disksOf(servers, vfstest.NewCrashable)
+	forWeeks(t, Config{Chunkservers: servers, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		time.Sleep(10 * time.Second) // the servers have recorded their boot ids
+		c := cl.dial(ctx, t)
+		h, err := c.CreateFile(ctx, "/f", os.O_RDWR, 0o644, client.CreateOptions{Replication: servers})
+		check(t, err)
+		f := &unsyncedFile{File: h, cl: cl, disks: disks, data: pattern(2*logHalf, 1)}
+		check(t, second(f.WriteAt(f.data[:100], 0))) // becomes the chunk's seed
+		check(t, second(f.WriteAt(f.data[:logHalf], 0)))
+		if between != nil {
+			check(t, between(ctx, c, h))
+		}
+		all, err := c.Admin().Chunks(ctx, "/f")
+		check(t, err)
+		f.log = fmt.Sprintf("chunks/%02x/%s", uint8(all[0].Chunk), all[0].Chunk)
+		info, err := disks[0].Stat(f.log)
+		check(t, err)
+		f.half = info.Size()
+		check(t, second(f.WriteAt(f.data[logHalf:], logHalf)))
+		test(ctx, t, f)
+	})
+}
+
+// cutLog durably shortens the log of a server that is down.
+func (f *unsyncedFile) cutLog(t *testing.T, server int, size int64) {
+	log, err := f.disks[server].OpenFile(f.log, os.O_RDWR, 0)
+	check(t, err)
+	check(t, errors.Join(log.Truncate(size), log.Sync(), log.Close()))
+}
+
+// restartCut restarts all chunkservers with shortened logs. With power, their machines and the
+// master restart too.
+func (f *unsyncedFile) restartCut(ctx context.Context, t *testing.T, size int64, power bool) {
+	if power {
+		check(t, f.cl.KillMaster(ctx))
+	}
+	all := []int{0, 1, 2}[:len(f.disks)]
+	f.cl.kills(ctx, t, all...)
+	for i := range all {
+		if f.cutLog(t, i, size); power {
+			f.disks[i] = f.disks[i].CrashKeepNothing()
+		}
+	}
+	if power {
+		check(t, f.cl.StartMaster(ctx))
+	}
+	f.cl.starts(ctx, t, all...)
+	time.Sleep(45 * time.Second)
+}
+
+// upTo returns the file's contents with zeros after the first n bytes.
+func (f *unsyncedFile) upTo(n int) []byte {
+	return slices.Concat(f.data[:n], make([]byte, len(f.data)-n))
+}
+
+// The lost end of a closed file used to read as zeros, while fsck found nothing.
+func TestLostEndOfClosedFile(t *testing.T) {
+	for name, test := range map[string]struct {
+		servers, kept           int
+		power, open, writesMore bool
+	}{
+		"only headers are left":  {servers: 3},
+		"one write is left":      {servers: 3, kept: logHalf},
+		"one replica":            {servers: 1, kept: logHalf},
+		"the master is off too":  {servers: 3, kept: logHalf, power: true},
+		"closed after the loss":  {servers: 3, kept: logHalf, open: true},
+		"written after the loss": {servers: 1, kept: logHalf, open: true, writesMore: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if test.kept > 0 {
+				suite.Long(t)
+			}
+			withUnsyncedFile(t, test.servers, nil, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
+				if test.kept == 0 {
+					f.half = 64
+				}
+				if !test.open {
+					check(t, f.Close())
+				}
+				f.restartCut(ctx, t, f.half, test.power)
+				if test.writesMore {
+					check(t, second(f.WriteAt(f.data[:10], 0)))
+				}
+				if test.open {
+					check(t, f.Close())
+					time.Sleep(5 * time.Second)
+				}
+				c := f.cl.dial(ctx, t)
+				if found := broken(ctx, t, c); len(found) != 1 || found[0].Problem != "missing" || !found[0].Left.Revertible {
+					t.Errorf("fsck says %+v", found)
+				}
+				wantLost(ctx, t, c, "/f")
+				check(t, second(c.Admin().RevertFile(ctx, "/f", client.RevertOptions{})))
+				wantContent(ctx, t, c, "/f", f.upTo(test.kept))
+				if awaitIdle(t, c, 5*time.Minute); len(broken(ctx, t, c)) > 0 {
+					t.Errorf("after the revert:%s", states(ctx, t, c, "/f"))
+				}
+				write(ctx, t, c, "/f", f.data, true)
+			})
+		})
+	}
+}
+
+// wantLost checks that a read of a file fails.
+func wantLost(ctx context.Context, t *testing.T, c *client.Client, path string) {
+	t.Helper()
+	began := time.Now()
+	if _, err := c.ReadFile(ctx, path); err == nil {
+		t.Errorf("after %v, the read returns %v", time.Since(began), err)
+	}
+}
+
+// A database must be able to read what it has synced without an administrator, although later
+// writes are lost. The same holds for a snapshot.
+func TestLostEndLeavesDurableDataReadable(t *testing.T) {
+	suite.Long(t)
+	for name, between := range map[string]func(context.Context, *client.Client, *client.File) error{
+		"fsync": func(ctx context.Context, _ *client.Client, f *client.File) error { return f.Sync(ctx) },
+		"snapshot": func(ctx context.Context, c *client.Client, _ *client.File) error {
+			return second(c.CreateSnapshot(ctx, "/", "s"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withUnsyncedFile(t, 3, between, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
+				check(t, f.Close())
+				// PostgreSQL writes and closes in one process, and syncs later in another.
+				write(ctx, t, f.cl.dial(ctx, t), "/f", pattern(logHalf, 2), false)
+				f.restartCut(ctx, t, f.half, true)
+				wantContent(ctx, t, f.cl.dial(ctx, t), "/f", f.upTo(logHalf))
+			})
+		})
+	}
+}
+
+// A program that cuts the lost end off needs no revert, as SQLite does with its shared memory file.
+func TestTruncationOfLostEnd(t *testing.T) {
+	suite.Long(t)
+	withUnsyncedFile(t, 3, nil, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
+		check(t, errors.Join(second(f.WriteAt(f.data, 3*logHalf)), f.Close()))
+		f.restartCut(ctx, t, f.half, true)
+		c := f.cl.dial(ctx, t)
+		check(t, c.Truncate(ctx, "/f", 3))
+		time.Sleep(2 * time.Minute)
+		f.cl.kills(ctx, t, 0, 1, 2)
+		f.cl.starts(ctx, t, 0, 1, 2)
+		wantContent(ctx, t, c, "/f", f.data[:3])
+	})
+}
+
+// All servers stop, and one returns alone with a damaged log. It used to replace the others.
+func TestDamagedLogReturnsAlone(t *testing.T) {
+	suite.Long(t)
+	for name, test := range map[string]struct {
+		replica     int
+		closed, cut bool
+	}{
+		"the primary of a closed file": {closed: true},
+		"the primary of an open file":  {},
+		"a secondary of an open file":  {replica: 1},
+		"cut between two records":      {replica: 2, closed: true, cut: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withUnsyncedFile(t, 3, nil, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
+				if test.closed {
+					check(t, f.Close())
+				}
+				alone := member(ctx, t, f.cl, "/f", test.replica)
+				f.cl.kills(ctx, t, 0, 1, 2)
+				if test.cut {
+					f.cutLog(t, alone, f.half)
+				} else {
+					check(t, f.disks[alone].Corrupt(f.log, func(b []byte) { b[f.half/2] ^= 1 }))
+				}
+				f.cl.starts(ctx, t, alone)
+				time.Sleep(16 * time.Minute) // longer than the wait after a power failure
+				keeps(ctx, t, f.cl, alone, "/f", f.data)
+			})
+		})
+	}
+}
