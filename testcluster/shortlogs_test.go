@@ -138,13 +138,21 @@ func TestLostEndOfClosedFile(t *testing.T) {
 	}
 }
 
-// wantLost checks that a read of a file fails.
+// wantLost checks that a read of a file fails without waiting for its timeout.
 func wantLost(ctx context.Context, t *testing.T, c *client.Client, path string) {
 	t.Helper()
 	began := time.Now()
-	if _, err := c.ReadFile(ctx, path); err == nil {
+	if _, err := c.ReadFile(ctx, path); err == nil || time.Since(began) > 5*time.Second {
 		t.Errorf("after %v, the read returns %v", time.Since(began), err)
 	}
+}
+
+func TestReadOfLostChunkFailsAtOnce(t *testing.T) {
+	withUnsyncedFile(t, 3, nil, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
+		check(t, f.Close())
+		f.restartCut(ctx, t, 0, false)
+		wantLost(ctx, t, f.cl.dial(ctx, t), "/f")
+	})
 }
 
 // A database must be able to read what it has synced without an administrator, although later

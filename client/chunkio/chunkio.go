@@ -78,6 +78,7 @@ type Location struct {
 	AsOf      dfs.Index // the snapshot as of which the chunk is read; 0 for its present bytes
 	// Stripe is set if the chunk is erasure-coded. Replicas are then the servers of its fragments.
 	Stripe Stripe
+	Lost   bool // Source.Locate has found that no replica has the chunk's data
 }
 
 // primary returns the replica that orders mutations.

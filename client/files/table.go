@@ -169,13 +169,15 @@ type source struct{ t *Table }
 
 // Locate implements chunkio.Source.
 func (s source) Locate(ctx context.Context, l chunkio.Location, write bool) (chunkio.Location, error) {
-	reply, err := s.t.Locate(ctx, l.Inode, l.Index, 1, write)
+	reply, err := s.t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(l.Inode), First: l.Index, Count: 1, ForWrite: write, AfterFailure: !write})
 	if err != nil {
 		return chunkio.Location{}, err
 	}
 	for _, k := range reply.GetChunks() {
 		if dfs.ChunkID(k.GetChunk()) == l.Chunk {
-			return locationOf(k), nil
+			l = locationOf(k)
+			l.Lost = reply.GetLost()
+			return l, nil
 		}
 	}
 	s.t.located.InvalidateFrom(l.Inode, l.Index)

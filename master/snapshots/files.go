@@ -54,6 +54,15 @@ func (s *Service) openPast(r *dfsv1.OpenRequest, found *snapdir.Found) (*dfsv1.O
 
 // GetChunks returns where a file's chunks are.
 func (s *Service) GetChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfsv1.GetChunksReply, error) {
+	reply, err := s.locate(ctx, r)
+	if k := reply.GetChunks(); err == nil && r.GetAfterFailure() && len(k) == 1 {
+		reply.Lost = s.replicas.Repairer.Defects.Lost(ctx, dfs.ChunkID(k[0].GetChunk()))
+	}
+	return reply, err
+}
+
+// locate finds the chunks of a live file, or of one in a snapshot.
+func (s *Service) locate(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfsv1.GetChunksReply, error) {
 	switch {
 	case r.GetSnapshot() == 0:
 		return s.meta.GetChunks(ctx, r)
