@@ -322,6 +322,7 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 	if s.Level >= fsm.LevelLosses {
 		cmd.OthersWrite = s.expectsOtherWriters(session, id)
 		cmd.NotSoleWriter = s.sessions.SoleWriter(id) != session
+		s.coverDeadWriters(cmd)
 	}
 	res, err := s.watchingWrites(ctx, fsm.SetsCloseTime(r), s.proposeUnnaming, cmd)
 	if err != nil {

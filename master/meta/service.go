@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"dfs/internal/dfs"
@@ -50,6 +51,8 @@ type Service struct {
 	flushers         flushers
 	formerRecalledAt dfs.Index   // the index in recalledFile when the term began
 	truncations      []dfs.Index // those unfinished when the term began
+	beganNs          int64       // when the term began
+	endedUnheard     atomic.Bool // a session may have ended without announcing its handles
 }
 
 // New returns the service for a term that begins at the state v.
@@ -57,7 +60,7 @@ func New(t *term.Term, cfg Config, v *fsm.View) (*Service, error) {
 	s := &Service{
 		Term: t, replicationChanged: cfg.ReplicationChanged,
 		replicas: cfg.Replicas, sessions: cfg.Sessions, authz: cfg.Authorizer, intents: cfg.Intents, audit: cfg.Audit,
-		gc: gc.New(t, cfg.Sessions), sessionTTL: cfg.SessionTTL, formerRecalledAt: cfg.Recalled,
+		gc: gc.New(t, cfg.Sessions), sessionTTL: cfg.SessionTTL, formerRecalledAt: cfg.Recalled, beganNs: t.Now().UnixNano(),
 	}
 	s.locks = lockwait.NewQueues(s.readLocks)
 	s.gc.Wake() // earlier terms may have left orphans

@@ -92,6 +92,9 @@ func (s *Service) endSession(ctx context.Context, id dfs.SessionID) (dfs.Index, 
 
 // forgetSession drops what the leader remembers of a session whose end is committed.
 func (s *Service) forgetSession(id dfs.SessionID) {
+	if !s.sessions.AllAnnounced() {
+		s.endedUnheard.Store(true)
+	}
 	s.sessions.End(id)
 	s.Coherence.EndSession(id)
 	s.locks.EndSession(id)
