@@ -84,7 +84,7 @@ func (s *Service) GetChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*df
 // getChunksToWrite is GetChunks for a writer. The caller has blocked the finalizing of the tail
 // (BeginUse). A writer needs no exact length, and asking the primary would delay every write.
 func (s *Service) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksRequest, id dfs.InodeID) (*dfsv1.GetChunksReply, error) {
-	s.replicas.Configs.ForgetRecord(id)
+	s.expectWrites(id)
 	session := dfs.SessionID(r.GetSession())
 	reply, opened, err := s.readChunks(ctx, r)
 	if c := reply.GetChunks(); err == nil && len(c) > 0 && c[0].GetStripe() != nil && (r.GetLast() || c[0].GetIndex() == r.GetFirst()) {
@@ -194,7 +194,7 @@ func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv
 		return nil, err
 	}
 	defer used()
-	s.replicas.Configs.ForgetRecord(id)
+	s.expectWrites(id)
 	v, err := s.Read(ctx, 0)
 	if err != nil {
 		return nil, err

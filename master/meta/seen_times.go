@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -61,6 +62,27 @@ func (s *Service) othersMayHaveWritten(caller dfs.SessionID, id dfs.InodeID, n *
 		return n.Unclosed
 	}
 	return s.sessions.OthersWrite(caller, id) || s.sessions.Writers(id) > 0 && s.fates.of(id) == writerGone
+}
+
+// UnrecordedFiles returns the files that the leader knows may have writes since their stored time.
+func (s *Service) UnrecordedFiles() []dfs.InodeID {
+	if s.Level < fsm.LevelLosses {
+		return nil
+	}
+	files := append(s.sessions.Written(), s.openTails.all()...)
+	slices.Sort(files)
+	return slices.DeleteFunc(slices.Compact(files), func(id dfs.InodeID) bool {
+		n, err := s.Inode(id)
+		return err != nil || !n.TailOpen || n.TimeSet || !s.othersMayHaveWritten(0, id, &n) && !s.abandoned(id)
+	})
+}
+
+// expectWrites runs before a client gets write locations for a file.
+func (s *Service) expectWrites(id dfs.InodeID) {
+	s.replicas.Configs.ForgetRecord(id)
+	if n, err := s.Inode(id); err != nil || !n.TailOpen {
+		s.replicas.Configs.TimesUnwatched(id)
+	}
 }
 
 // reopens reports whether a writer has come to a tail that is still open after the last close. The

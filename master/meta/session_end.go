@@ -103,6 +103,7 @@ func (s *Service) forgetSession(id dfs.SessionID) {
 // HandlesGone is called with the inodes that have lost their last writer or their last handle.
 func (s *Service) HandlesGone(writersGone, gone []dfs.InodeID) {
 	s.openTails.add(writersGone...)
+	s.replicas.Configs.TimesUnwatched(writersGone...)
 	if len(gone) > 0 {
 		s.gc.Wake()
 	}

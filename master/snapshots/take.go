@@ -177,6 +177,9 @@ func (s *Service) tryToTake(ctx context.Context, h *dfsv1.MutationHeader, cmd *d
 		return nil, err
 	}
 	defer release()
+	if err := pause.DateFiles(s.meta.UnrecordedFiles()); err != nil {
+		return nil, err
+	}
 	ctx, done := s.Detach(ctx) // the pause must last until the command is applied
 	defer done()
 	return s.Propose(ctx, &dfsv1.Command{Header: h, Op: &dfsv1.Command_TakeSnapshot{TakeSnapshot: cmd}})

@@ -29,6 +29,9 @@ type timeWatches struct {
 	// recorded says when a sole writer has recorded a time that no other client has seen. Guarded
 	// by mu.
 	recorded map[dfs.InodeID]time.Time
+	// unseen is true for a file that was dated for a snapshot, until another client may see its
+	// live time. The first write after each snapshot dates it again. Guarded by mu.
+	unseen map[dfs.InodeID]bool
 }
 
 type timeWatch struct {
@@ -53,6 +56,7 @@ func (ws *timeWatches) begin(inode dfs.InodeID) (w *timeWatch, isNew bool) {
 	defer ws.mu.Unlock()
 	quiet := time.Since(ws.recorded[inode]) < watchEvery
 	delete(ws.recorded, inode)
+	delete(ws.unseen, inode)
 	if w = ws.files[inode]; w != nil && (!w.over.Load() || !quiet && time.Since(w.beganAt) < watchEvery) {
 		return w, false
 	}
@@ -123,6 +127,10 @@ func (co *Coordinator) WatchTime(ctx context.Context, inode dfs.InodeID) bool {
 // await waits for the watch to start, and reports whether it is in force.
 func (w *timeWatch) await(ctx context.Context) bool {
 	_, _ = async.WaitFor(ctx, w.ready, watchEvery-time.Since(w.beganAt)) // A timeout may hide that it is ready.
+	return w.inForce()
+}
+
+func (w *timeWatch) inForce() bool {
 	select {
 	case <-w.ready:
 		return !w.over.Load()
