@@ -17,8 +17,8 @@ import (
 )
 
 // What an entry of the trash stands for. A checkpoint mixes the entries that the user has deleted
-// with the private directories that the trash has created to hold them. Package trashcan and expiry
-// rules mark those, but Hadoop's client and earlier releases do not.
+// with the private directories that the trash has created to hold them. Package trashcan, WebHDFS
+// and expiry rules mark those, but earlier releases do not.
 
 const (
 	// suffixDigits is the length of the time in milliseconds that follows a name which was taken.

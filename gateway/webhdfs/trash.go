@@ -3,7 +3,9 @@ package webhdfs
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"path"
+	"strings"
 	"time"
 
 	"dfs/client"
@@ -16,6 +18,28 @@ import (
 func (q *request) trashCan() *trashcan.Can {
 	root := path.Join(decodeName(q.home()), trash.Dir)
 	return &trashcan.Can{FS: q.FS, Root: root, UID: q.User.UID, Names: q.d.names, Now: time.Now}
+}
+
+// mkdirAll creates the request's path, whose end rest does not exist. Hadoop's client creates the
+// trash's own directories in this way, so private ones below Current get trash.Mark.
+func (q *request) mkdirAll(ctx context.Context, rest string, mode fs.FileMode) error {
+	current := q.trashCan().Root + "/" + trash.Current + "/"
+	if mode != 0o700 || !strings.HasPrefix(q.path, current) {
+		return q.FS.MkdirAll(ctx, q.path, mode)
+	}
+	dir := strings.TrimSuffix(q.path, rest)
+	for name := range strings.SplitSeq(strings.Trim(rest, "/"), "/") {
+		dir = path.Join(dir, name)
+		info, err := q.FS.NewDir(ctx, dir, mode)
+		if err != nil { // Another client may have created it, or the leader may have renamed Current.
+			return q.FS.MkdirAll(ctx, q.path, mode)
+		}
+		if strings.HasPrefix(dir, current) {
+			// A failure must not prevent the removal: readers allow for unmarked directories.
+			_ = q.FS.Setxattr(client.Below(ctx, dir, info.Dir()), dir, trash.Mark, []byte(name), client.XattrCreate)
+		}
+	}
+	return nil
 }
 
 // moveToTrash handles a RENAME with the option TO_TRASH. The file goes where `dfs rm` would put it,

@@ -1,6 +1,10 @@
 package webhdfs
 
-import "testing"
+import (
+	"testing"
+
+	"dfs/internal/trash"
+)
 
 func TestTrashInterval(t *testing.T) {
 	t.Parallel()
@@ -53,4 +57,20 @@ func TestTrashKeepsFilesPrivate(t *testing.T) {
 		do("DELETE "+current+"?op=DELETE&recursive=true", 200, "true"),
 		do("DELETE /user/ann/.Trash?op=DELETE&recursive=true", 200, "true"),
 	)
+}
+
+// The web UI took the directories that Hadoop's client creates for deleted ones.
+func TestHadoopsTrashDirectoriesAreMarked(t *testing.T) {
+	t.Parallel()
+	g := newRig(t)
+	must(t, g.root.Mkdir(t.Context(), "/user", 0o777))
+	const current = "/user/ann/.Trash/Current"
+	g.play(t, "", do("PUT "+current+"/a/b?op=MKDIRS&permission=700", 200), do("PUT /user/ann/gone?op=MKDIRS&permission=700", 200))
+	must(t, g.root.Rename(t.Context(), "/user/ann/gone", current+"/gone"))
+	g.play(t, "", do("PUT "+current+"/gone/c?op=MKDIRS&permission=700", 200))
+	for dir, want := range map[string]string{"": "", "/a": "a", "/a/b": "b", "/gone": "", "/gone/c": "c"} {
+		if got, err := g.root.Getxattr(t.Context(), current+dir, trash.Mark); string(got) != want {
+			t.Errorf("Current%s has the mark %q (%v), want %q", dir, got, err, want)
+		}
+	}
 }

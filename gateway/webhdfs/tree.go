@@ -69,7 +69,7 @@ func (q *request) mkdirs(ctx context.Context) error {
 		err = alreadyExists.errorf("Path is not a directory: %s", q.path)
 	case rest != "":
 		if err = q.checkNew(q.path, rest); err == nil {
-			err = q.FS.MkdirAll(ctx, q.path, m.In(existing))
+			err = q.mkdirAll(ctx, rest, m.In(existing))
 		}
 	}
 	if err != nil {
