@@ -3,6 +3,7 @@ package fusefs_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -101,9 +102,11 @@ func TestReadAfterSharedAppendsReachesTheEnd(t *testing.T) {
 	defer runtime.UnlockOSThread()
 	var logs [2]int
 	for i, dir := range []string{other, mount} {
-		fd, err := unix.Open(filepath.Join(dir, name), unix.O_CREAT|unix.O_RDWR|unix.O_APPEND|unix.O_CLOEXEC, 0o644)
+		fd, err := unix.Open(filepath.Join(dir, name), unix.O_CREAT|unix.O_RDWR|unix.O_CLOEXEC, 0o644)
 		must(t, err)
 		defer unix.Close(fd)
+		_, err = unix.FcntlInt(uintptr(fd), unix.F_SETFL, unix.O_APPEND) // Such appends use the page cache.
+		must(t, err)
 		logs[i] = fd
 	}
 	var want []byte
@@ -115,6 +118,31 @@ func TestReadAfterSharedAppendsReachesTheEnd(t *testing.T) {
 			want = append(want, line...)
 		}
 		wantAt(t, logs[1], 0, len(want)+1, want)
+	}
+}
+
+// The kernel caches an append at the end that it last saw. If another mount had appended since, a
+// concurrent reader got the bytes at that wrong place.
+func TestAppendsBypassThePageCache(t *testing.T) {
+	suite.Long(t)
+	suite.Need(t, "Linux 6.7")
+	mount, _ := mountCluster(t)
+	path, page := filepath.Join(freshDir(t, mount), "log"), bytes.Repeat([]byte("a"), os.Getpagesize())
+	for i, request := range []string{"CREATE", "OPEN"} {
+		fd, err := unix.Open(path, unix.O_CREAT|unix.O_RDWR|unix.O_APPEND|unix.O_CLOEXEC, 0o644)
+		must(t, err)
+		_, err = unix.Write(fd, page)
+		must(t, err)
+		at := int64(i * len(page))
+		var cached unix.Cachestat_t
+		must(t, unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(at)}, &cached, 0))
+		if cached.Cache != 0 {
+			t.Errorf("after %s, an append has passed through the page cache", request)
+		}
+		wantAt(t, fd, at, len(page)+1, page)
+		mapped, err := unix.Mmap(fd, at, len(page), unix.PROT_READ, unix.MAP_SHARED)
+		must(t, err)
+		must(t, errors.Join(unix.Munmap(mapped), unix.Close(fd)))
 	}
 }
 
