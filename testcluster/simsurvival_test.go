@@ -1,7 +1,9 @@
 package testcluster
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"dfs/internal/dfs"
@@ -12,8 +14,9 @@ import (
 // This file has the invariant that no deletion of a former replica or fragment makes a live chunk
 // survive less than it must. It does not use the leader's own function for that.
 
-// lateDeletion is how long after the leader's decision a deletion may reach the disk.
-const lateDeletion = 5 * time.Second
+// lateDeletion is how long after the leader's decision a deletion may reach the disk. The
+// simulation delays the order by up to 3 s, and a cut link holds it for up to 14 s.
+const lateDeletion = 18 * time.Second
 
 // formerCopy is a log that its chunk's record has listed, and lists no longer.
 type formerCopy struct {
@@ -52,7 +55,11 @@ func (v *invariants) checkSurvival(s *watchedServer, id dfs.ChunkID) {
 			break
 		}
 	}
-	v.violated(id, "server %s deletes a copy that the chunk needs to survive the loss of %s", s.id(), loss)
+	var history strings.Builder
+	for _, r := range s.former[id].records {
+		fmt.Fprintf(&history, "\n%v ago: version %d on %v, factor %d", time.Since(r.at), r.Version, r.Replicas, r.Replication)
+	}
+	v.violated(id, "server %s deletes a copy that the chunk needs to survive the loss of %s%s", s.id(), loss, &history)
 }
 
 // savesFrom names a failure that a chunk must survive, and survives only with the former copy on a
