@@ -29,8 +29,8 @@ type unsyncedFile struct {
 	half  int64  // the length of the logs after the first write
 }
 
-// withUnsyncedFile runs a test on a file with a replica on each server. between may be nil, and
-// runs after the first write.
+// withUnsyncedFile runs a test on a file with replicas on up to three servers. between may be nil,
+// and runs after the first write.
 func withUnsyncedFile(
 	t *testing.T, servers int, between func(context.Context, *client.Client, *client.File) error,
 	test func(ctx context.Context, t *testing.T, f *unsyncedFile),
@@ -39,7 +39,7 @@ func withUnsyncedFile(
 	forWeeks(t, Config{Chunkservers: servers, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		time.Sleep(10 * time.Second) // the servers have recorded their boot ids
 		c := cl.dial(ctx, t)
-		h, err := c.CreateFile(ctx, "/f", os.O_RDWR, 0o644, client.CreateOptions{Replication: servers})
+		h, err := c.CreateFile(ctx, "/f", os.O_RDWR, 0o644, client.CreateOptions{Replication: min(servers, 3)})
 		check(t, err)
 		f := &unsyncedFile{File: h, cl: cl, disks: disks, data: pattern(2*logHalf, 1)}
 		check(t, second(f.WriteAt(f.data[:100], 0))) // becomes the chunk's seed
@@ -50,7 +50,7 @@ func withUnsyncedFile(
 		all, err := c.Admin().Chunks(ctx, "/f")
 		check(t, err)
 		f.log = fmt.Sprintf("chunks/%02x/%s", uint8(all[0].Chunk), all[0].Chunk)
-		info, err := disks[0].Stat(f.log)
+		info, err := disks[member(ctx, t, cl, "/f", 0)].Stat(f.log)
 		check(t, err)
 		f.half = info.Size()
 		check(t, second(f.WriteAt(f.data[logHalf:], logHalf)))
@@ -222,4 +222,69 @@ func TestDamagedLogReturnsAlone(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A new leader does not know that the chunk is unsynced, so only its repair meets the damaged log.
+func TestRepairFromADamagedLog(t *testing.T) {
+	suite.Long(t)
+	fsync := func(ctx context.Context, _ *client.Client, f *client.File) error { return f.Sync(ctx) }
+	withUnsyncedFile(t, 4, fsync, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
+		check(t, f.Close())
+		alone, b, c := member(ctx, t, f.cl, "/f", 0), member(ctx, t, f.cl, "/f", 1), member(ctx, t, f.cl, "/f", 2)
+		check(t, f.cl.KillMaster(ctx))
+		f.cl.kills(ctx, t, alone, b, c)
+		check(t, f.disks[alone].Corrupt(f.log, func(log []byte) { log[f.half+logHalf/2] ^= 1 }))
+		for range 2 { // At its second start, the server finds no torn tail.
+			check(t, f.cl.StartMaster(ctx))
+			f.cl.starts(ctx, t, alone)
+			time.Sleep(3 * time.Minute)
+			check(t, f.cl.KillMaster(ctx))
+			f.cl.kills(ctx, t, alone)
+		}
+		check(t, f.cl.StartMaster(ctx))
+		f.cl.starts(ctx, t, alone)
+		keeps(ctx, t, f.cl, alone, "/f", f.data)
+	})
+}
+
+func TestLostEndSparesAnotherClientsSyncedData(t *testing.T) {
+	suite.Long(t)
+	withUnsyncedFile(t, 3, nil, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
+		c := f.cl.dial(ctx, t)
+		write(ctx, t, c, "/f", f.data, true)
+		synced, err := f.disks[0].Stat(f.log)
+		check(t, errors.Join(err, second(f.WriteAt(pattern(logHalf, 2), 0)), f.Close()))
+		f.restartCut(ctx, t, synced.Size(), true)
+		wantContent(ctx, t, c, "/f", f.data)
+	})
+}
+
+// withWriteAfterLoss runs a test on a file whose writer knows that its second write is lost.
+func withWriteAfterLoss(t *testing.T, test func(context.Context, *testing.T, *unsyncedFile, *client.Client)) {
+	suite.Long(t)
+	withUnsyncedFile(t, 1, nil, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
+		f.restartCut(ctx, t, f.half, false)
+		check(t, second(f.WriteAt(f.data, 0)))
+		test(ctx, t, f, f.cl.dial(ctx, t))
+	})
+}
+
+func TestLostWriteSparesALaterSnapshot(t *testing.T) {
+	withWriteAfterLoss(t, func(ctx context.Context, t *testing.T, f *unsyncedFile, c *client.Client) {
+		check(t, errors.Join(second(c.CreateSnapshot(ctx, "/", "s")), f.Close()))
+		time.Sleep(5 * time.Second)
+		wantContent(ctx, t, c, "/.snapshot/s/f", f.data)
+	})
+}
+
+func TestRevertLastsWhileTheWriterGoesOn(t *testing.T) {
+	withWriteAfterLoss(t, func(ctx context.Context, t *testing.T, f *unsyncedFile, c *client.Client) {
+		check(t, f.LowLevel().Record(ctx, time.Now))
+		time.Sleep(5 * time.Second)
+		wantLost(ctx, t, c, "/f")
+		check(t, second(c.Admin().RevertFile(ctx, "/f", client.RevertOptions{})))
+		check(t, errors.Join(second(f.WriteAt(f.data, 0)), f.Close()))
+		time.Sleep(5 * time.Second)
+		wantContent(ctx, t, c, "/f", f.data)
+	})
 }

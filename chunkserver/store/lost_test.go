@@ -67,3 +67,22 @@ func TestSalvagedCopy(t *testing.T) {
 	must(t, errors.Join(copied.Repair(t.Context(), upTo(dfs.MiB)), copied.Verify(t.Context(), nil)))
 	wantAsOf(t, copied, 0, data)
 }
+
+func TestTornUntilCaughtUp(t *testing.T) {
+	fsys := formatted(t, vfstest.NewMem())
+	s := openStore(t, fsys, testOptions())
+	r, err := s.Create(testChunk, 1)
+	must(t, err)
+	next(t, r, write(0, fill(1, 100)))
+	r.markTorn(r.onDisk())
+	for _, want := range []bool{true, false} {
+		must(t, s.Close())
+		s = openStore(t, fsys, testOptions())
+		s.RecallTorn()
+		r, err = s.Replica(testChunk)
+		if must(t, err); r.Torn() != want {
+			t.Errorf("after a restart, Torn returns %t", !want)
+		}
+		r.SetCaughtUp(1)
+	}
+}

@@ -70,17 +70,14 @@ func (r *Replica) DiskBytes() int64 { return r.bytes.Load() }
 
 // SetCaughtUp records that the log has every mutation acknowledged under configuration v. That
 // stays true, because the primary must either send each mutation here or change the configuration.
-func (r *Replica) SetCaughtUp(v dfs.Version) { r.caughtUp.Store(uint64(v)) }
+func (r *Replica) SetCaughtUp(v dfs.Version) {
+	if r.caughtUp.Swap(uint64(v)) == tornBit {
+		r.unmarkTorn()
+	}
+}
 
 // CaughtUpVersion returns the version of this process's last SetCaughtUp call, or 0.
 func (r *Replica) CaughtUpVersion() dfs.Version { return dfs.Version(r.caughtUp.Load() &^ tornBit) }
-
-// tornBit is above every version. A field of its own would make each Replica larger.
-const tornBit = 1 << 63
-
-// Torn reports whether this process has cut a torn tail off the log, which has not caught up since.
-// Damage to unsynced records looks the same, so the tail may have had acknowledged writes.
-func (r *Replica) Torn() bool { return r.caughtUp.Load() == tornBit }
 
 // setBytes records the size of the replica's log file, which is 0 once it is removed. The caller
 // must not hold Store.mu.
@@ -359,7 +356,7 @@ func (r *Replica) openLocked() (*openLog, error) {
 	}
 	if rec.tornAt >= 0 && d.failed() == nil {
 		if !rec.zeroTail {
-			r.caughtUp.Store(tornBit)
+			r.markTorn(d)
 			r.s.logger.Warn("truncating torn tail of replica log",
 				"chunk", r.id, "disk", d.Name, "at", rec.tornAt, "last_seq", rec.x.lastSeq)
 		}

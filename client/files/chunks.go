@@ -18,8 +18,8 @@ type openChunk struct {
 	paused   bool            // usable again after the pause (tail.go), unless the tail is finalized
 	written  bool            // since the last sync
 	unsynced bool            // written, and not acknowledged as being on stable storage
-	begun    bool            // the chunk has no bytes from before this client's writes
-	count    holeCount       // to report to the leader; zero if there is nothing to report
+	own      ownMutations
+	count    holeCount // to report to the leader; zero if there is nothing to report
 }
 
 // writersKept is the number of a file's Writers beyond which idle ones are evicted.
@@ -28,18 +28,6 @@ const writersKept = 64
 // idle reports whether the entry can be dropped without losing state.
 func (k *openChunk) idle() bool {
 	return !k.written && k.count == (holeCount{}) && k.writer.Idle()
-}
-
-// countLocked returns a chunk's count in wire form. The loss of a required mutation blocks the
-// whole chunk, so it requires none if a program may rely on synced bytes there.
-func (in *inode) countLocked(k *openChunk) *dfsv1.HoleCount {
-	count := &dfsv1.HoleCount{
-		Chunk: uint64(k.writer.Location().Chunk), Version: uint64(k.count.version), Seq: uint64(k.count.seq), ChunkLength: k.count.length, Holes: k.count.holes,
-	}
-	if k.begun && !in.everSynced {
-		count.RequiredSeq = uint64(k.writer.UnsyncedSeq())
-	}
-	return count
 }
 
 // writerLocked returns a chunk's Writer, or nil if the client must first ask the leader.
@@ -77,7 +65,7 @@ func (in *inode) ackedLocked(index int64, w *chunkio.Writer, res chunkio.Result)
 	}
 	k := in.chunks[index]
 	k.written, k.unsynced = true, k.unsynced || !res.Synced
-	k.begun = k.begun || res.Seq == 1 || res.Seq == 2 && in.wasEmpty // a seed is the first mutation
+	k.own.add(res.Seq, in.wasEmpty)
 	if !res.Synced && in.t.Caches {
 		in.markUnflushedLocked()
 	}

@@ -53,7 +53,7 @@ func (f *File) takeCounts() (counts []*dfsv1.HoleCount, more bool) {
 			return counts, true
 		}
 		counts = append(counts, f.countLocked(k))
-		k.count = holeCount{}
+		k.countReported()
 	}
 	return counts, false
 }

@@ -116,7 +116,7 @@ func (f *File) recordWriteBack(ctx context.Context, at time.Time) bool {
 	defer f.mu.Unlock()
 	f.tailOpen = false
 	for _, k := range f.chunks {
-		k.count = holeCount{}
+		k.countReported()
 	}
 	return true
 }

@@ -38,7 +38,7 @@ func Counted(tx Txn, f *File, counts []Count) error {
 		}
 		f.setHoles(&r, min(span, max(0, c.Holes+span-c.Length)))
 		r.Counted = c.At
-		if c.RequiredSeq != 0 && len(r.Pins) == 0 && r.Replicated() { // a loss must not block a snapshot
+		if c.RequiredSeq != 0 && r.Replicated() {
 			r.RequiredSeq = c.RequiredSeq
 		}
 		tx.SetChunk(c.Chunk, r)

@@ -138,7 +138,7 @@ func (o op) commitLength(r *dfsv1.CommitLengthRequest) (*dfsv1.Result, error) {
 			Chunk: dfs.ChunkID(c.GetChunk()), At: chunks.Mutation{Version: dfs.Version(c.GetVersion()), Seq: dfs.Seq(c.GetSeq())},
 			Length: c.GetChunkLength(), Holes: c.GetHoles(),
 		}
-		if o.t.rules.requiredSeqs {
+		if o.t.rules.requiredSeqs && c.GetRequiredSeq() != 0 && !o.t.inSnapshot(counts[i].Chunk) { // a loss must not block a snapshot
 			counts[i].RequiredSeq = dfs.Seq(c.GetRequiredSeq())
 		}
 	}

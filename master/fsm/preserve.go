@@ -177,6 +177,16 @@ func (r *reader) Held(rec *chunks.Record) (bool, error) {
 	return len(h) > 0, r.err
 }
 
+// inSnapshot reports whether a snapshot may have a chunk. The transaction keeps any error.
+func (t *txn) inSnapshot(id dfs.ChunkID) bool {
+	if !t.hasSnapshots() {
+		return false
+	}
+	rec, _, _ := t.Chunk(id)
+	held, _ := t.Held(&rec)
+	return held || len(rec.Pins) > 0
+}
+
 // Preserve does for a restore what the setters do for a command with an index that changes some
 // chunks and inodes of a backup. state is the part of the backup that concerns them, and at is its
 // index. Preserve stores nothing, and returns the decoded new values by key.

@@ -375,6 +375,9 @@ func (r *Restoration) confirm(rec *chunks.Record, f Found) {
 	if f.Written {
 		rec.Born, rec.Seed = true, nil
 	}
+	if dfs.Index(max(f.WrittenAt, f.TruncatedAt)) > r.Backup { // a revert or a truncation may have ended it
+		rec.RequiredSeq = 0
+	}
 }
 
 // followMove gives a chunk the class of its servers if it has left those in the backup. A policy

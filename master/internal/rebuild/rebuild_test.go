@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/master/chunks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -58,6 +59,17 @@ func TestRestoreIsVisibleInIndex(t *testing.T) {
 		r.ChooseNumbers(index, 100, 200, start)
 		if index = r.Index; !dfs.RestoredBetween(snapshot, takenAt, index) {
 			t.Errorf("the restore from index %d to %d is not visible", snapshot, index)
+		}
+	}
+}
+
+// A revert or a truncation after the backup may have accepted the loss of the required mutation.
+func TestLaterWritesEndARequiredSeq(t *testing.T) {
+	for writtenAt, want := range map[dfs.Version]dfs.Seq{40: 100, 60: 0} {
+		rec := chunks.Record{Replicas: []dfs.ServerID{1}, RequiredSeq: 100}
+		(&Restoration{Backup: 50}).confirm(&rec, Found{Replicas: rec.Replicas, Written: true, WrittenAt: writtenAt})
+		if rec.RequiredSeq != want {
+			t.Errorf("a chunk that was written at %d requires seq %d, want %d", writtenAt, rec.RequiredSeq, want)
 		}
 	}
 }

@@ -256,7 +256,7 @@ func (r *Repairer) trim(ctx context.Context, c repair.Command) error {
 	if rec.Version != c.Version {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "reconfigure chunk %s", c.Chunk)
 	}
-	if len(c.Replicas) < len(rec.Replicas) && !r.Defects.MayReduceTo(c.Chunk, &rec, c.Replicas) {
+	if len(c.Replicas) < len(rec.Replicas) && !r.Defects.MayReduceAsking(ctx, c.Chunk, &rec, c.Replicas) {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: a surplus replica is now better than those that would stay", c.Chunk)
 	}
 	r.noteRejoins(c, &rec)
@@ -381,7 +381,7 @@ func (r *Repairer) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs.
 			left = append(left, m.Server)
 		}
 	}
-	if len(left) < len(rec.Replicas) && !r.Defects.MayReduceTo(id, &rec, left) {
+	if len(left) < len(rec.Replicas) && !r.Defects.MayReduceAsking(ctx, id, &rec, left) {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: an unreachable server may have newer data than the source of the copy", id)
 	}
 	if _, err = r.configs.Reconfigure(ctx, id, rec, replicas, reasonRepair+"replica copied"); err == nil {
