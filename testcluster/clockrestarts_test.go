@@ -21,8 +21,8 @@ func TestTrashWaitsAfterAJumpAndARestart(t *testing.T) {
 	})
 }
 
-// A machine without a battery starts with the time at which it stopped. If its master crashed before
-// it heard the others, its successor took the files of those seconds for old.
+// A machine without a battery starts with the time at which it stopped. If its master crashed
+// before it heard the others, its successor took the files of those seconds for old.
 func TestFilesWithUnconfirmedDatesStay(t *testing.T) {
 	for _, behind := range []time.Duration{clockYear, 0} {
 		withAging(t, Config{Chunkservers: 1}, func(a *aging) {

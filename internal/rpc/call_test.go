@@ -519,7 +519,8 @@ func TestStreamAllocations(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		perGiB := float64(after.TotalAlloc-before.TotalAlloc) / total * 1024
 		t.Logf("%s: %.0f MiB/s, %.1f MiB allocated per GiB", name, total/float64(1<<20)/d.Seconds(), perGiB)
-		// The pools grow by up to a window if the receiver falls further behind than in the first round.
+		// The pools grow by up to a window if the receiver falls further behind than in the first
+		// round.
 		const limit = 32 + rpc.ConnWindow*1024/total
 		if perGiB > limit && !race.Enabled {
 			t.Errorf("%s: %.1f MiB allocated per GiB, the limit is %d", name, perGiB, limit)

@@ -42,8 +42,8 @@ func (r *reader) ClockRecord() (*dfsv1.ClockRecord, error) {
 	return typed[*dfsv1.ClockRecord](r.load(schema.KeyClock))
 }
 
-// pauseOf returns a rule's pause. A jump pauses all earlier rules without rewriting them, so that no
-// crash can come between the first wrong date and the pause.
+// pauseOf returns a rule's pause. A jump pauses all earlier rules without rewriting them, so that
+// no crash can come between the first wrong date and the pause.
 func (r *reader) pauseOf(rule *dfsv1.ExpiryRecord) dfsv1.ExpiryPause {
 	clock, err := r.ClockRecord()
 	if rule.GetPause() == dfsv1.ExpiryPause_EXPIRY_PAUSE_NONE && (err != nil || rule.GetIndex() < clock.GetJumpedIndex()) {

@@ -31,8 +31,8 @@ func (p *heapProbe) Err() error {
 	return nil
 }
 
-// liveHeap leaves out what only waits to be freed: the blocks in the queue of the store's cache, and
-// the contents of each sync.Pool, which outlast one collection.
+// liveHeap leaves out what only waits to be freed: the blocks in the queue of the store's cache,
+// and the contents of each sync.Pool, which outlast one collection.
 func liveHeap() int64 {
 	synctest.Wait()
 	runtime.GC()

@@ -21,7 +21,8 @@ import (
 const (
 	// sendTimeEvery is how often a follower announces itself only to compare clocks.
 	sendTimeEvery = 5 * time.Second
-	// recordTimeEvery is how often the leader compares the state's record of the time with its own view.
+	// recordTimeEvery is how often the leader compares the state's record of the time with its own
+	// view.
 	recordTimeEvery = 2 * time.Second
 	// expectEvery is how often the leader looks for servers that have left the cluster.
 	expectEvery = time.Minute

@@ -61,8 +61,8 @@ func TestKilledProcessComesBackWithEverything(t *testing.T) {
 		t.Fatal(err)
 	}
 	fill(t, db, 30001, 500)
-	// The copy is not atomic, so it must wait until Badger has replaced the full memtable's log with
-	// a table.
+	// The copy is not atomic, so it must wait until Badger has replaced the full memtable's log
+	// with a table.
 	for began := time.Now(); len(files(t, dir, "*.mem")) > 1; time.Sleep(time.Millisecond) {
 		if time.Since(began) > time.Minute {
 			t.Fatal("the full memtable is not flushed")

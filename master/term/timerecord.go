@@ -15,8 +15,8 @@ import (
 // has ended.
 const keptAfterJump = 7 * 24 * time.Hour
 
-// JudgeKeys returns the cluster's time, and whether the keys and tokens that have expired by it must
-// stay.
+// JudgeKeys returns the cluster's time, and whether the keys and tokens that have expired by it
+// must stay.
 func (k *Timekeeper) JudgeKeys() (now time.Time, keep bool) {
 	now, doubt := k.Judge(keptAfterJump)
 	return now, doubt != ""

@@ -71,9 +71,9 @@ func (p *Pages) MayAppend(inode dfs.InodeID, thread uint32) {
 // use. lease is called only if the file has grown.
 //
 // It is false while the permissions are new. The kernel discards the reply for an outgrown file, so
-// it would never learn the permissions of one that keeps growing. It is also false if a thread other
-// than the asking one may be appending through the page cache. The kernel copies those bytes to the
-// old end before the mount hears of them, and a greater length would expose them there.
+// it would never learn the permissions of one that keeps growing. It is also false if a thread
+// other than the asking one may be appending through the page cache. The kernel copies those bytes
+// to the old end before the mount hears of them, and a greater length would expose them there.
 func (p *Pages) Outgrown(a *wire.Attr, thread uint32, lease func(dfs.InodeID) uint64) bool {
 	p.mu.Lock()
 	f := p.files[a.Inode]
@@ -89,7 +89,8 @@ func (p *Pages) Outgrown(a *wire.Attr, thread uint32, lease func(dfs.InodeID) ui
 }
 
 // MayRaise reports whether the kernel may still get the length of an outgrown file. It may have got
-// newer attributes since, such as those of a truncation, or another thread may have begun to append.
+// newer attributes since, such as those of a truncation, or another thread may have begun to
+// append.
 func (p *Pages) MayRaise(a *wire.Attr, thread uint32) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

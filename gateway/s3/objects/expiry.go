@@ -47,9 +47,9 @@ func (b Bucket) SetExpiry(ctx context.Context, user string, clauses []client.Exp
 	})
 }
 
-// checkDisabling refuses to disable a clause that reads as disabled only because its rule is paused.
-// A tool that stores what it has read sends the same request as a user who wants the clause off, and
-// keeping the clause enabled would delete that user's files when the rule resumes.
+// checkDisabling refuses to disable a clause that reads as disabled only because its rule is
+// paused. A tool that stores what it has read sends the same request as a user who wants the clause
+// off, and keeping the clause enabled would delete that user's files when the rule resumes.
 func (b Bucket) checkDisabling(ctx context.Context, clauses []client.ExpiryClause) error {
 	if !slices.ContainsFunc(clauses, func(c client.ExpiryClause) bool { return c.Disabled }) {
 		return nil

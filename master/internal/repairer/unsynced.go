@@ -54,7 +54,8 @@ func (ds *Defects) RecordReportedUnsynced(id dfs.ChunkID, server dfs.ServerID) {
 }
 
 // markPowerLoss records DefectUnsynced for every replica for which MayLackUnsynced holds, once no
-// more witnesses are expected. It also has the newest chunks of those servers checked for lost ends.
+// more witnesses are expected. It also has the newest chunks of those servers checked for lost
+// ends.
 func (r *Repairer) markPowerLoss(ctx context.Context) error {
 	ds := r.Defects
 	servers := ds.Fleet.Inherited.BeginMarking()
