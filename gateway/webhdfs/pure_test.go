@@ -70,7 +70,8 @@ func serve(v *frontend.Principal, method, target string, authorization ...string
 }
 
 func TestTokens(t *testing.T) {
-	for _, ours := range []string{"DFS7K2.short", strings.Repeat("a.", 100), strings.Repeat("b.", 200)} {
+	const ambiguous = "DFSAFCUGXZCARKX4DQGBDRADUOLBFG3X4U5KGBYON4X3SZ7TF67K33GFF65" // in base64, it has four parts
+	for _, ours := range []string{"DFS7K2.short", ambiguous, strings.Repeat("a.", 100), strings.Repeat("b.", 200)} {
 		v := &frontend.Principal{Tokens: &tokens{ours}}
 		wrapped := decode[struct{ Token struct{ URLString string } }](t, serve(v, "GET", "/?op=GETDELEGATIONTOKEN&renewer=yarn")).Token.URLString
 		if wrapped == ours || Token(wrapped) != ours || Token(ours) != ours {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/dfs"
 	"dfs/internal/hadoop"
 )
 
@@ -19,6 +20,9 @@ import (
 
 // Token unwraps a token from GETDELEGATIONTOKEN. It returns any other string unchanged.
 func Token(urlString string) string {
+	if _, bare := dfs.KeyUser(client.TokenProof(urlString).ID); bare {
+		return urlString // its random letters may happen to have Hadoop's format
+	}
 	rest, err := hadoop.DecodeBase64(urlString)
 	var parts [4][]byte
 	ok := err == nil
