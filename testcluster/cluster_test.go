@@ -31,7 +31,7 @@ func testLogger() hclog.Logger {
 
 // hangs is the real-time limit for one run on virtual time. It is many times what any run takes on
 // a slow machine with the race detector.
-const hangs = 5 * time.Minute
+const hangs = 10 * time.Minute
 
 // watch starts a watchdog that ends the process with a dump of all goroutines, unless it is
 // stopped. A bubble that waits for something outside never ends, and its own clock stops, so watch

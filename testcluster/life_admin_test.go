@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	"dfs/chunkserver"
@@ -291,5 +292,30 @@ func (l *life) restored(ctx context.Context, f *lifeFile, then, now []dfs.ChunkI
 			l.fail("restored: %s; %s", what, l.replicas(ctx, f))
 		}
 	}
-	f.now, f.loose = got, nil
+	f.recordRestored(&l.losses, got)
+}
+
+// recordRestored takes a file's contents from a read after a restore. A restore syncs nothing, so a
+// later power failure can still take the unsynced writes that lie within the file.
+func (f *lifeFile) recordRestored(l *losses, got []byte) {
+	f.now = got
+	f.loose = slices.DeleteFunc(f.loose, func(b looseBytes) bool { return b.at >= len(got) || l.mayBeGone(b.since) })
+	for i, b := range f.loose {
+		f.loose[i].before = b.before[:min(len(b.before), len(got)-b.at)]
+	}
+}
+
+// Seed 75004 cut the power right after a restore, and the model took all writes for synced.
+func TestModelOfRestore(t *testing.T) {
+	var l losses
+	f, at := &lifeFile{now: []byte("synced")}, time.Now()
+	f.wrote(nil, 4, []byte("more"), at)
+	f.recordRestored(&l, []byte("syncmo"))
+	if f.wrong(&l, []byte("synced"), 0) == "" {
+		t.Error("the model accepts the older bytes without a power failure")
+	}
+	l.list = []loss{{at, 0}, {at, 1}}
+	if what := f.wrong(&l, []byte("synced"), 0); what != "" {
+		t.Error("after a power failure:", what)
+	}
 }

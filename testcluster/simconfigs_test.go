@@ -35,6 +35,7 @@ var simRuns = []namedRun[simConfig]{
 		layout: layout{servers: 6, racks: 3}, threeMasters: true, certificates: true, idleChunks: true, policies: true,
 	}},
 	{"machines in uneven racks", 65, simConfig{layout: layout{servers: 8, machines: 4, racks: 3}, partialScans: true, policies: true}},
+	{"three machines", 76010, simConfig{layout: layout{servers: 7, machines: 3}, policies: true}},
 	{"no policies", 42, simConfig{layout: layout{servers: 4}, partialScans: true, snapshots: true}},
 	{"old pieces", 2012, simConfig{layout: layout{servers: 4}, oldPieces: true, snapshots: true, policies: true}},
 	{"wide codes", 3049, simConfig{layout: layout{servers: 7}, threeMasters: true, idleChunks: true, snapshots: true, policies: true}},

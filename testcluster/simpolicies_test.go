@@ -149,8 +149,10 @@ func (p *simPolicies) outages(ctx context.Context, s *sim, admin *client.Client)
 			s.must(do(ctx, i))
 		}
 	}
+	s.calm.Store(true) // failing calls ruin half of the conversions, and each failure doubles the pause
 	s.must(awaitPolicies(ctx, admin, 10*time.Minute))
 	s.must(awaitSpread(ctx, admin))
+	s.calm.Store(false)
 	s.count("long outage")
 	each(first, s.cl.KillChunkserver)
 	time.Sleep(time.Duration(12+rng.IntN(20)) * time.Second)
