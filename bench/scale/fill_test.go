@@ -119,6 +119,7 @@ func readState(t *testing.T, dir string) map[string]proto.Message {
 			clear(m.GetReplicas())
 			m.Version, m.BirthIndex = 0, 0
 			m.CountedVersion, m.CountedSeq = min(m.GetCountedVersion(), 1), min(m.GetCountedSeq(), 1)
+			m.RequiredSeq = min(m.GetRequiredSeq(), 1)
 		}
 	}
 	return state

@@ -24,13 +24,9 @@ func settledPolicy(ctx context.Context, e *env) error {
 		return err
 	}
 	const sample, limit = 2 * time.Minute, 5
+	// A rest outlasts the 10 s in which the leader notices new servers, which cause another pass.
 	atRest := func() (cost, error) {
-		return c.measure(ctx, func() error {
-			if e.small {
-				return pause(ctx, time.Second)
-			}
-			return pause(ctx, 20*time.Second)
-		})
+		return c.measure(ctx, func() error { return pause(ctx, 15*time.Second) })
 	}
 	idle, err := atRest()
 	for err == nil && !e.small && idle.percentOfCore() > limit/2.0 { // a master checks its state after a start

@@ -20,13 +20,11 @@ type place struct {
 }
 
 // watchServers has all trees counted again after the chunkservers have changed. The walker would
-// otherwise not return to a tree that had nothing left to do.
+// otherwise not return to a tree that had nothing left to do. It also watches while there is no
+// policy, so that the first one is not counted twice.
 func (s *Service) watchServers(ctx context.Context) {
 	var before map[dfs.ServerID]place
 	for async.Sleep(ctx, serversPoll) == nil {
-		if !s.FSM.MayHavePolicies() {
-			continue
-		}
 		now, outside := map[dfs.ServerID]place{}, s.replicas.Repairer.Status().Outside
 		for id, server := range s.replicas.Fleet.States() {
 			if _, displaced := outside[server.Class]; coder.Usable(&server) {
