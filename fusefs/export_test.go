@@ -20,6 +20,3 @@ func (m *Mount) PretendNoResend() {
 
 // Pause is the function with which the guard pauses the mount.
 func (m *Mount) Pause(ctx context.Context) (resume func(), err error) { return m.server.pause(ctx) }
-
-// InvalidateAttrs makes the kernel discard the replies about an inode that are in flight.
-func (m *Mount) InvalidateAttrs(inode dfs.InodeID) error { return m.server.invalidateAttrs(inode) }

@@ -37,7 +37,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 			return false
 		}
 		a, absent, ok := s.backend.LookupKnown(r.Uid, s.inodeOf(r.Node), []byte(r.Name))
-		if !ok || s.outgrown(r.Pid, &a) || s.moved.Elsewhere(r, a.raw()) || s.dentries.Elsewhere(r, a.raw()) {
+		if !ok || s.moved.Elsewhere(r, a.raw()) || s.dentries.Elsewhere(r, a.raw()) {
 			return false
 		}
 		kind = opLookup
@@ -52,7 +52,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		inode := s.inodeOf(r.Node)
 		id, reads := handleOf(r)
 		a, ok := s.backend.Known(inode)
-		if !ok || s.outgrown(r.Pid, &a) || reads && s.pages.MustDrop(a.raw()) {
+		if !ok || reads && s.pages.MustDrop(a.raw()) {
 			return false
 		}
 		if reads {

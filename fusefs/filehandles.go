@@ -46,7 +46,6 @@ func (s *Server) lookupForHandle(ctx context.Context, r *fuse.LookupRequest) err
 	if a.Nlink == 0 {
 		return dfserr.Errorf(dfserr.ErrStaleInode, "inode %d has been deleted", a.Inode)
 	}
-	s.announceGrowth(ctx, r.Pid, &a)
 	s.attrs.Ref(a.Inode)
 	s.pages.RecordAttr(a.raw())
 	s.present(&a)

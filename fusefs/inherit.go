@@ -169,7 +169,6 @@ func (s *Server) inheritHandles(ctx context.Context, b *sdk, files map[uint64]cl
 		h := s.newHandle(f, &Attr{Inode: inherited.Inode, Xattrs: 1}, flags)
 		h.saved, handles[fuse.HandleID(key)] = r, h
 		s.addFile(fuse.HandleID(key), h, 0)
-		s.noteAppender(0, h.inode, flags)
 		s.pages.Distrust(h.inode)
 	}
 	// closed returns a handle whose close was under way. If no file of its inode is open, the

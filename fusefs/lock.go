@@ -274,21 +274,18 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 
 // dropPages invalidates the kernel's cache of a file, after the kernel has written its dirty mapped
 // pages. It waits for the file's READ and WRITE requests.
-func (s *Server) dropPages(node fuse.NodeID, inode dfs.InodeID) { s.dropPagesFrom(node, inode, 0) }
-
-// dropPagesFrom is dropPages for the pages from an offset on.
-func (s *Server) dropPagesFrom(node fuse.NodeID, inode dfs.InodeID, from int64) {
+func (s *Server) dropPages(node fuse.NodeID, inode dfs.InodeID) {
 	var err error
 	if s.pages.Unreachable(inode) { // typical of a log to which several mounts append
 		err = s.invalidateAttrs(inode)
 	} else {
-		err = s.notifier.DropPages(node, from)
+		err = s.notifier.DropPages(node)
 	}
 	if errors.Is(err, guard.ErrUnavailable) { // Stale pages would be worse than the risk.
 		s.unguarded.Do(func() {
 			s.log.Warn("invalidating cached pages without the guard process; if the mount is killed during an invalidation, programs hang until umount -f", "error", err)
 		})
-		err = s.conn.InvalidateNode(node, from, 0)
+		err = s.conn.InvalidateNode(node, 0, 0)
 	}
 	if err != nil && !errors.Is(err, fuse.ErrNotCached) {
 		s.log.Debug("cannot invalidate cached pages", "inode", inode, "error", err)

@@ -50,11 +50,8 @@ func (s *Server) writeFile(ctx context.Context, r *fuse.WriteRequest) error {
 		return err
 	}
 	at, err := s.write(ctx, h, r)
-	switch w := s.rulesFor(h, r); {
-	case err != nil || at != r.Offset:
-		s.discardWritten(r, w.direct)
-	case w.append && w.direct && s.pages.InUse(h.inode): // The reply raises the length (growth.go).
-		s.dropWithin(directDiscardWait, r.Node, at)
+	if err != nil || at != r.Offset {
+		s.discardWritten(r, s.rulesFor(h, r).direct)
 	}
 	if err != nil {
 		s.writeFailed(r, err)
@@ -82,9 +79,6 @@ func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest)
 	w := s.rulesFor(h, r)
 	if w.append || w.direct {
 		s.pages.Bypassed(h.inode)
-	}
-	if w.append && !w.direct {
-		s.pages.MayAppend(h.inode, r.Pid)
 	}
 	if w.append && w.direct {
 		if err := s.awaitEarlierParts(ctx, r); err != nil {
@@ -125,15 +119,14 @@ func (s *Server) awaitEarlierParts(ctx context.Context, r *fuse.WriteRequest) er
 
 // wrote replies to a successful write.
 func (s *Server) wrote(r *fuse.WriteRequest) {
-	s.pages.Extended(dfs.InodeID(r.Node), r.Offset+int64(len(r.Data)))
 	s.stats.writtenBytes.Add(int64(len(r.Data)))
 	s.send(&r.Header, wire.WriteReply(len(r.Data)))
 }
 
 // How long the reply to a write waits for discardWritten.
 const (
-	// The kernel may keep the pages of a buffered write locked until it has the reply, and the
-	// invalidation then cannot end.
+	// The kernel may keep the pages of a buffered write locked until it has the reply. The
+	// invalidation then cannot end, but it need only have begun.
 	bufferedDiscardWait = 2 * time.Millisecond
 	// A direct write locks no pages, but read-ahead that has locked some may be queued behind it.
 	directDiscardWait = 2 * time.Second
@@ -141,31 +134,24 @@ const (
 
 // discardWritten is called before the reply to a write that has failed, or whose bytes went to
 // another offset. The kernel's pages are wrong then, so they are dropped, at the latest before the
-// next read. The wait is for mappings, and for reads that announceGrowth does not protect: a late
-// invalidation makes the kernel discard the length that it gets for them.
+// next read. The invalidation should begin before the reply. Otherwise:
+//
+//  1. The program reads, and the kernel sends a GETATTR.
+//  2. The invalidation makes the kernel discard the reply to that.
+//  3. The read ends at the old length.
 func (s *Server) discardWritten(r *fuse.WriteRequest, direct bool) {
-	inode, wait := s.inodeOf(r.Node), bufferedDiscardWait
+	node, inode := r.Node, s.inodeOf(r.Node)
+	s.pages.Distrust(inode)
+	dropped, wait := make(chan struct{}), bufferedDiscardWait
 	if direct {
 		wait = directDiscardWait
 	}
-	s.pages.Distrust(inode)
-	s.dropWithin(wait, r.Node, 0)
-}
-
-// dropWithin drops a file's pages from an offset on. After wait, that continues in the background.
-func (s *Server) dropWithin(wait time.Duration, node fuse.NodeID, from int64) {
+	s.wg.Go(func() {
+		defer close(dropped)
+		s.dropPages(node, inode)
+	})
 	select {
-	case <-s.start(func() { s.dropPagesFrom(node, s.inodeOf(node), from) }):
+	case <-dropped:
 	case <-time.After(wait):
 	}
-}
-
-// start runs f in the background, and closes the channel when f has returned.
-func (s *Server) start(f func()) <-chan struct{} {
-	done := make(chan struct{})
-	s.wg.Go(func() {
-		defer close(done)
-		f()
-	})
-	return done
 }

@@ -21,7 +21,6 @@ import (
 	"os/signal"
 	"syscall"
 
-	"bazil.org/fuse"
 	"golang.org/x/sys/unix"
 
 	"dfs/fusefs/internal/wire"
@@ -42,9 +41,6 @@ const (
 const (
 	jobNotify      = iota // The body is a notification for /dev/fuse.
 	jobEvictUnused        // The body is a device number of 8 bytes and a mount point.
-	// The body is four zeros, a node id and a length. An earlier guard takes it for a notification,
-	// which the kernel refuses because of the zeros.
-	jobRaiseLength
 
 	jobHeaderSize = 9
 	maxJobSize    = 8 * dfs.KiB // enough for a path, or for pruneBatch inodes
@@ -94,9 +90,6 @@ func Run() error {
 func doJob(dev int, kind byte, body []byte) error {
 	if kind == jobEvictUnused {
 		return reconfigure(string(body[8:]), binary.NativeEndian.Uint64(body))
-	}
-	if kind == jobRaiseLength {
-		return RaiseLength(dev, fuse.NodeID(binary.NativeEndian.Uint64(body[4:])), int64(binary.NativeEndian.Uint64(body[12:])))
 	}
 	_, err := unix.Write(dev, body)
 	return err

@@ -22,7 +22,6 @@ import (
 const (
 	notifyInvalInode = 2
 	notifyInvalEntry = 3
-	notifyStore      = 4
 	notifyPrune      = 9 // Linux 6.18
 )
 
@@ -80,12 +79,11 @@ func (n *Notifier) Forget(parent fuse.NodeID, name string) error {
 	return n.Notify(notifyInvalEntry, out)
 }
 
-// DropPages returns once the kernel has written back and dropped the cached pages of a file,
-// beginning with the one that holds the offset from.
-func (n *Notifier) DropPages(node fuse.NodeID, from int64) error {
+// DropPages returns once the kernel has written back and dropped the cached pages of a file.
+func (n *Notifier) DropPages(node fuse.NodeID) error {
 	out := wire.NewReply(24)
 	out.U64(uint64(node))
-	out.U64(uint64(from))
+	out.U64(0) // from the start
 	out.U64(0) // to the end
 	return n.Notify(notifyInvalInode, out)
 }

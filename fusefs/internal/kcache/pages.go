@@ -47,9 +47,6 @@ type pageFile struct {
 	readers      int    // handles that can read or map it
 	mapping      int    // handles whose mappings can change it
 	atimeReaders int    // handles whose reads update the access time
-
-	size     kernelSize
-	appender uint32 // the thread that appends through the page cache, or 0, or anyThread
 }
 
 // NewPages returns an empty record.
@@ -125,9 +122,7 @@ func (p *Pages) Count(h Handle, n int) {
 		f.atimeReaders += n
 	}
 	if f != nil && h.Mapping {
-		if f.mapping += n; f.mapping == 0 {
-			f.appender = 0
-		}
+		f.mapping += n
 	}
 }
 
@@ -197,7 +192,6 @@ func (p *Pages) RecordAttr(a *wire.Attr) {
 	// The version stays: only the GETATTR before a read takes a new one into account.
 	if f := p.files[a.Inode]; f != nil {
 		f.mtime, f.length = a.MtimeNS, a.Length
-		f.size.record(a)
 	}
 }
 
@@ -239,9 +233,6 @@ func (p *Pages) BeforeRead(a *wire.Attr, shared bool, lease uint64) {
 		a.MtimeNS = p.last
 	}
 	f.mtime, f.length, f.version, f.read, f.shared, f.lease = a.MtimeNS, a.Length, a.Version, true, shared, lease
-	if !f.mustDrop(a) {
-		f.size.record(a)
-	}
 	f.shortRead = false
 }
 
@@ -278,7 +269,7 @@ func (p *Pages) RecordShortRead(inode dfs.InodeID, end int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if f := p.files[inode]; f != nil && (!f.shortRead || end < f.shortAt) {
-		f.shortRead, f.shortAt, f.size.length = true, end, min(f.size.length, end)
+		f.shortRead, f.shortAt = true, end
 	}
 }
 
@@ -289,7 +280,5 @@ func (p *Pages) MustDrop(a *wire.Attr) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[a.Inode]
-	return f != nil && f.mustDrop(a)
+	return f != nil && f.shortRead && a.Length <= f.shortAt
 }
-
-func (f *pageFile) mustDrop(a *wire.Attr) bool { return f.shortRead && a.Length <= f.shortAt }

@@ -65,6 +65,3 @@ func UnknownAttribute(err error) bool {
 
 // IsBusy reports whether unmounting failed because programs use the mount.
 func IsBusy(err error) bool { return errors.Is(err, syscall.EBUSY) }
-
-// Unreadable reports whether the kernel could not read the memory of a message.
-func Unreadable(err error) bool { return errors.Is(err, syscall.EFAULT) }
