@@ -25,9 +25,7 @@ func TestAppendsBypassThePageCache(t *testing.T) {
 		_, err = unix.Write(fd, page)
 		must(t, err)
 		at := int64(i * len(page))
-		var cached unix.Cachestat_t
-		must(t, unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(at)}, &cached, 0))
-		if cached.Cache != 0 {
+		if hasPagesFrom(t, fd, at) {
 			t.Errorf("after %s, an append has passed through the page cache", request)
 		}
 		wantAt(t, fd, at, len(page)+1, page)
@@ -35,4 +33,31 @@ func TestAppendsBypassThePageCache(t *testing.T) {
 		must(t, err)
 		must(t, errors.Join(unix.Munmap(mapped), unix.Close(fd)))
 	}
+}
+
+// A cached write stored zeros if the kernel learned of another mount's write at the same moment.
+func TestDirectIOBypassesThePageCache(t *testing.T) {
+	suite.Long(t)
+	suite.Need(t, "Linux 6.7")
+	mount, _ := mountOf(t, masters(t), "direct_io")
+	path, data := filepath.Join(freshDir(t, mount), "f"), []byte("data")
+	for _, request := range []string{"CREATE", "OPEN"} {
+		fd, err := unix.Open(path, unix.O_CREAT|unix.O_RDWR|unix.O_CLOEXEC, 0o644)
+		must(t, err)
+		_, err = unix.Write(fd, data)
+		must(t, err)
+		wantAt(t, fd, 0, 100, data)
+		if hasPagesFrom(t, fd, 0) {
+			t.Errorf("after %s, the file has cached pages", request)
+		}
+		must(t, unix.Close(fd))
+	}
+}
+
+// hasPagesFrom reports whether the kernel has cached any page of a file from an offset on.
+func hasPagesFrom(t *testing.T, fd int, off int64) bool {
+	t.Helper()
+	var cached unix.Cachestat_t
+	must(t, unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off)}, &cached, 0))
+	return cached.Cache != 0
 }

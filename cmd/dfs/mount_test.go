@@ -23,11 +23,11 @@ import (
 
 func TestMountOptions(t *testing.T) {
 	m := &mount.Args{Opts: fusefs.Options{AllowOther: true}}
-	if err := m.SetOptions("ro,_netdev,x-systemd.requires=network-online.target,noallow_other,umask=027,uid=12,local_locks,sync,attr_timeout=200ms,max_readahead=1m,nosuid,subdir=/a/b"); err != nil {
+	if err := m.SetOptions("ro,_netdev,x-systemd.requires=network-online.target,noallow_other,umask=027,uid=12,local_locks,direct_io,sync,attr_timeout=200ms,max_readahead=1m,nosuid,subdir=/a/b"); err != nil {
 		t.Fatal(err)
 	}
 	o := m.Opts
-	if !o.ReadOnly || !o.LocalLocks || !o.Sync || o.AllowOther || o.Show.Umask != 0o027 || *o.Show.UID != 12 ||
+	if !o.ReadOnly || !o.LocalLocks || !o.DirectIO || !o.Sync || o.AllowOther || o.Show.Umask != 0o027 || *o.Show.UID != 12 ||
 		o.AttrTimeout != 200*time.Millisecond || o.MaxReadahead != 1<<20 || !o.NoSetuid || m.Subdir != "/a/b" {
 		t.Errorf("%+v", m)
 	}

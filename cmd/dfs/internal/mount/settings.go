@@ -132,6 +132,7 @@ func (m *Args) fixedOptions() []optionValue {
 		{"allow_other", o.AllowOther},
 		{"acl", o.ACL || o.Mapped},
 		{"local_locks", o.LocalLocks},
+		{"direct_io", o.DirectIO},
 		{"idmap", o.Mapped},
 		{"noexec", o.NoExec},
 		{"nosuid", o.NoSetuid},
