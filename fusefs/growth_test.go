@@ -35,6 +35,30 @@ func TestAppendsBypassThePageCache(t *testing.T) {
 	}
 }
 
+// The kernel raises a file's length before it drops the last page, so tail -f read that page's
+// padding while another program called stat.
+func TestFollowersBypassThePageCache(t *testing.T) {
+	suite.Long(t)
+	suite.Need(t, "Linux 6.7")
+	other, _ := mountCluster(t)
+	mount, _ := mountCluster(t)
+	const length = 20_000
+	w, early := sharedFile(t, other, mount, length)
+	if !hasPagesFrom(t, early, 0) {
+		t.Error("a reader that came before the writer has bypassed the page cache")
+	}
+	fd, err := unix.Open(filepath.Join(mount, filepath.Base(filepath.Dir(w.Name())), "f"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	must(t, err)
+	defer unix.Close(fd)
+	wantAt(t, fd, length-1, 100, []byte("o"))
+	_, err = w.WriteString("added")
+	must(t, err)
+	wantAt(t, fd, length, 100, []byte("added"))
+	if hasPagesFrom(t, fd, length) {
+		t.Error("the last page of a growing file is cached")
+	}
+}
+
 // A cached write stored zeros if the kernel learned of another mount's write at the same moment.
 func TestDirectIOBypassesThePageCache(t *testing.T) {
 	suite.Long(t)
