@@ -73,6 +73,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		if err != nil || len(r.Data) > maxFastWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack {
 			return false
 		}
+		s.pages.Caching(h.inode)
 		started := s.saved.requests.Add(uint64(r.ID))
 		taken, outcome := h.file.WriteNow(r.Data, r.Offset)
 		if taken && outcome != nil {

@@ -265,8 +265,12 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	// With attr_timeout the kernel may have cached a length from before the open, which must be
 	// invalidated too.
 	unchanged := s.opts.attrValid == 0 && !shared && s.pages.Unchanged(h.inode, lease)
-	if err != nil || !unchanged && !s.pages.UpToDate(a.raw(), shared, lease) {
+	switch {
+	case err == nil && (unchanged || s.pages.UpToDate(a.raw(), shared, lease)):
+	case err != nil || s.opts.attrValid > 0:
 		s.dropPages(r.Node, h.inode)
+	default:
+		s.pages.DropForLock(h.inode, a.Length, func() { s.dropPages(r.Node, h.inode) })
 	}
 	s.sendBytes(r, nil)
 	return nil

@@ -32,6 +32,9 @@ func (s *Server) readFile(ctx context.Context, r *fuse.ReadRequest) error {
 		}
 	}
 	s.pages.Filling(h.inode)
+	if r.Flags&fuse.ReadLockOwner == 0 {
+		s.pages.Caching(h.inode)
+	}
 	out := wire.NewReadReply(r.Size)
 	defer out.Recycle()
 	var n int

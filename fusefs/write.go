@@ -77,6 +77,7 @@ func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest)
 		}
 	}
 	w := s.rulesFor(h, r)
+	s.pages.Caching(h.inode) // The kernel may cache a part of an O_DIRECT write too.
 	if w.append || w.direct {
 		s.pages.Bypassed(h.inode)
 	}

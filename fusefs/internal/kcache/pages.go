@@ -47,6 +47,10 @@ type pageFile struct {
 	readers      int    // handles that can read or map it
 	mapping      int    // handles whose mappings can change it
 	atimeReaders int    // handles whose reads update the access time
+
+	dropping      sync.Mutex // held throughout DropForLock; taken before Pages.mu
+	emptied       bool       // the kernel has cached nothing since DropForLock last began a drop
+	emptiedLength int64      // the file's length then
 }
 
 // NewPages returns an empty record.
