@@ -225,7 +225,8 @@ func (a *activation) alignSelf(ctx context.Context) error {
 // pending truncation removes. They would read as zeros, and later mutations would hide the loss.
 func (a *activation) checkRequired() error {
 	state, err := a.rep.State()
-	if err != nil || state.LastSeq >= a.requiredSeq || a.cfg.truncVersion != 0 && state.Length >= a.cfg.truncLength {
+	removed := a.cfg.truncVersion != 0 && state.Length >= a.cfg.truncLength && len(a.cfg.pins) == 0 // a snapshot needs them
+	if err != nil || state.LastSeq >= a.requiredSeq || removed {
 		return err
 	}
 	return dfserr.Errorf(dfserr.ErrNoReplica, "every replica has lost unsynced writes of a closed file")

@@ -271,7 +271,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 			low = low || (d.Failed == nil && d.Free < lowSpace)
 			req.Disks = append(req.Disks, &dfsv1.DiskUsage{
 				Dir: d.Name, CapacityBytes: d.Capacity, FreeBytes: d.Free, Failed: d.Failed != nil, UsedBytes: d.Used,
-				TakesUs: d.Takes.Microseconds(),
+				TakesUs: d.Takes.Microseconds(), Unmounted: d.Bare,
 			})
 			req.Chunks += int64(d.Replicas)
 		}
@@ -332,7 +332,7 @@ func (h *heartbeat) handleReply(reply *dfsv1.HeartbeatReply) error {
 	}
 	if !h.disksChecked { // must precede checkMasterIndex, which writes a new index to the disks
 		h.disksChecked = true
-		s.store().MarkStaleDisks(dfs.Index(reply.GetNoted()))
+		s.store().MarkStaleDisks(dfs.Index(reply.GetNoted()), reply.GetRejoined())
 		s.store().ReserveForMaster(reply.GetDevice(), reply.GetRoom())
 	}
 	if err := s.checkMasterIndex(h.addr, dfs.Index(reply.GetIndex())); err != nil {

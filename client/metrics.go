@@ -59,6 +59,7 @@ type DiskReport struct {
 	Capacity, Used, Free int64 // bytes
 	Failed               bool
 	Takes                time.Duration // latency of a small synced write; 0 if unknown
+	Unmounted            bool          // Dir may be the bare mount point of an absent disk
 }
 
 // Moves describes the running and the outstanding copies between chunkservers.
@@ -173,7 +174,7 @@ func disksOf(disks []*dfsv1.ServerReport_Disk) (out []DiskReport) {
 	for _, d := range disks {
 		out = append(out, DiskReport{
 			Dir: d.GetDir(), Capacity: d.GetCapacityBytes(), Used: d.GetUsedBytes(), Free: d.GetFreeBytes(), Failed: d.GetFailed(),
-			Takes: time.Duration(d.GetTakesUs()) * time.Microsecond,
+			Takes: time.Duration(d.GetTakesUs()) * time.Microsecond, Unmounted: d.GetUnmounted(),
 		})
 	}
 	return out

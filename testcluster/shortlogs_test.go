@@ -288,3 +288,29 @@ func TestRevertLastsWhileTheWriterGoesOn(t *testing.T) {
 		wantContent(ctx, t, c, "/f", f.data)
 	})
 }
+
+// The leader used to notice the loss only when the lease of the killed primary had expired.
+func TestLossIsNoticedSoon(t *testing.T) {
+	suite.Long(t)
+	for _, logs := range []string{"sss", "eee", "ess"} {
+		withUnsyncedFile(t, 3, nil, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
+			f.lose(ctx, t, logs, func() {})
+			time.Sleep(5 * time.Second)
+			if found := broken(ctx, t, f.cl.dial(ctx, t)); len(found) != 1 || found[0].Problem != "missing" {
+				t.Errorf("with the logs %s, fsck says %+v", logs, found)
+			}
+		})
+	}
+}
+
+// A new leader does not know that the chunk was unsynced, and used to find nothing to revert.
+func TestRevertFindsAnUnnoticedLoss(t *testing.T) {
+	suite.Long(t)
+	withUnsyncedFile(t, 3, nil, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
+		f.lose(ctx, t, "sss", func() { check(t, errors.Join(f.cl.KillMaster(ctx), f.cl.StartMaster(ctx))) })
+		time.Sleep(15 * time.Second)
+		c := f.cl.dial(ctx, t)
+		check(t, second(c.Admin().RevertFile(ctx, "/f", client.RevertOptions{})))
+		wantContent(ctx, t, c, "/f", f.upTo(logHalf))
+	})
+}

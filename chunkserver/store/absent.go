@@ -14,12 +14,15 @@ const unmountedFile = "UNMOUNTED"
 
 // mayBeBare reports whether the directory has ever been behind the index that the masters expect
 // while no file system was mounted on it.
-func (d *disk) mayBeBare(expected dfs.Index) bool {
+func (d *disk) mayBeBare(expected dfs.Index, rejoined bool) bool {
 	if !d.Unmounted {
 		return false
 	}
 	if _, err := d.FS.Stat(unmountedFile); !errors.Is(err, fs.ErrNotExist) {
 		return true
+	}
+	if rejoined && !d.hadReplicas {
+		expected = max(expected, 1) // the masters know no index of a server that has just joined
 	}
 	if dfs.Index(d.masterIndex.Load()) >= expected {
 		return false

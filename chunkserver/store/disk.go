@@ -71,6 +71,7 @@ type disk struct {
 	hadReplicas bool          // the disk had replicas when it was opened
 	masterIndex atomic.Uint64 // the index in its masterIndexFile
 	stale       atomic.Bool   // it may lack acknowledged writes; see MarkStaleDisks
+	bare        atomic.Bool   // the last result of mayBeBare
 
 	mu sync.Mutex
 	// Guarded by mu.

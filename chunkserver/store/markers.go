@@ -110,11 +110,12 @@ func (s *Store) writeMarkers(file string, marker func(d *disk) []byte, done func
 
 // MarkStaleDisks compares the disks with the index that, as the masters know, was stored on all of
 // them. A disk with a lower index was offline or is an old image. Each replica on it is stale until
-// it has caught up again (SuspectReplicas).
-func (s *Store) MarkStaleDisks(persisted dfs.Index) {
+// it has caught up again (SuspectReplicas). rejoined means that an earlier process has registered.
+func (s *Store) MarkStaleDisks(persisted dfs.Index, rejoined bool) {
 	present := true
 	for _, d := range s.disks {
-		present = !d.mayBeBare(persisted) && present
+		d.bare.Store(d.mayBeBare(persisted, rejoined))
+		present = present && !d.bare.Load()
 		if at := dfs.Index(d.masterIndex.Load()); d.hadReplicas && at < persisted && !d.stale.Swap(true) {
 			s.logger.Warn("disk is stale (it was offline or is an old image); comparing its replicas with the others",
 				"disk", d.Name, "recorded_index", uint64(at), "expected_index", uint64(persisted))

@@ -55,6 +55,7 @@ import (
 
 	"dfs/internal/async"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 )
 
@@ -79,6 +80,11 @@ type Location struct {
 	// Stripe is set if the chunk is erasure-coded. Replicas are then the servers of its fragments.
 	Stripe Stripe
 	Lost   bool // Source.Locate has found that no replica has the chunk's data
+}
+
+// lostError ends an operation on a chunk that is Lost.
+func (l *Location) lostError() error {
+	return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: %s", l.Chunk, dfserr.LostChunkAdvice)
 }
 
 // primary returns the replica that orders mutations.

@@ -72,6 +72,9 @@ func (x *IO) askPrimary(
 		if lerr != nil {
 			return 0, lerr
 		}
+		if next.Lost {
+			return 0, next.lostError()
+		}
 		if next.Version == l.Version {
 			if p.Wait(ctx) != nil {
 				return 0, dfserr.Errorf(dfserr.ErrUnavailable, "chunk %s: %v", l.Chunk, err)

@@ -529,7 +529,11 @@ func (w *Writer) relocate(old Location, q *Pending) (Location, error) {
 	w.mu.Unlock()
 	ctx, cancel := context.WithTimeout(w.x.ctx, w.x.cfg.OpTimeout)
 	defer cancel()
-	return w.x.renew(ctx, old, culprit, failure)
+	next, err := w.x.renew(ctx, old, culprit, failure)
+	if err == nil && next.Lost {
+		err = next.lostError()
+	}
+	return next, err
 }
 
 // gaveUpError reports that a mutation has timed out.

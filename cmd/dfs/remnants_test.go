@@ -127,3 +127,22 @@ func TestFsckOfSnapshots(t *testing.T) {
 		typed{"admin fsck /", 0, "/.snapshot/s/a: chunk 0 00000000000000aa of size 0 B was given up"},
 	)
 }
+
+// Fsck used to call the data of an absent disk lost, and to suggest only a revert.
+func TestAdviceForAnAbsentDisk(t *testing.T) {
+	r := newRig(t)
+	r.staged.report = healthy(r.now, 3)
+	r.staged.report.Missing = 1
+	s := r.staged.report.Servers[0]
+	left := &client.Remains{Replicas: []client.Remnant{{Server: s.Server, Addr: s.Addr, State: "live", Worth: "lost"}}, Revertible: true}
+	r.staged.found = []client.Finding{{Path: "/f", Chunk: 0xaa, Problem: "missing", Left: left}}
+	for want, disk := range map[string]client.DiskReport{
+		"the disk /b of s1 may not be mounted": {Dir: "/b", Unmounted: true},
+		"the disk /b of s1 has failed":         {Dir: "/b", Failed: true},
+	} {
+		r.staged.report.Disks = map[client.ServerID][]client.DiskReport{s.Server: {{Dir: "/a"}, disk}}
+		r.expect("admin fsck /", 0, "may be on an absent disk")
+		r.expect("admin fsck /", 0, "Check first: "+want)
+		r.expect("admin health", 2, "1 chunk cannot be read, and "+want)
+	}
+}

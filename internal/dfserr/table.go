@@ -86,6 +86,9 @@ var (
 	ErrClosed         = sentinel("already closed", fs.ErrClosed)
 )
 
+// LostChunkAdvice is the text of an error about a chunk whose logs are all missing or short.
+const LostChunkAdvice = "all its servers have lost data of it; replace the file, or see 'dfs admin fsck' and 'dfs admin revert'"
+
 // sentinelError is a member of the closed set. like is its equivalent in the standard library, if
 // any.
 type sentinelError struct {

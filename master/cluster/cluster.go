@@ -99,6 +99,7 @@ type Disk struct {
 	Free        int64 // excluding the reserve
 	Used        int64 // by replicas
 	Failed      bool
+	Unmounted   bool          // Dir may be the bare mount point of an absent disk
 	SyncLatency time.Duration // latency of a small synced write; 0 if unknown
 }
 

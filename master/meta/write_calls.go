@@ -440,6 +440,11 @@ func (s *Service) Truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv
 		if cmd.TailLength, err = s.holdTail(ctx, id, &n); err != nil {
 			return nil, err
 		}
+		if !r.GetGrow() && r.GetLength() < max(n.Length, cmd.GetTailLength()) {
+			if err := s.checkNewEnd(ctx, id, &n, r.GetLength()); err != nil {
+				return nil, err
+			}
+		}
 		res, err = s.proposeAll(ctx, cmd)
 		if resolveErr != nil && err != nil {
 			return nil, resolveErr
@@ -480,6 +485,18 @@ func (s *Service) resolve(ctx context.Context, h *dfsv1.MutationHeader, ref *dfs
 	return v.Resolve(fsm.CallerOf(h.GetCaller()), fsm.RefOf(ref))
 }
 
+// checkNewEnd refuses to shorten a file into lost bytes, because no primary could apply that.
+func (s *Service) checkNewEnd(ctx context.Context, id dfs.InodeID, n *namespace.Inode, length int64) error {
+	if n.Chunks == 0 || length%n.ChunkSize() == 0 {
+		return nil
+	}
+	chunk, ok, err := s.fileChunk(id, length/n.ChunkSize())
+	if err != nil || !ok {
+		return err
+	}
+	return s.replicas.Configs.CheckTruncation(ctx, chunk, length%n.ChunkSize())
+}
+
 // makeTruncatable removes what keeps the chunk that contains length from being truncated: it is
 // coded, or an earlier truncation is pending.
 func (s *Service) makeTruncatable(ctx context.Context, id dfs.InodeID, n *namespace.Inode, length int64) error {
@@ -510,7 +527,9 @@ func (s *Service) applyTruncation(ctx context.Context, id dfs.InodeID, length in
 	if err != nil || !ok {
 		return err
 	}
-	if err := s.replicas.Configs.ApplyTruncation(ctx, chunk); err != nil && !isGone(err) {
+	if err := s.replicas.Configs.ApplyTruncation(ctx, chunk); errors.Is(err, dfserr.ErrUnsyncedLost) {
+		return err
+	} else if err != nil && !isGone(err) {
 		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: chunk %s cannot be truncated at the moment (%v)", id, chunk, err)
 	}
 	return nil

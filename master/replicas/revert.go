@@ -34,6 +34,9 @@ func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if rs.Fleet.SafeMode().On {
 		return nil, justStarted, nil
 	}
+	if err := rs.Repairer.Defects.FindShortLogs(ctx, id); err != nil && !records.IsGone(err) {
+		return nil, "", err
+	}
 	if r, err := rs.Records.Chunk(id); err == nil {
 		all := rs.remnants(id, &r)
 		if damaged := damagedFragment(&r, all); damaged != nil {

@@ -139,7 +139,7 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 		v.add(serversApart, int64(len(apart)), apart[0].What, apartHint, apart[0].Advice...)
 	}
 	if v.Missing > 0 {
-		v.add(chunksUnreadable, v.Missing, wording.Count(v.Missing, "chunk")+" cannot be read", " ('dfs admin fsck /' lists the files)",
+		v.addDamage(r, chunksUnreadable, v.Missing, wording.Count(v.Missing, "chunk")+" cannot be read", " ('dfs admin fsck /' lists the files)",
 			Step{"List the affected files, and the chunkservers to restart.", "dfs admin fsck /"})
 	}
 	v.servers(r, now)
@@ -231,7 +231,7 @@ func (v *Verdict) replicas(r *client.ClusterReport) {
 			listMisplaced())
 	}
 	if r.Corrupt > 0 {
-		v.add(chunksCorrupt, r.Corrupt, wording.Count(r.Corrupt, "chunk")+" with corrupt replicas", "",
+		v.addDamage(r, chunksCorrupt, r.Corrupt, wording.Count(r.Corrupt, "chunk")+" with corrupt replicas", "",
 			Step{
 				"The cluster repairs them from good replicas. Replace any disk that corrupts data a second time. List the affected files.",
 				"dfs admin fsck /",

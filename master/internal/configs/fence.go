@@ -1,6 +1,7 @@
 package configs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -67,7 +68,7 @@ func (co *Coordinator) retireOldVersions(ctx context.Context, id dfs.ChunkID) er
 }
 
 // oldVersionsFenced fences a chunk's replicas below the version of r. It reports whether every
-// member has confirmed this or has no serving lease.
+// member has confirmed this, has adopted that version or has no serving lease.
 func (co *Coordinator) oldVersionsFenced(ctx context.Context, id dfs.ChunkID, r *chunks.Record) bool {
 	if len(r.Replicas) == 0 { // the record could not be read
 		return false
@@ -77,7 +78,15 @@ func (co *Coordinator) oldVersionsFenced(ctx context.Context, id dfs.ChunkID, r 
 			return false
 		}
 		done, err := co.Calls.Delete(ctx, s, []chunkcalls.Item{{Chunk: id, Version: r.Version - 1}}, chunkcalls.FenceOnly)
-		return err != nil || !done[id]
+		if err != nil || done[id] {
+			return err != nil
+		}
+		// A replica refuses the fence if the failed activation has already prepared it.
+		log, err := co.Calls.Stat(ctx, s, id)
+		if records.IsGone(err) {
+			return !r.Born // no write creates the log of a born chunk
+		}
+		return err != nil || dfs.Version(log.GetVersion()) < r.Version
 	})
 }
 
@@ -101,14 +110,17 @@ func (co *Coordinator) supersede(ctx context.Context, id dfs.ChunkID, version df
 }
 
 // ApplyTruncation makes the primary apply the chunk's pending truncation, if any. It returns
-// ErrNotExist if the chunk was deleted.
+// ErrNotExist if the chunk was deleted, and ErrUnsyncedLost if it is lost.
 func (co *Coordinator) ApplyTruncation(ctx context.Context, id dfs.ChunkID) error {
 	r, err := co.Records.Chunk(id)
 	if err != nil || r.TruncateVersion == 0 {
 		return err
 	}
 	co.Fleet.Leases.Revoke(id)
-	_, _, err = co.Activate(ctx, id)
+	r, _, err = co.Activate(ctx, id)
+	if errors.Is(err, dfserr.ErrNoReplica) {
+		return cmp.Or(co.CheckTruncation(ctx, id, r.TruncateLength), err)
+	}
 	return err
 }
 

@@ -76,6 +76,7 @@ type Registration struct {
 	Host          string    // the host that it calls from; "" for this machine
 	Rebooted      bool      // its machine lost power, and its replicas may still lack writes
 	HadMaster     bool      // the process has registered with a master before
+	Rejoined      bool      // it is in the metadata, but this process has had no master
 	DiskIndex     dfs.Index // its disk index in the metadata before it registered (see package reports)
 	MayLackWrites bool      // a disk is behind that index, is new or has failed, or the machine lost power
 	Since         dfs.Index // the applied index when it registered; MayLackWrites does not concern later chunks

@@ -8,6 +8,7 @@ import (
 	"dfs/internal/rpc"
 	"dfs/master/chunks"
 	"dfs/master/internal/chunkcalls"
+	"dfs/master/internal/fleet"
 	"dfs/master/internal/records"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -29,6 +30,8 @@ func (ds *Defects) examineLogs(ctx context.Context, id dfs.ChunkID, r *chunks.Re
 			continue
 		}
 		switch log, err := ds.Calls.Stat(ctx, s, id); {
+		case records.IsGone(err) && r.RequiredSeq != 0: // a chunk report may have listed an empty log
+			ds.Update(id, s, DefectMissing, 0)
 		case err != nil || log.GetUnusable():
 			unsure = unsure || stays(s) && !rpc.Answers(err)
 		case chunkcalls.IsShort(log, r):
@@ -61,6 +64,41 @@ func (r *Repairer) Recorded(counts []*dfsv1.HoleCount) {
 		}
 	}
 	r.checkRequiredSoon(ids)
+}
+
+// checkRestarted checks the unsynced chunks whose servers have all restarted, once the last of them
+// has reported. Their activation would wait for the lease of the former primary. seen has the
+// processes of earlier calls.
+func (r *Repairer) checkRestarted(states fleet.States, seen map[dfs.ServerID]uint64) {
+	restarted := map[dfs.ServerID]bool{}
+	for id, s := range states {
+		if s.Reported && seen[id] != s.Incarnation {
+			seen[id], restarted[id] = s.Incarnation, true
+		}
+	}
+	if len(restarted) == 0 {
+		return
+	}
+	r.checkRequiredSoon(slices.DeleteFunc(r.Fleet.Leases.UnsyncedChunks(), func(id dfs.ChunkID) bool {
+		rec, err := r.Records.Chunk(id)
+		mayHaveIt := func(s dfs.ServerID) bool { return !r.Fleet.Alive(s) || r.Fleet.RegisteredBefore(s, rec.Birth) }
+		return err != nil || slices.ContainsFunc(rec.Replicas, mayHaveIt) ||
+			!slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return restarted[s] })
+	}))
+}
+
+// FindShortLogs records the defects of a chunk's short logs, which nothing may have noticed yet.
+func (ds *Defects) FindShortLogs(ctx context.Context, id dfs.ChunkID) error {
+	unlock, err := ds.Locks.Lock(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	r, err := ds.Records.Chunk(id)
+	if err == nil {
+		ds.examineLogs(ctx, id, &r, nil)
+	}
+	return err
 }
 
 // checkRequiredSoon runs checkRequired in the background, beginning with the last chunk.

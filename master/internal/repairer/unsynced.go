@@ -94,11 +94,13 @@ func (ds *Defects) RecoveryStatus(id dfs.ServerID, reg *fleet.Registration) (sou
 // unsyncedLoop activates the chunks that have unsynced data and either no primary or a replica with
 // DefectUnsynced.
 func (r *Repairer) unsyncedLoop(ctx context.Context) {
+	seen := map[dfs.ServerID]uint64{}
 	for range replicaenv.Ticks(ctx, unsyncedInterval) {
 		if r.Fleet.SafeMode().On {
 			continue
 		}
 		states := r.Fleet.States()
+		r.checkRestarted(states, seen)
 		var g errgroup.Group
 		g.SetLimit(activateParallelism)
 		for _, id := range slices.Concat(r.Fleet.Leases.WithoutPrimary(noPrimaryTimeout), r.Defects.powerLossChunks()) {

@@ -76,6 +76,7 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	reg := &fleet.Registration{KeepsDeleted: first.GetKeepsDeleted(), Host: rpc.CallerHost(ctx), Rebooted: rebooted, DiskIndex: dfs.Index(known.GetNoted())}
 	reg.CannotRenew = !first.GetRenewsReplicas()
 	reg.HadMaster = len(first.GetMembers()) > 0 // a process learns the member list only from a master
+	reg.Rejoined = known.GetAddr() != "" && !reg.HadMaster
 	reg.MayLackWrites = reg.Rebooted || first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
 	if reg.Since, err = rc.Records.Index(); err != nil {
 		return err
@@ -283,7 +284,7 @@ func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
 	for _, d := range req.GetDisks() {
 		b.Disks = append(b.Disks, cluster.Disk{
 			Dir: d.GetDir(), Capacity: d.GetCapacityBytes(), Free: d.GetFreeBytes(), Used: d.GetUsedBytes(), Failed: d.GetFailed(),
-			SyncLatency: time.Duration(d.GetTakesUs()) * time.Microsecond,
+			SyncLatency: time.Duration(d.GetTakesUs()) * time.Microsecond, Unmounted: d.GetUnmounted(),
 		})
 	}
 	return b
@@ -423,6 +424,7 @@ func (rc *Receiver) heartbeatReply(id dfs.ServerID, reg *fleet.Registration, num
 		IntervalMs:     rc.HeartbeatInterval.Milliseconds(),
 		MinReplicas:    uint32(rc.Settings().MinReplicas),
 		Noted:          uint64(reg.DiskIndex),
+		Rejoined:       reg.Rejoined,
 		Device:         rc.Device,
 		Room:           rc.MinFreeBytes,
 		Masters:        rc.Masters(),

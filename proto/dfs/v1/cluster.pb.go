@@ -9,11 +9,12 @@
 package dfsv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -169,6 +170,7 @@ type DiskUsage struct {
 	Failed        bool                   `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
 	UsedBytes     int64                  `protobuf:"varint,5,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"` // space used by replicas that are not garbage
 	TakesUs       int64                  `protobuf:"varint,30,opt,name=takes_us,json=takesUs,proto3" json:"takes_us,omitempty"`      // latency of a small durable write, in microseconds; 0 if unknown
+	Unmounted     bool                   `protobuf:"varint,31,opt,name=unmounted,proto3" json:"unmounted,omitempty"`                 // the directory may be the bare mount point of an absent disk
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -243,6 +245,13 @@ func (x *DiskUsage) GetTakesUs() int64 {
 		return x.TakesUs
 	}
 	return 0
+}
+
+func (x *DiskUsage) GetUnmounted() bool {
+	if x != nil {
+		return x.Unmounted
+	}
+	return false
 }
 
 type HeartbeatRequest struct {
@@ -691,6 +700,7 @@ type HeartbeatReply struct {
 	MemberChanges  []*ServerAddr `protobuf:"bytes,30,rep,name=member_changes,json=memberChanges,proto3" json:"member_changes,omitempty"`
 	SameAdmissions bool          `protobuf:"varint,31,opt,name=same_admissions,json=sameAdmissions,proto3" json:"same_admissions,omitempty"` // admissions is left out, because it is the same as in the previous reply of this stream
 	SupportedLevel uint32        `protobuf:"varint,32,opt,name=supported_level,json=supportedLevel,proto3" json:"supported_level,omitempty"` // the highest apply level of the master's release; 0 up to release 0.5.0
+	Rejoined       bool          `protobuf:"varint,33,opt,name=rejoined,proto3" json:"rejoined,omitempty"`                                   // the server has registered before, and this is the first stream of its process
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -877,6 +887,13 @@ func (x *HeartbeatReply) GetSupportedLevel() uint32 {
 		return x.SupportedLevel
 	}
 	return 0
+}
+
+func (x *HeartbeatReply) GetRejoined() bool {
+	if x != nil {
+		return x.Rejoined
+	}
+	return false
 }
 
 type ChunkReport struct {
@@ -1330,7 +1347,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\atime_ns\x18\x06 \x01(\x03R\x06timeNs\x12\x1b\n" +
 	"\taudit_log\x18\a \x01(\tR\bauditLog\"(\n" +
 	"\rAnnounceReply\x12\x17\n" +
-	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"\xb5\x01\n" +
+	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"\xd3\x01\n" +
 	"\tDiskUsage\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12%\n" +
 	"\x0ecapacity_bytes\x18\x02 \x01(\x03R\rcapacityBytes\x12\x1d\n" +
@@ -1339,7 +1356,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\x12\x1d\n" +
 	"\n" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x19\n" +
-	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\xe8\a\n" +
+	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\x12\x1c\n" +
+	"\tunmounted\x18\x1f \x01(\bR\tunmounted\"\xe8\a\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -1380,7 +1398,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x05least\x18\x03 \x01(\x04R\x05least\"5\n" +
 	"\tPermitKey\x12\x16\n" +
 	"\x06period\x18\x01 \x01(\x04R\x06period\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\"\xf4\x05\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"\x90\x06\n" +
 	"\x0eHeartbeatReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x16\n" +
@@ -1409,7 +1427,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\atime_ns\x18\x13 \x01(\x03R\x06timeNs\x129\n" +
 	"\x0emember_changes\x18\x1e \x03(\v2\x12.dfs.v1.ServerAddrR\rmemberChanges\x12'\n" +
 	"\x0fsame_admissions\x18\x1f \x01(\bR\x0esameAdmissions\x12'\n" +
-	"\x0fsupported_level\x18  \x01(\rR\x0esupportedLevel\"\xca\x01\n" +
+	"\x0fsupported_level\x18  \x01(\rR\x0esupportedLevel\x12\x1a\n" +
+	"\brejoined\x18! \x01(\bR\brejoined\"\xca\x01\n" +
 	"\vChunkReport\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x16\n" +
@@ -1463,26 +1482,29 @@ func file_dfs_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_cluster_proto_rawDescData
 }
 
-var file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
-var file_dfs_v1_cluster_proto_goTypes = []any{
-	(*AnnounceRequest)(nil),      // 0: dfs.v1.AnnounceRequest
-	(*AnnounceReply)(nil),        // 1: dfs.v1.AnnounceReply
-	(*DiskUsage)(nil),            // 2: dfs.v1.DiskUsage
-	(*HeartbeatRequest)(nil),     // 3: dfs.v1.HeartbeatRequest
-	(*Admission)(nil),            // 4: dfs.v1.Admission
-	(*PermitKey)(nil),            // 5: dfs.v1.PermitKey
-	(*HeartbeatReply)(nil),       // 6: dfs.v1.HeartbeatReply
-	(*ChunkReport)(nil),          // 7: dfs.v1.ChunkReport
-	(*ChunkReportReply)(nil),     // 8: dfs.v1.ChunkReportReply
-	(*AcquireLeaseRequest)(nil),  // 9: dfs.v1.AcquireLeaseRequest
-	(*AcquireLeaseReply)(nil),    // 10: dfs.v1.AcquireLeaseReply
-	(*ReplicaCopiedRequest)(nil), // 11: dfs.v1.ReplicaCopiedRequest
-	(*ReplicaCopiedReply)(nil),   // 12: dfs.v1.ReplicaCopiedReply
-	(*MasterRecord)(nil),         // 13: dfs.v1.MasterRecord
-	(*ServerAddr)(nil),           // 14: dfs.v1.ServerAddr
-	(*Load)(nil),                 // 15: dfs.v1.Load
-	(*ChunkConfig)(nil),          // 16: dfs.v1.ChunkConfig
-}
+var (
+	file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+	file_dfs_v1_cluster_proto_goTypes  = []any{
+		(*AnnounceRequest)(nil),      // 0: dfs.v1.AnnounceRequest
+		(*AnnounceReply)(nil),        // 1: dfs.v1.AnnounceReply
+		(*DiskUsage)(nil),            // 2: dfs.v1.DiskUsage
+		(*HeartbeatRequest)(nil),     // 3: dfs.v1.HeartbeatRequest
+		(*Admission)(nil),            // 4: dfs.v1.Admission
+		(*PermitKey)(nil),            // 5: dfs.v1.PermitKey
+		(*HeartbeatReply)(nil),       // 6: dfs.v1.HeartbeatReply
+		(*ChunkReport)(nil),          // 7: dfs.v1.ChunkReport
+		(*ChunkReportReply)(nil),     // 8: dfs.v1.ChunkReportReply
+		(*AcquireLeaseRequest)(nil),  // 9: dfs.v1.AcquireLeaseRequest
+		(*AcquireLeaseReply)(nil),    // 10: dfs.v1.AcquireLeaseReply
+		(*ReplicaCopiedRequest)(nil), // 11: dfs.v1.ReplicaCopiedRequest
+		(*ReplicaCopiedReply)(nil),   // 12: dfs.v1.ReplicaCopiedReply
+		(*MasterRecord)(nil),         // 13: dfs.v1.MasterRecord
+		(*ServerAddr)(nil),           // 14: dfs.v1.ServerAddr
+		(*Load)(nil),                 // 15: dfs.v1.Load
+		(*ChunkConfig)(nil),          // 16: dfs.v1.ChunkConfig
+	}
+)
+
 var file_dfs_v1_cluster_proto_depIdxs = []int32{
 	13, // 0: dfs.v1.AnnounceRequest.record:type_name -> dfs.v1.MasterRecord
 	14, // 1: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr

@@ -124,14 +124,17 @@ func runFsck(ctx context.Context, sh *shell.Shell, defaults fsckOptions, args []
 				return err
 			}
 		}
+		report, reportErr := sh.FS.Cluster.ClusterReport(ctx)
+		if reportErr == nil { // the findings are worth printing without it
+			noteAbsentDisks(found, report)
+		}
 		fsckFindings(sh, found)
 		for _, dir := range slices.Sorted(maps.Keys(unnamed)) {
 			sh.Printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n",
 				dir, wording.Count(unnamed[dir], "file"))
 		}
-		report, err := sh.FS.Cluster.ClusterReport(ctx)
-		if err != nil {
-			return err
+		if reportErr != nil {
+			return reportErr
 		}
 		if n := report.Missing + report.Waiting - totals.MissingChunks; n > 0 && report.RepairsScanned && opts.snapshots && o.Path == "/" {
 			sh.Printf("\nThe master counts %s without a good replica besides these, probably of removed files that are still open.\n"+

@@ -9,6 +9,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfs"
+	"dfs/internal/onclient/health"
 	"dfs/internal/wording"
 )
 
@@ -23,6 +24,22 @@ type remnant struct {
 	Worth   string    `json:"worth"`
 	HeardAt time.Time `json:"heard,omitzero"`
 	unknown bool      // a restore could not tell the server
+	disks   []string  // the server's absent disks, on which a lost or stale replica may be intact
+}
+
+// noteAbsentDisks fills in the disks of the findings' remnants.
+func noteAbsentDisks(found []finding, report *client.ClusterReport) {
+	disks := map[string][]string{}
+	for _, s := range report.Servers {
+		disks[s.Server.String()] = health.AbsentDisks(report, s)
+	}
+	for _, f := range found {
+		for i, r := range f.Left {
+			if r.Worth == "lost" || r.Worth == "old" {
+				f.Left[i].disks = disks[r.Server]
+			}
+		}
+	}
 }
 
 func remnantOf(r client.Remnant) remnant {
@@ -61,6 +78,8 @@ func (r remnant) stateText() string {
 	switch text, known := replicaStateTexts[r.Worth]; {
 	case !known:
 		return r.Worth
+	case r.Worth == "lost" && len(r.disks) > 0:
+		return "not found, but may be on an absent disk"
 	case r.Worth == "whole" && r.State != "live":
 		return "may be complete"
 	default:
@@ -97,6 +116,7 @@ func (f finding) count(has func(remnant) bool) (n int) {
 // survivors sums up the remnants of a file's unreadable chunks.
 type survivors struct {
 	awaited  []string // the chunkservers to restart
+	disks    []string // the absent disks
 	hopeless []string // the chunks that can be given up
 
 	remnants, recoverable        bool // some chunk has a remnant; some chunk has enough that are not lost
@@ -111,6 +131,9 @@ func (s *survivors) add(f finding) {
 	s.revertible, s.stateLost = s.revertible || f.Revertible, s.stateLost || f.StateLost
 	if len(f.Left) == 0 {
 		return
+	}
+	for _, r := range f.Left {
+		s.disks = append(s.disks, r.disks...)
 	}
 	needed := max(1, f.code.Data)
 	s.remnants, s.owned = true, s.owned || !f.Ownerless
@@ -186,6 +209,9 @@ func advise(sh *shell.Shell, found []finding) {
 			break
 		}
 		s.add(f)
+	}
+	if slices.Sort(s.disks); len(s.disks) > 0 {
+		sh.Printf("  Check first: %s. %s\n", strings.Join(slices.Compact(s.disks), ", "), health.AbsentDiskHint)
 	}
 	if text := s.advice(last.Snapshot != 0); text != "" {
 		sh.Printf("  %s\n", text)
