@@ -62,7 +62,8 @@ func (f lateFile) ReadAt(ctx context.Context, p []byte, off int64) (int, error) 
 func sharedFile(t *testing.T, writes, reads string, length int) (w *os.File, fd int) {
 	t.Helper()
 	dir := freshDir(t, writes)
-	// The reader opens the file before any writer, because it would bypass the page cache otherwise.
+	// The reader opens the file before any writer, because it would bypass the page cache
+	// otherwise.
 	must(t, unix.Mknod(filepath.Join(dir, "f"), unix.S_IFREG|0o644, 0))
 	must(t, os.Truncate(filepath.Join(dir, "f"), int64(length)))
 	fd, err := unix.Open(filepath.Join(reads, filepath.Base(dir), "f"), unix.O_RDONLY|unix.O_CLOEXEC, 0)

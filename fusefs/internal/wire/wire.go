@@ -26,6 +26,7 @@ type Attr struct {
 	Flags                     namespace.Flags
 	Xattrs                    int    // number of extended attributes, not counting ACLs
 	Version                   uint64 // changes with every attribute change that the backend knows of
+	BeingWritten              bool   // as in client.Attr
 
 	ShownInode dfs.InodeID // st_ino, if it is not Inode; a backend leaves it 0
 }
