@@ -112,6 +112,9 @@ func (c *chunk) planReplica(ctx context.Context, want readState, r dfs.Range, wi
 		if plan, err = rep.PlanAsOf(want.asOf, off, n); err != nil {
 			return seen, err
 		}
+		if withLog {
+			rep.WillRead(want.asOf, off, plan.Len)
+		}
 		return plan.Seen, nil
 	})
 	if err != nil {

@@ -92,8 +92,8 @@ func TestOnlyTheFirstWriteAfterASnapshotAsks(t *testing.T) {
 		old := text(1, 5000)
 		w.retry(0, old, 9, 1)
 		first := w.snapshot()
+		time.Sleep(2 * time.Minute) // the primary releases its lease, and the logs get their footers
 		_, before := w.nodes[1].onDisk(t)
-		time.Sleep(time.Minute) // the primary releases its lease
 		second := w.snapshot()
 		w.mustReadAsOf(first, old, w.nodes...)
 		if _, after := w.nodes[1].onDisk(t); after.DiskBytes != before.DiskBytes || w.master.config(testChunk).GetVersion() != v {

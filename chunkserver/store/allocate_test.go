@@ -83,6 +83,17 @@ func TestAllocateAhead(t *testing.T) {
 	}
 }
 
+// The blocks of a step last until the next one, even with the most headers.
+func TestAllocationCoversHeaders(t *testing.T) {
+	suite.Need(t, suite.Ext4)
+	d := &sizedDisk{FS: osDisk(t)}
+	d.capacity.Store(2 * allocMinFree)
+	o := streamed(t, openStore(t, d, testOptions()), testChunk, 2*allocStep, allocMinWrite).open
+	if o.x.end > o.preallocEnd {
+		t.Errorf("the log ends at %d, and its blocks at %d", o.x.end, o.preallocEnd)
+	}
+}
+
 // TestNoAllocationAhead: a sparse chunk gets no blocks ahead, nor does a log on a nearly full disk.
 func TestNoAllocationAhead(t *testing.T) {
 	data := fill(1, dfs.MiB)

@@ -97,7 +97,8 @@ func (r *Replica) setBytes(n int64) {
 // and mu both held, except for x.committed and x.pending, for which mu is enough; so holding either
 // makes the rest readable.
 type openLog struct {
-	r *Replica
+	r     *Replica
+	scans scanDetector
 
 	compactMu sync.Mutex // one compaction at a time; before all others
 	syncMu    sync.Mutex // one fsync at a time
@@ -114,6 +115,7 @@ type openLog struct {
 	preChain    uint32 // and the checksum chain at that position
 	preallocEnd int64  // end of the preallocation; there is none unless this is beyond x.end
 	smallSyncs  int    // consecutive small syncs (preallocateLocked)
+	idleFor     int    // calls of IndexIdle since the last record other than a mark
 	closedClean bool   // closed, with everything durable
 	buf         []byte // scratch of writeRecord
 	vec         [][]byte
@@ -218,8 +220,7 @@ func (s *Store) evict() {
 	}
 }
 
-// closeEarly closes unused replicas until at most limit are open. It closes many at a time, so that
-// their syncs are batched.
+// closeEarly closes unused replicas until at most limit are open.
 func (s *Store) closeEarly(limit int) {
 	defer s.wg.Done()
 	for {
@@ -237,17 +238,22 @@ func (s *Store) closeEarly(limit int) {
 		if len(victims) == 0 {
 			return
 		}
-		var wg sync.WaitGroup
-		for _, r := range victims {
-			wg.Go(func() {
-				if err := r.SyncBatched(); err != nil { // closeIdle meets the error again and logs it
-					s.logger.Debug("cannot sync replica before closing it", "chunk", r.id, "error", err)
-				}
-				r.closeIdle()
-			})
-		}
-		wg.Wait()
+		s.closeVictims(victims)
 	}
+}
+
+// closeVictims closes replicas that takeOpenLocked has returned, and batches their syncs.
+func (s *Store) closeVictims(victims []*Replica) {
+	var wg sync.WaitGroup
+	for _, r := range victims {
+		wg.Go(func() {
+			if err := r.SyncBatched(); err != nil { // closeIdle meets the error again and logs it
+				s.logger.Debug("cannot sync replica before closing it", "chunk", r.id, "error", err)
+			}
+			r.closeIdle()
+		})
+	}
+	wg.Wait()
 }
 
 // victimLocked takes a replica that was not used lately off the list of open ones and acquires it;
@@ -264,18 +270,25 @@ func (s *Store) victimLocked(limit int) *Replica {
 		case r.used:
 			r.used = false
 		default:
-			s.open[s.hand] = s.open[len(s.open)-1]
-			s.open = s.open[:len(s.open)-1]
+			s.takeOpenLocked(s.hand)
 			s.hand = max(0, s.hand-1)
-			r.users++
-			s.wg.Add(1)
 			return r
 		}
 	}
 	return nil
 }
 
-// closeIdle closes a replica that victimLocked chose, unless it has come into use since.
+// takeOpenLocked takes a replica off the list of open ones, and acquires it for closeIdle.
+func (s *Store) takeOpenLocked(i int) *Replica {
+	r, last := s.open[i], len(s.open)-1
+	s.open[i] = s.open[last]
+	s.open = s.open[:last]
+	r.users++
+	s.wg.Add(1)
+	return r
+}
+
+// closeIdle closes a replica that takeOpenLocked returned, unless it has come into use since.
 func (r *Replica) closeIdle() {
 	defer r.s.wg.Done()
 	defer r.release()

@@ -182,3 +182,11 @@ func Allocate(f File, off, n int64) error {
 	}
 	return errors.ErrUnsupported
 }
+
+// ReadAhead starts to read the n bytes at off into the page cache, if f has such a method. It may
+// wait for the disk's queue, but not for the data. A later read reports any error.
+func ReadAhead(f File, off, n int64) {
+	if r, ok := f.(interface{ ReadAhead(off, n int64) }); ok && n > 0 {
+		r.ReadAhead(off, n)
+	}
+}

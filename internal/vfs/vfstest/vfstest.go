@@ -1,6 +1,6 @@
 // Package vfstest has the implementations of vfs.FS for tests: Mem (in memory), Crashable (in
 // memory, can lose power), and Inject (a decorator that makes chosen operations fail or lie). One
-// conformance suite runs on all of them and on the real disk.
+// conformance suite runs on all of them and on the real disk. HardDisk counts reads and seeks.
 //
 // Crashable implements the worst case of real file systems, so code that survives it survives them.
 // The package starts no goroutines.
