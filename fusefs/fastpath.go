@@ -69,9 +69,14 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		}
 		s.sendError(r, errno(err))
 	case *fuse.WriteRequest:
-		h, err := s.file(r.Handle)
-		if err != nil || len(r.Data) > maxFastWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack {
+		var h *fileHandle
+		if h, err = s.file(r.Handle); err != nil || len(r.Data) > maxFastWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack {
 			return false
+		}
+		kind = opWrite
+		if err = s.refuseZeroed(h, r); err != nil {
+			s.sendError(r, errno(err))
+			break
 		}
 		s.pages.Caching(h.inode)
 		started := s.saved.requests.Add(uint64(r.ID))
@@ -84,7 +89,6 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		if !taken {
 			return false
 		}
-		kind = opWrite
 		s.wrote(r)
 	default:
 		return false

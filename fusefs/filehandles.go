@@ -48,6 +48,7 @@ func (s *Server) lookupForHandle(ctx context.Context, r *fuse.LookupRequest) err
 	}
 	s.attrs.Ref(a.Inode)
 	s.pages.RecordAttr(a.raw())
+	s.pages.SendingLength(a.raw(), r.Pid)
 	s.present(&a)
 	out := wire.NewReply(wire.EntrySize)
 	out.Entry(a.raw(), 0, 0) // no validity: there is no name, and no lease was recorded

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -73,6 +74,28 @@ func TestDirectIOBypassesThePageCache(t *testing.T) {
 		wantAt(t, fd, 0, 100, data)
 		if hasPagesFrom(t, fd, 0) {
 			t.Errorf("after %s, the file has cached pages", request)
+		}
+		must(t, unix.Close(fd))
+	}
+}
+
+// The mount used to store what the kernel had zeroed. To the mount, real zeros look the same.
+func TestZeroedWriteIsRefused(t *testing.T) {
+	suite.Long(t)
+	other, _ := mountCluster(t)
+	mount, _ := mountCluster(t)
+	const length = 20_000
+	for _, size := range []int{100, 100_000} { // on the fast path, and on the slow one
+		w, reader := sharedFile(t, other, mount, length)
+		path := filepath.Join(mount, filepath.Base(filepath.Dir(w.Name())), "f")
+		fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CLOEXEC, 0)
+		must(t, err)
+		must(t, exec.Command("stat", path).Run())
+		for _, want := range []error{unix.EINTR, nil} {
+			wantAt(t, reader, length-1, 100, []byte("o")) // The kernel splits a write at an invalid page.
+			if _, err := unix.Pwrite(fd, make([]byte, size), length); !errors.Is(err, want) {
+				t.Errorf("a write of %d zeros returns %v, want %v", size, err, want)
+			}
 		}
 		must(t, unix.Close(fd))
 	}

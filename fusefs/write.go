@@ -49,6 +49,9 @@ func (s *Server) writeFile(ctx context.Context, r *fuse.WriteRequest) error {
 	if err != nil {
 		return err
 	}
+	if err := s.refuseZeroed(h, r); err != nil {
+		return err
+	}
 	at, err := s.write(ctx, h, r)
 	if err != nil || at != r.Offset {
 		s.discardWritten(r, s.rulesFor(h, r).direct)
@@ -59,6 +62,15 @@ func (s *Server) writeFile(ctx context.Context, r *fuse.WriteRequest) error {
 	}
 	s.wrote(r)
 	return nil
+}
+
+// refuseZeroed fails a write whose bytes the kernel may have zeroed. The program gets EINTR, after
+// which most runtimes repeat the call.
+func (s *Server) refuseZeroed(h *fileHandle, r *fuse.WriteRequest) error {
+	if r.Flags&fuse.WriteCache != 0 || s.rulesFor(h, r).direct || !s.pages.MayBeZeroed(h.inode, r.Pid, r.Offset, r.Data) {
+		return nil
+	}
+	return context.Canceled
 }
 
 // write carries out a WRITE and returns the offset at which the bytes went.

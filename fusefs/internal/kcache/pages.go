@@ -48,6 +48,9 @@ type pageFile struct {
 	mapping      int    // handles whose mappings can change it
 	atimeReaders int    // handles whose reads update the access time
 
+	sent     []sentLength // the oldest first
+	writeEnd int64        // of the last write through the page cache
+
 	dropping      sync.Mutex // held throughout DropForLock; taken before Pages.mu
 	emptied       bool       // the kernel has cached nothing since DropForLock last began a drop
 	emptiedLength int64      // the file's length then

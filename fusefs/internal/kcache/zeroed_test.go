@@ -1,0 +1,55 @@
+package kcache
+
+import (
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dfs/fusefs/internal/wire"
+)
+
+func TestWhichWritesMayBeZeroed(t *testing.T) {
+	const inode, writer, other = 2, 7, 8
+	page := int64(os.Getpagesize())
+	for name, tc := range map[string]struct {
+		length, off, ownEnd int64
+		data                string
+		threads             []uint32
+		alone               bool
+		wait                time.Duration
+		want                bool
+	}{
+		"at the end":             {length: 10, off: 10, data: "\x00\x00", threads: []uint32{other}, want: true},
+		"beyond the end":         {length: 10, off: 20, data: "\x00\x00", threads: []uint32{other}, want: true},
+		"across the page's rest": {length: page - 1, off: page - 2, data: "a\x00b", threads: []uint32{other}, want: true},
+		"two threads have asked": {length: 10, off: 10, data: "\x00", threads: []uint32{writer, other}, want: true},
+		"other bytes":            {length: 10, off: 10, data: "\x00a", threads: []uint32{other}},
+		"before the end":         {length: 10, off: 9, data: "\x00", threads: []uint32{other}},
+		"in the next page":       {length: 10, off: page, data: "\x00", threads: []uint32{other}},
+		"after a whole page":     {length: page, off: page, data: "\x00", threads: []uint32{other}},
+		"the writer has asked":   {length: 10, off: 10, data: "\x00", threads: []uint32{writer}},
+		"the mount's own length": {length: 10, off: 10, data: "\x00", threads: []uint32{other}, ownEnd: 10},
+		"no other writer":        {length: 10, off: 10, data: "\x00", threads: []uint32{other}, alone: true},
+		"much later":             {length: 10, off: 10, data: "\x00", threads: []uint32{other}, wait: zeroingTimeout},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p, a := NewPages(), &wire.Attr{Inode: inode, Length: tc.length}
+			p.Opened(inode, 0)
+			p.MayBeZeroed(inode, writer, 0, make([]byte, tc.ownEnd))
+			p.BeforeRead(a, !tc.alone, 0)
+			for attempt, want := range []bool{tc.want, false} {
+				for _, thread := range tc.threads {
+					p.SendingLength(a, thread)
+				}
+				time.Sleep(tc.wait)
+				if got := p.MayBeZeroed(inode, writer, tc.off, []byte(tc.data)); got != want {
+					t.Errorf("%s, attempt %d: got %v", name, attempt, got)
+				}
+				if !want {
+					break
+				}
+			}
+		})
+	}
+}
