@@ -101,6 +101,14 @@ func (d *disk) failed() error {
 	return nil
 }
 
+// diskNamed returns nil for a disk that Open could not read.
+func (s *Store) diskNamed(name string) *disk {
+	if i := slices.IndexFunc(s.disks, func(d *disk) bool { return d.Name == name }); i >= 0 {
+		return s.disks[i]
+	}
+	return nil
+}
+
 // HasFailedDisk reports whether a disk has failed or could not be opened. It takes no lock.
 func (s *Store) HasFailedDisk() bool {
 	return len(s.unopened) > 0 || slices.ContainsFunc(s.disks, func(d *disk) bool { return d.failed() != nil })

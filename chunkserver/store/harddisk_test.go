@@ -135,7 +135,7 @@ func TestHardDiskFirstRead(t *testing.T) {
 			d, s := onHardDisk(t)
 			streamed(t, s, testChunk, tc.size, tc.piece)
 			for range tc.checks {
-				s.IndexIdle()
+				s.IndexIdle("/disk")
 			}
 			s.Kill()
 			r := replica(t, openStore(t, d, testOptions()), testChunk)

@@ -5,14 +5,25 @@ import "slices"
 // idleChecks is how many calls of IndexIdle must find a log unchanged.
 const idleChecks = 5
 
-// IndexIdle closes the logs that have no index footer, and have not grown during the last few
-// calls. That syncs them and writes the footer, so that they need no scan after a crash. It may
-// wait for the disks.
-func (s *Store) IndexIdle() {
+// IndexIdle closes the logs of the named disk that have no index footer, and have not grown during
+// the last few calls. That syncs them and writes the footer, so that they need no scan after a
+// crash. It waits for no other disk.
+func (s *Store) IndexIdle(name string) {
+	d := s.diskNamed(name)
+	if d == nil {
+		return
+	}
 	s.mu.Lock()
-	open := slices.Clone(s.open)
+	open := slices.DeleteFunc(slices.Clone(s.open), func(r *Replica) bool { return r.disk != d })
 	s.mu.Unlock()
 	idle := slices.DeleteFunc(open, func(r *Replica) bool { return !r.countIdle() })
+	if len(idle) == 0 {
+		return
+	}
+	// Without space for its footer, a log that is being read would be closed and scanned every
+	// minute. The log's own length serves as a generous estimate.
+	free, _ := d.freeBeyond(d.reserved()) // 0 after an error
+	idle = slices.DeleteFunc(idle, func(r *Replica) bool { return free < r.DiskBytes() })
 	for batch := range slices.Chunk(idle, earlyBatch) {
 		s.closeVictims(s.takeUnused(batch))
 	}

@@ -23,6 +23,7 @@ func TestWhichLogsAreIndexed(t *testing.T) {
 				next(t, r, write(0, fill(1, 1)))
 			}
 		}, false},
+		"full disk": {func(_ *testing.T, r *Replica, _ int) { r.disk.FS.(*vfstest.Mem).SetCapacity(1) }, false},
 		"in use": {func(t *testing.T, r *Replica, _ int) {
 			_, err := r.acquire()
 			must(t, err)
@@ -34,7 +35,7 @@ func TestWhichLogsAreIndexed(t *testing.T) {
 			r := streamed(t, s, testChunk, 1000, 1000)
 			for check := range idleChecks + 1 {
 				tc.between(t, r, check)
-				s.IndexIdle()
+				s.IndexIdle("/disk")
 			}
 			if closed := r.open == nil; closed != tc.closed || closed != (len(s.open) == 0) {
 				t.Errorf("the log is closed: %v, and %d are listed as open", closed, len(s.open))
@@ -52,7 +53,7 @@ func TestPowerFailsAfterIndexing(t *testing.T) {
 		must(t, err)
 		must(t, r.SetCommitted(next(t, r, write(0, data))))
 		for range idleChecks + 1 {
-			s.IndexIdle()
+			s.IndexIdle("/disk")
 		}
 		if seed%2 == 1 {
 			next(t, r, write(int64(len(data)), data))
@@ -62,5 +63,21 @@ func TestPowerFailsAfterIndexing(t *testing.T) {
 		if state(t, r).Corrupt || !bytes.HasPrefix(readAll(t, r), data) {
 			t.Fatalf("seed %d: the log has lost data: %+v", seed, state(t, r))
 		}
+	}
+}
+
+// One disk that hung kept the logs of all others from getting their footers.
+func TestIndexingTouchesOneDisk(t *testing.T) {
+	disks := []Disk{{Name: "a", FS: formatted(t, vfstest.NewMem())}, {Name: "b", FS: formatted(t, vfstest.NewMem())}}
+	s, err := Open(t.Context(), disks, testOptions())
+	must(t, err)
+	defer s.Kill()
+	a, b := streamed(t, s, 1, 1000, 1000), streamed(t, s, 2, 1000, 1000)
+	for range idleChecks + 1 {
+		s.IndexIdle(a.Disk())
+		s.IndexIdle("unreadable")
+	}
+	if a.open != nil || b.open == nil {
+		t.Errorf("the log on %s is open: %v; the one on %s: %v", a.Disk(), a.open != nil, b.Disk(), b.open != nil)
 	}
 }
