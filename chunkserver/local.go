@@ -88,7 +88,7 @@ func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (reply *d
 	defer s.chunks.release(c)
 	want := readState{dfs.Version(req.GetVersion()), dfs.Index(req.GetAsOf())}
 	err = c.readEither(ctx, want, func() (err error) {
-		reply, err = c.planReplica(ctx, want, dfs.Range{Off: off, Len: n}, !req.GetWithoutLog())
+		reply, err = c.planReplica(ctx, want, dfs.Range{Off: off, Len: n}, req)
 		return err
 	}, func(v *codedView) (err error) {
 		if !req.GetWithoutLog() {
@@ -100,11 +100,10 @@ func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (reply *d
 	return reply, err
 }
 
-// planReplica builds the read plan for a range of the replica. withLog says that the caller will
-// open the log.
-func (c *chunk) planReplica(ctx context.Context, want readState, r dfs.Range, withLog bool) (*dfsv1.ReadPlanReply, error) {
+// planReplica builds the read plan for a range of the replica.
+func (c *chunk) planReplica(ctx context.Context, want readState, r dfs.Range, req *dfsv1.ReadPlanRequest) (*dfsv1.ReadPlanReply, error) {
 	var plan *store.Plan
-	off, n := r.Off, r.Len
+	off, n, withLog := r.Off, r.Len, !req.GetWithoutLog()
 	length, err := c.readCommitted(ctx, want, off, n, func(rep *store.Replica) (seen store.Seen, err error) {
 		if withLog && !rep.CanOpenDirect() {
 			return seen, dfserr.Errorf(dfserr.ErrUnsupported, "chunk %s: its disk does not support local reads", c.id)
@@ -112,7 +111,7 @@ func (c *chunk) planReplica(ctx context.Context, want readState, r dfs.Range, wi
 		if plan, err = rep.PlanAsOf(want.asOf, off, n); err != nil {
 			return seen, err
 		}
-		if withLog {
+		if withLog && !req.GetSparse() {
 			rep.WillRead(want.asOf, off, plan.Len)
 		}
 		return plan.Seen, nil

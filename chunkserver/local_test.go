@@ -14,6 +14,7 @@ import (
 	"dfs/internal/fdpass"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -202,4 +203,32 @@ func TestPlanReportsSocket(t *testing.T) {
 	if _, err := without.client(without.nodes[0]).ReadPlan(w.ctx, &dfsv1.ReadPlanRequest{Chunk: testChunk, Length: 1}); !errors.Is(err, dfserr.ErrUnsupported) {
 		t.Errorf("without a socket: %v", err)
 	}
+}
+
+func TestSparsePlansReadNothing(t *testing.T) {
+	disk := vfstest.NewHardDisk(vfstest.NewMem())
+	type direct struct { // a plan does not open the log
+		vfs.Direct
+	}
+	inBubble(t, 2, func(c *Config) {
+		if c.Disks[0].Name == "cs1" {
+			c.Disks[0].FS = struct {
+				vfs.FS
+				direct
+			}{FS: disk}
+		}
+	}, func(w *world) {
+		w.master.configure(testChunk, nil, w.nodes...)
+		w.retry(0, text(1, 256*dfs.KiB), 9, 1)
+		for _, sparse := range []bool{true, false} {
+			cost := disk.Cold(func() {
+				if _, err := w.nodes[0].srv().plan(w.ctx, &dfsv1.ReadPlanRequest{Chunk: testChunk, Length: dfs.MaxPlan, Sparse: sparse}); err != nil {
+					w.t.Fatal(err)
+				}
+			})
+			if sparse != (cost.Bytes == 0) {
+				w.t.Errorf("sparse: %v; the plan reads %d bytes", sparse, cost.Bytes)
+			}
+		}
+	})
 }

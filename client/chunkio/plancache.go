@@ -140,7 +140,12 @@ func (q *localRead) planFor(ctx context.Context, off, n int64) (*plan, error) {
 		if due {
 			var err error
 			from := key.index * stretchBytes
-			if p, err = q.x.planner.get(ctx, q.l, q.r, q.s, from, min(stretchBytes, q.l.ChunkSize-from)); err != nil {
+			if length := min(stretchBytes, q.l.ChunkSize-from); q.small {
+				p, err = q.x.plan(ctx, q.l, q.r, q.s, from, length, true)
+			} else {
+				p, err = q.x.planner.get(ctx, q.l, q.r, q.s, from, length)
+			}
+			if err != nil {
 				q.x.plans.drop(key)
 				return nil, err
 			}

@@ -137,3 +137,22 @@ func TestPlansForSmallReads(t *testing.T) {
 		read(3, 8*dfs.MiB+200, 1, errNotLocal)
 	})
 }
+
+// The server took the plan of a stretch for a scan, and read 8 MiB for a random read of 4 KiB.
+func TestPlansForSmallReadsAreSparse(t *testing.T) {
+	for _, n := range []int64{dfs.BlockSize, localMin} {
+		withPlans(t, func(x *IO, s *planServer, _ func(off, n int64) chan error) {
+			loc := &Location{Chunk: 1, Version: 2, ChunkSize: 64 * dfs.MiB}
+			q := localRead{x: x, l: loc, dataVersion: 1, small: n < localMin, r: Replica{Server: 7, Addr: "cs:1", Alive: true}, s: x.server(7)}
+			for range readsForPlan {
+				s.answer <- nil
+				_, _ = q.planFor(context.Background(), 0, n)
+			}
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if last := s.asked[len(s.asked)-1]; last.GetLength() != stretchBytes || last.GetSparse() != q.small {
+				t.Errorf("reads of %d bytes ask for %v", n, last)
+			}
+		})
+	}
+}

@@ -52,7 +52,7 @@ func (pl *planner) get(ctx context.Context, l *Location, r Replica, s *server, o
 		g = &planning{done: make(chan struct{})}
 		pl.m[key] = g
 		pl.mu.Unlock()
-		p, err := pl.x.plan(ctx, l, r, s, off, n)
+		p, err := pl.x.plan(ctx, l, r, s, off, n, false)
 		pl.finished(key, g)
 		return p, err
 	}
@@ -64,7 +64,7 @@ func (pl *planner) get(ctx context.Context, l *Location, r Replica, s *server, o
 		g.next = b
 	case max(b.to, off+n)-min(b.from, off) > dfs.MaxPlan: // too far from the others
 		pl.mu.Unlock()
-		return pl.x.plan(ctx, l, r, s, off, n)
+		return pl.x.plan(ctx, l, r, s, off, n, false)
 	default:
 		b.from, b.to = min(b.from, off), max(b.to, off+n)
 	}
@@ -74,7 +74,7 @@ func (pl *planner) get(ctx context.Context, l *Location, r Replica, s *server, o
 	}
 	<-b.ready // bounded by the timeouts of this plan and the previous one
 	if b.err == nil && off >= b.p.off+b.p.len && b.p.off+b.p.len < b.p.chunkLength {
-		return pl.x.plan(ctx, l, r, s, off, n) // the shared plan reached its size limit before this read's range
+		return pl.x.plan(ctx, l, r, s, off, n, false) // the shared plan reached its size limit before this read's range
 	}
 	return b.p, b.err
 }
@@ -87,7 +87,7 @@ func (pl *planner) lead(ctx context.Context, l *Location, key planKey, g *planni
 	g = &planning{done: make(chan struct{})} // later reads wait for another batch
 	pl.m[key] = g
 	pl.mu.Unlock()
-	b.p, b.err = pl.x.plan(context.WithoutCancel(ctx), l, key.replica, s, b.from, b.to-b.from)
+	b.p, b.err = pl.x.plan(context.WithoutCancel(ctx), l, key.replica, s, b.from, b.to-b.from, false)
 	pl.finished(key, g)
 	close(b.ready)
 }

@@ -12,11 +12,12 @@
 package dfsv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1102,6 +1103,7 @@ type ReadPlanRequest struct {
 	// reported yet.
 	ReadBytes     *int64 `protobuf:"varint,8,opt,name=read_bytes,json=readBytes,proto3,oneof" json:"read_bytes,omitempty"`
 	AsOf          uint64 `protobuf:"varint,9,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"` // as in ReadRequest
+	Sparse        bool   `protobuf:"varint,10,opt,name=sparse,proto3" json:"sparse,omitempty"`        // the caller keeps the plan for small reads, so the server should not read ahead
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1197,6 +1199,13 @@ func (x *ReadPlanRequest) GetAsOf() uint64 {
 		return x.AsOf
 	}
 	return 0
+}
+
+func (x *ReadPlanRequest) GetSparse() bool {
+	if x != nil {
+		return x.Sparse
+	}
+	return false
 }
 
 // PlannedExtent locates bytes [offset, offset+length) of the chunk in the log. The checksummed pieces that contain
@@ -3910,7 +3919,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\bdeclined\x18\x06 \x01(\rR\bdeclined\"K\n" +
 	"\tReadFrame\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.dfs.v1.ReadHeaderR\x06header\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\x8c\x02\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\xa4\x02\n" +
 	"\x0fReadPlanRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -3922,7 +3931,9 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"withoutLog\x12\"\n" +
 	"\n" +
 	"read_bytes\x18\b \x01(\x03H\x00R\treadBytes\x88\x01\x01\x12\x13\n" +
-	"\x05as_of\x18\t \x01(\x04R\x04asOfB\r\n" +
+	"\x05as_of\x18\t \x01(\x04R\x04asOf\x12\x16\n" +
+	"\x06sparse\x18\n" +
+	" \x01(\bR\x06sparseB\r\n" +
 	"\v_read_bytes\"\x8c\x01\n" +
 	"\rPlannedExtent\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
@@ -4169,67 +4180,70 @@ func file_dfs_v1_chunk_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_chunk_proto_rawDescData
 }
 
-var file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
-var file_dfs_v1_chunk_proto_goTypes = []any{
-	(MutationKind)(0),                  // 0: dfs.v1.MutationKind
-	(RelayStep)(0),                     // 1: dfs.v1.RelayStep
-	(*WriteHeader)(nil),                // 2: dfs.v1.WriteHeader
-	(*WriteFrame)(nil),                 // 3: dfs.v1.WriteFrame
-	(*WriteAck)(nil),                   // 4: dfs.v1.WriteAck
-	(*ForwardHeader)(nil),              // 5: dfs.v1.ForwardHeader
-	(*ForwardFrame)(nil),               // 6: dfs.v1.ForwardFrame
-	(*ForwardAck)(nil),                 // 7: dfs.v1.ForwardAck
-	(*ReadRequest)(nil),                // 8: dfs.v1.ReadRequest
-	(*ReadHeader)(nil),                 // 9: dfs.v1.ReadHeader
-	(*ReadFrame)(nil),                  // 10: dfs.v1.ReadFrame
-	(*ReadPlanRequest)(nil),            // 11: dfs.v1.ReadPlanRequest
-	(*PlannedExtent)(nil),              // 12: dfs.v1.PlannedExtent
-	(*ReadPlanReply)(nil),              // 13: dfs.v1.ReadPlanReply
-	(*DigestRequest)(nil),              // 14: dfs.v1.DigestRequest
-	(*DigestReply)(nil),                // 15: dfs.v1.DigestReply
-	(*SyncRequest)(nil),                // 16: dfs.v1.SyncRequest
-	(*SyncReply)(nil),                  // 17: dfs.v1.SyncReply
-	(*ChunkStatRequest)(nil),           // 18: dfs.v1.ChunkStatRequest
-	(*ChunkStatReply)(nil),             // 19: dfs.v1.ChunkStatReply
-	(*StatReplicasRequest)(nil),        // 20: dfs.v1.StatReplicasRequest
-	(*StatReplicasReply)(nil),          // 21: dfs.v1.StatReplicasReply
-	(*MeasureReplicaRequest)(nil),      // 22: dfs.v1.MeasureReplicaRequest
-	(*MeasureReplicaReply)(nil),        // 23: dfs.v1.MeasureReplicaReply
-	(*Epoch)(nil),                      // 24: dfs.v1.Epoch
-	(*PrepareRequest)(nil),             // 25: dfs.v1.PrepareRequest
-	(*PrepareReply)(nil),               // 26: dfs.v1.PrepareReply
-	(*CatchUpRequest)(nil),             // 27: dfs.v1.CatchUpRequest
-	(*CatchUpReply)(nil),               // 28: dfs.v1.CatchUpReply
-	(*FetchLogRequest)(nil),            // 29: dfs.v1.FetchLogRequest
-	(*LogHeader)(nil),                  // 30: dfs.v1.LogHeader
-	(*LogFrame)(nil),                   // 31: dfs.v1.LogFrame
-	(*CommittedRequest)(nil),           // 32: dfs.v1.CommittedRequest
-	(*CommittedReply)(nil),             // 33: dfs.v1.CommittedReply
-	(*ActivateRequest)(nil),            // 34: dfs.v1.ActivateRequest
-	(*ActivateReply)(nil),              // 35: dfs.v1.ActivateReply
-	(*CopyReplicaRequest)(nil),         // 36: dfs.v1.CopyReplicaRequest
-	(*CopyReplicaReply)(nil),           // 37: dfs.v1.CopyReplicaReply
-	(*DeleteReplicasRequest)(nil),      // 38: dfs.v1.DeleteReplicasRequest
-	(*DeleteReplicasReply)(nil),        // 39: dfs.v1.DeleteReplicasReply
-	(*ProbeRequest)(nil),               // 40: dfs.v1.ProbeRequest
-	(*ProbeReply)(nil),                 // 41: dfs.v1.ProbeReply
-	(*DescribeStripeRequest)(nil),      // 42: dfs.v1.DescribeStripeRequest
-	(*ComputeFragmentRequest)(nil),     // 43: dfs.v1.ComputeFragmentRequest
-	(*ReadFragmentRequest)(nil),        // 44: dfs.v1.ReadFragmentRequest
-	(*BuildFragmentRequest)(nil),       // 45: dfs.v1.BuildFragmentRequest
-	(*BuildFragmentReply)(nil),         // 46: dfs.v1.BuildFragmentReply
-	(*DecodeChunkRequest)(nil),         // 47: dfs.v1.DecodeChunkRequest
-	(*DecodeChunkReply)(nil),           // 48: dfs.v1.DecodeChunkReply
-	(*RenewReplicaRequest)(nil),        // 49: dfs.v1.RenewReplicaRequest
-	(*RenewReplicaReply)(nil),          // 50: dfs.v1.RenewReplicaReply
-	(*MeasureReplicaReply_Pin)(nil),    // 51: dfs.v1.MeasureReplicaReply.Pin
-	(*DeleteReplicasRequest_Item)(nil), // 52: dfs.v1.DeleteReplicasRequest.Item
-	(*ChunkConfig)(nil),                // 53: dfs.v1.ChunkConfig
-	(*ReplicaState)(nil),               // 54: dfs.v1.ReplicaState
-	(*Stripe)(nil),                     // 55: dfs.v1.Stripe
-	(*ServerAddr)(nil),                 // 56: dfs.v1.ServerAddr
-}
+var (
+	file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+	file_dfs_v1_chunk_proto_msgTypes  = make([]protoimpl.MessageInfo, 51)
+	file_dfs_v1_chunk_proto_goTypes   = []any{
+		MutationKind(0),                    // 0: dfs.v1.MutationKind
+		RelayStep(0),                       // 1: dfs.v1.RelayStep
+		(*WriteHeader)(nil),                // 2: dfs.v1.WriteHeader
+		(*WriteFrame)(nil),                 // 3: dfs.v1.WriteFrame
+		(*WriteAck)(nil),                   // 4: dfs.v1.WriteAck
+		(*ForwardHeader)(nil),              // 5: dfs.v1.ForwardHeader
+		(*ForwardFrame)(nil),               // 6: dfs.v1.ForwardFrame
+		(*ForwardAck)(nil),                 // 7: dfs.v1.ForwardAck
+		(*ReadRequest)(nil),                // 8: dfs.v1.ReadRequest
+		(*ReadHeader)(nil),                 // 9: dfs.v1.ReadHeader
+		(*ReadFrame)(nil),                  // 10: dfs.v1.ReadFrame
+		(*ReadPlanRequest)(nil),            // 11: dfs.v1.ReadPlanRequest
+		(*PlannedExtent)(nil),              // 12: dfs.v1.PlannedExtent
+		(*ReadPlanReply)(nil),              // 13: dfs.v1.ReadPlanReply
+		(*DigestRequest)(nil),              // 14: dfs.v1.DigestRequest
+		(*DigestReply)(nil),                // 15: dfs.v1.DigestReply
+		(*SyncRequest)(nil),                // 16: dfs.v1.SyncRequest
+		(*SyncReply)(nil),                  // 17: dfs.v1.SyncReply
+		(*ChunkStatRequest)(nil),           // 18: dfs.v1.ChunkStatRequest
+		(*ChunkStatReply)(nil),             // 19: dfs.v1.ChunkStatReply
+		(*StatReplicasRequest)(nil),        // 20: dfs.v1.StatReplicasRequest
+		(*StatReplicasReply)(nil),          // 21: dfs.v1.StatReplicasReply
+		(*MeasureReplicaRequest)(nil),      // 22: dfs.v1.MeasureReplicaRequest
+		(*MeasureReplicaReply)(nil),        // 23: dfs.v1.MeasureReplicaReply
+		(*Epoch)(nil),                      // 24: dfs.v1.Epoch
+		(*PrepareRequest)(nil),             // 25: dfs.v1.PrepareRequest
+		(*PrepareReply)(nil),               // 26: dfs.v1.PrepareReply
+		(*CatchUpRequest)(nil),             // 27: dfs.v1.CatchUpRequest
+		(*CatchUpReply)(nil),               // 28: dfs.v1.CatchUpReply
+		(*FetchLogRequest)(nil),            // 29: dfs.v1.FetchLogRequest
+		(*LogHeader)(nil),                  // 30: dfs.v1.LogHeader
+		(*LogFrame)(nil),                   // 31: dfs.v1.LogFrame
+		(*CommittedRequest)(nil),           // 32: dfs.v1.CommittedRequest
+		(*CommittedReply)(nil),             // 33: dfs.v1.CommittedReply
+		(*ActivateRequest)(nil),            // 34: dfs.v1.ActivateRequest
+		(*ActivateReply)(nil),              // 35: dfs.v1.ActivateReply
+		(*CopyReplicaRequest)(nil),         // 36: dfs.v1.CopyReplicaRequest
+		(*CopyReplicaReply)(nil),           // 37: dfs.v1.CopyReplicaReply
+		(*DeleteReplicasRequest)(nil),      // 38: dfs.v1.DeleteReplicasRequest
+		(*DeleteReplicasReply)(nil),        // 39: dfs.v1.DeleteReplicasReply
+		(*ProbeRequest)(nil),               // 40: dfs.v1.ProbeRequest
+		(*ProbeReply)(nil),                 // 41: dfs.v1.ProbeReply
+		(*DescribeStripeRequest)(nil),      // 42: dfs.v1.DescribeStripeRequest
+		(*ComputeFragmentRequest)(nil),     // 43: dfs.v1.ComputeFragmentRequest
+		(*ReadFragmentRequest)(nil),        // 44: dfs.v1.ReadFragmentRequest
+		(*BuildFragmentRequest)(nil),       // 45: dfs.v1.BuildFragmentRequest
+		(*BuildFragmentReply)(nil),         // 46: dfs.v1.BuildFragmentReply
+		(*DecodeChunkRequest)(nil),         // 47: dfs.v1.DecodeChunkRequest
+		(*DecodeChunkReply)(nil),           // 48: dfs.v1.DecodeChunkReply
+		(*RenewReplicaRequest)(nil),        // 49: dfs.v1.RenewReplicaRequest
+		(*RenewReplicaReply)(nil),          // 50: dfs.v1.RenewReplicaReply
+		(*MeasureReplicaReply_Pin)(nil),    // 51: dfs.v1.MeasureReplicaReply.Pin
+		(*DeleteReplicasRequest_Item)(nil), // 52: dfs.v1.DeleteReplicasRequest.Item
+		(*ChunkConfig)(nil),                // 53: dfs.v1.ChunkConfig
+		(*ReplicaState)(nil),               // 54: dfs.v1.ReplicaState
+		(*Stripe)(nil),                     // 55: dfs.v1.Stripe
+		(*ServerAddr)(nil),                 // 56: dfs.v1.ServerAddr
+	}
+)
+
 var file_dfs_v1_chunk_proto_depIdxs = []int32{
 	0,  // 0: dfs.v1.WriteHeader.kind:type_name -> dfs.v1.MutationKind
 	2,  // 1: dfs.v1.WriteHeader.each:type_name -> dfs.v1.WriteHeader
