@@ -7,14 +7,14 @@ const idleChecks = 5
 
 // IndexIdle closes the logs of the named disk that have no index footer, and have not grown during
 // the last few calls. That syncs them and writes the footer, so that they need no scan after a
-// crash. It waits for no other disk.
+// crash. It skips garbage, and waits for no other disk.
 func (s *Store) IndexIdle(name string) {
 	d := s.diskNamed(name)
 	if d == nil {
 		return
 	}
 	s.mu.Lock()
-	open := slices.DeleteFunc(slices.Clone(s.open), func(r *Replica) bool { return r.disk != d })
+	open := slices.DeleteFunc(slices.Clone(s.open), func(r *Replica) bool { return r.disk != d || r.garbage != nil })
 	s.mu.Unlock()
 	idle := slices.DeleteFunc(open, func(r *Replica) bool { return !r.countIdle() })
 	if len(idle) == 0 {
