@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
@@ -82,7 +83,7 @@ func (e *peerError) Unwrap() error { return e.err }
 // replicas equal. It reports a failed replica to the master and continues with the configuration
 // that the master then commits.
 func (c *chunk) activate(ctx context.Context) error {
-	stale := 0
+	stale, prepareTimeout := 0, c.srv.openTimeout()
 	for range maxAttempts {
 		c.mu.Lock()
 		fault := c.primary.fault
@@ -121,7 +122,7 @@ func (c *chunk) activate(ctx context.Context) error {
 		if c.tryRenew(grant, period) {
 			return nil
 		}
-		err = c.prepareAll(ctx, grant, period)
+		err = c.prepareAll(ctx, grant, period, prepareTimeout)
 		var peer *peerError
 		switch {
 		case err == nil:
@@ -132,6 +133,11 @@ func (c *chunk) activate(ctx context.Context) error {
 				return dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: %v", c.id, grant.cfg.version, err)
 			}
 		case errors.As(err, &peer):
+			if errors.Is(err, context.DeadlineExceeded) {
+				// All peers have had their time, and a busy leader acts only on a report that soon
+				// recurs.
+				prepareTimeout = c.srv.cfg.PeerTimeout
+			}
 			c.srv.log.Warn("cannot synchronize replica",
 				"chunk", c.id, "version", grant.cfg.version, "server", peer.server, "error", peer.err)
 			c.mu.Lock()
@@ -191,13 +197,13 @@ func (c *chunk) tryRenew(g grantReply, period uint64) bool {
 // prepareAll adopts the granted configuration. It prepares the other replicas, finds the longest
 // log, applies a pending seed or truncation, has every replica catch up, and makes this server the
 // active primary.
-func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64) error {
+func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64, prepareTimeout time.Duration) error {
 	if err := c.lock(ctx); err != nil {
 		return err
 	}
 	defer func() { <-c.token }() // runActivation processes the queue when it ends
 	cfg := g.cfg
-	a := &activation{c: c, cfg: cfg, number: c.srv.random(), requiredSeq: g.requiredSeq}
+	a := &activation{c: c, cfg: cfg, number: c.srv.random(), requiredSeq: g.requiredSeq, prepareTimeout: prepareTimeout}
 	if err := a.begin(); err != nil {
 		return a.localError(err)
 	}

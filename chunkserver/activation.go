@@ -3,6 +3,7 @@ package chunkserver
 import (
 	"context"
 	"errors"
+	"time"
 
 	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
@@ -24,6 +25,7 @@ type activation struct {
 	kept             dfs.Seq // the local log had the mutations up to this one before the activation
 	requiredSeq      dfs.Seq // as in grantReply
 	first            bool    // the chunk is new: its first mutation prepares the secondaries
+	prepareTimeout   time.Duration
 }
 
 // peerLog is another replica's reply to Prepare.
@@ -39,6 +41,7 @@ func (a *activation) localError(err error) error { return a.c.srv.localError(err
 // begin inspects the local log and takes the role of a primary that is not active yet.
 func (a *activation) begin() error {
 	c, cfg := a.c, a.cfg
+	defer c.markOpening()()
 	rep, state, err := c.inspect(cfg.version)
 	switch {
 	case errors.Is(err, dfserr.ErrNotExist) && cfg.born:
@@ -93,15 +96,18 @@ func (c *chunk) inspect(version dfs.Version) (*store.Replica, store.State, error
 	return rep, state, nil
 }
 
-// prepareOthers binds the other replicas to this activation and learns where their logs end.
+// prepareOthers binds the other replicas to this activation and learns where their logs end. A
+// peer may have to recover its log first, so it gets as long as for a mutation while it answers
+// pings.
 func (a *activation) prepareOthers(ctx context.Context) error {
+	defer a.c.markOpening()()
 	req := &dfsv1.PrepareRequest{
 		Config: a.cfg.wire, Primary: uint64(a.c.srv.ID()), Activation: a.number,
 		Settled: !a.needsSeedOrTrunc, LastSeq: uint64(a.own.last), LastVersion: uint64(a.own.lastVersion()),
 	}
 	a.others = make([]peerLog, len(a.cfg.replicas)-1)
-	return a.forEachPeer(func(i int, server dfs.ServerID) error {
-		ctx, cancel := context.WithTimeout(ctx, a.c.srv.cfg.PeerTimeout)
+	err := a.forEachPeer(func(i int, server dfs.ServerID) error {
+		ctx, cancel := context.WithTimeout(ctx, a.prepareTimeout)
 		defer cancel()
 		peer, err := a.c.srv.peerUp(ctx, server)
 		if err != nil {
@@ -118,6 +124,10 @@ func (a *activation) prepareOthers(ctx context.Context) error {
 		a.others[i] = peerLog{server, end, reply.GetReady()}
 		return nil
 	})
+	if err != nil && ctx.Err() != nil { // earlier steps have used up the time, which is no peer's fault
+		return dfserr.Errorf(dfserr.ErrUnavailable, "activate chunk %s: %v", a.c.id, context.Cause(ctx))
+	}
+	return err
 }
 
 // forEachPeer calls f concurrently for every other replica. It returns the first failure, in chain

@@ -98,6 +98,8 @@ type primaryState struct {
 	fault      *failure // why ready became false; the next activation reports it to the master
 	faults     int      // reactivations since the last commit
 	toldBorn   bool     // the chunk has been queued for a heartbeat as born
+
+	openingUntil time.Time // see markOpening; zero at other times
 }
 
 // secondaryState holds the streams on which a secondary answers. chunk.mu guards it. Only a frame

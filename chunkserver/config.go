@@ -66,7 +66,7 @@ type Config struct {
 	MasterTimeout time.Duration
 	// StallTimeout is how long the last server of a chain may leave a mutation unacknowledged
 	// before it counts as failed. An earlier server gets 50% more for each server after it. A
-	// server that still answers pings gets several times as long. [6 s]
+	// server that still answers pings gets several times as long, also to open its log. [6 s]
 	StallTimeout time.Duration
 	// IdleRelease is how long a primary keeps its lease without use; 0: the lease's own duration.
 	IdleRelease time.Duration

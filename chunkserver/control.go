@@ -187,7 +187,9 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 	}
 	defer s.chunks.release(c)
 	if len(req.GetRestarted()) > 0 {
-		c.reactivate(ctx, cfg.version, req.GetRestarted())
+		if err := c.reactivate(ctx, cfg.version, req.GetRestarted()); err != nil {
+			return nil, err
+		}
 	}
 	if _, err := c.fullyPreparedView(ctx, cfg.version); err != nil {
 		return nil, err
@@ -201,21 +203,20 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 
 // reactivate makes an active primary prepare its replicas again, because some may have restarted.
 // It first waits for a running activation, which may have prepared their previous processes.
-func (c *chunk) reactivate(ctx context.Context, version dfs.Version, restarted []uint64) {
+func (c *chunk) reactivate(ctx context.Context, version dfs.Version, restarted []uint64) error {
 	c.mu.Lock()
 	f := c.primary.activating
 	c.primary.gate.withdraw()
 	c.mu.Unlock()
 	if f != nil {
-		select {
-		case <-f.done:
-		case <-ctx.Done():
-			return
+		if err := c.awaitActivation(ctx, f); err != nil {
+			return err
 		}
 	}
 	for _, id := range restarted {
 		c.prepareAgain(version, dfs.ServerID(id))
 	}
+	return nil
 }
 
 // fullyPreparedView is like primaryView, but also ensures that every replica exists. It prepares at

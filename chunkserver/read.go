@@ -340,8 +340,11 @@ func (c *chunk) primaryView(ctx context.Context, version dfs.Version) (view, err
 		}
 		f := c.activateLocked()
 		c.mu.Unlock()
-		if err := f.wait(ctx); err != nil {
+		if err := c.awaitActivation(ctx, f); err != nil {
 			return view{}, err
+		}
+		if f.err != nil {
+			return view{}, f.err
 		}
 	}
 	return view{}, dfserr.Errorf(dfserr.ErrLeaseExpired, "chunk %s version %d", c.id, version)
