@@ -47,6 +47,14 @@ func (s clusterService) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.Chu
 	return l.confirmRefusal(stream.Context(), l.replicas.Reports.ReportChunks(stream))
 }
 
+func (s clusterService) ReportListing(ctx context.Context, r *dfsv1.ReportListingRequest) (*dfsv1.ReportListingReply, error) {
+	l, err := s.lead()
+	if err != nil {
+		return nil, err
+	}
+	return &dfsv1.ReportListingReply{}, l.confirmRefusal(ctx, l.replicas.Reports.ReportListing(ctx, r))
+}
+
 func (s clusterService) ReplicaCopied(ctx context.Context, r *dfsv1.ReplicaCopiedRequest) (*dfsv1.ReplicaCopiedReply, error) {
 	l, err := s.lead()
 	if err != nil {

@@ -150,7 +150,9 @@ func (d *disk) list(ctx context.Context) (l listing) {
 		if err != nil {
 			return listing{err: diskError(d.Disk, "list", err)}
 		}
+		d.s.opts.Listed.Add(1)
 		for _, e := range entries {
+			d.s.opts.Listed.Add(1)
 			if f, ok := d.listFile(dir, e); ok {
 				l.files = append(l.files, f)
 			}

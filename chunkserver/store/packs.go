@@ -235,6 +235,7 @@ func (p *packs) load() (list []*pack, err error) {
 			}
 			continue
 		}
+		d.s.opts.Listed.Add(1)
 		p.last = max(p.last, number)
 		if k, err := p.loadPack(name, number); err == nil {
 			list = append(list, k)

@@ -186,6 +186,7 @@ var table = sync.OnceValue(func() map[string]*row {
 
 		dfsv1.Cluster_Heartbeat_FullMethodName:     {roles: chunkservers},
 		dfsv1.Cluster_ReportChunks_FullMethodName:  {roles: chunkservers},
+		dfsv1.Cluster_ReportListing_FullMethodName: {roles: chunkservers},
 		dfsv1.Cluster_AcquireLease_FullMethodName:  {roles: chunkservers},
 		dfsv1.Cluster_ReplicaCopied_FullMethodName: {roles: chunkservers},
 		dfsv1.Cluster_Announce_FullMethodName:      {roles: masters},

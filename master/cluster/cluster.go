@@ -14,7 +14,7 @@
 // stream breaks or falls silent it is Unknown, because either the process or the network may have
 // failed. When the stream is broken and its address has refused a connection, it is Gone. After
 // DeadAfter without a heartbeat it is Dead, whatever its state was, and repair replaces its
-// replicas. Registering again makes it Live.
+// replicas. Registering again makes it Live. A server that lists its disks gets longer (Listing).
 //
 // # Serving leases
 //
@@ -169,6 +169,8 @@ type server struct {
 	heardAt     time.Time
 	beat        Beat
 
+	listingSince, listingUntil time.Time // see Listing; zero after a registration
+
 	// leaseUntil is the end of the last serving lease that this leader granted, including the
 	// margin.
 	leaseUntil time.Time
@@ -266,6 +268,7 @@ func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
 	sv.addr, sv.local, sv.rack, sv.class, sv.software, sv.incarnation = h.Addr, h.Local, h.Rack, h.Class, h.Software, h.Incarnation
 	sv.machine = MachineOf(h.Addr)
 	sv.registered, sv.goneAt, sv.dead, sv.refusal = true, time.Time{}, false, ""
+	sv.listingSince, sv.listingUntil = time.Time{}, time.Time{}
 	sv.stream = s.lastStream
 	sv.heardAt, sv.beat = now, b
 	sv.reportDue = true
@@ -387,7 +390,7 @@ func (s *State) trustsRefusal(sv *server) bool {
 func (s *State) Tick(now time.Time) []dfs.ServerID {
 	var dead []dfs.ServerID
 	for id, sv := range s.servers {
-		if sv.dead || now.Before(sv.heardAt.Add(s.cfg.DeadAfter)) {
+		if sv.dead || now.Before(s.deadAt(sv)) {
 			continue
 		}
 		sv.dead = true

@@ -21,7 +21,7 @@ const (
 	Live
 	// Gone servers have no listening process.
 	Gone
-	// Dead servers have not been heard for DeadAfter.
+	// Dead servers have not been heard for DeadAfter, and are not listing their disks.
 	Dead
 )
 
@@ -65,6 +65,8 @@ type Server struct {
 	FailedDisks int
 	// SlowDisks are the disks whose latency is far above the cluster's typical latency.
 	SlowDisks []Disk
+
+	deadAt time.Time
 }
 
 // Slow reports whether all of the server's working disks are slow. A server that also has other
@@ -109,7 +111,7 @@ func (s *State) view(sv *server, now time.Time) Server {
 		ID: sv.id, Addr: sv.addr, Machine: sv.machine, Rack: sv.rack, Class: sv.class, Software: sv.software, Incarnation: sv.incarnation,
 		State: s.liveness(sv, now), HasStream: sv.stream != 0, Reported: sv.reported, Draining: sv.draining,
 		HeardAt: sv.heardAt, Disks: sv.beat.Disks, Chunks: sv.beat.Chunks, Refusal: sv.refusal,
-		WriteRate: sv.beat.WriteRate, CertificateEnds: sv.beat.CertificateEnds,
+		WriteRate: sv.beat.WriteRate, CertificateEnds: sv.beat.CertificateEnds, deadAt: s.deadAt(sv),
 	}
 	for _, d := range sv.beat.Disks {
 		if d.Failed {
@@ -129,7 +131,7 @@ func (s *State) view(sv *server, now time.Time) Server {
 // liveness returns the state of a server at now, without waiting for a Tick.
 func (s *State) liveness(sv *server, now time.Time) Liveness {
 	switch {
-	case sv.dead || !now.Before(sv.heardAt.Add(s.cfg.DeadAfter)):
+	case sv.dead || !now.Before(s.deadAt(sv)):
 		return Dead
 	case sv.stream != 0 && now.Before(sv.heardAt.Add(s.cfg.SilentAfter)):
 		return Live
@@ -200,7 +202,7 @@ func (s *State) LivenessEndsAt(v *Server) (time.Time, bool) {
 	if v.State == Live {
 		return v.HeardAt.Add(min(s.cfg.SilentAfter, s.cfg.DeadAfter)), true
 	}
-	return v.HeardAt.Add(s.cfg.DeadAfter), v.State != Dead
+	return v.deadAt, v.State != Dead
 }
 
 // SafeMode is the state of safe mode.

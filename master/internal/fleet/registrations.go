@@ -124,6 +124,18 @@ func (f *Fleet) forgottenLocked(id dfs.ServerID) error {
 	return dfserr.Errorf(dfserr.ErrUnavailable, "register chunkserver %s: it was being forgotten", id)
 }
 
+// Listing is cluster.State.Listing, except that a server stays dead while it is being forgotten or
+// replaced.
+func (f *Fleet) Listing(id dfs.ServerID) (began bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, leaving := f.leaving[id]
+	if began = !leaving && f.state.Listing(id, time.Now()); began {
+		f.changed.Notify()
+	}
+	return began
+}
+
 // Refused records why a server's release may not register, for the cluster report.
 func (f *Fleet) Refused(h cluster.Hello, why string) {
 	f.mu.Lock()

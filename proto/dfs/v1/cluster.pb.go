@@ -162,6 +162,94 @@ func (x *AnnounceReply) GetTimeNs() int64 {
 	return 0
 }
 
+type ReportListingRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Server        uint64                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	ClusterId     uint64                 `protobuf:"varint,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportListingRequest) Reset() {
+	*x = ReportListingRequest{}
+	mi := &file_dfs_v1_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportListingRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportListingRequest) ProtoMessage() {}
+
+func (x *ReportListingRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportListingRequest.ProtoReflect.Descriptor instead.
+func (*ReportListingRequest) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ReportListingRequest) GetServer() uint64 {
+	if x != nil {
+		return x.Server
+	}
+	return 0
+}
+
+func (x *ReportListingRequest) GetClusterId() uint64 {
+	if x != nil {
+		return x.ClusterId
+	}
+	return 0
+}
+
+type ReportListingReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportListingReply) Reset() {
+	*x = ReportListingReply{}
+	mi := &file_dfs_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportListingReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportListingReply) ProtoMessage() {}
+
+func (x *ReportListingReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportListingReply.ProtoReflect.Descriptor instead.
+func (*ReportListingReply) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
 type DiskUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Dir           string                 `protobuf:"bytes,1,opt,name=dir,proto3" json:"dir,omitempty"`
@@ -177,7 +265,7 @@ type DiskUsage struct {
 
 func (x *DiskUsage) Reset() {
 	*x = DiskUsage{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[2]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -189,7 +277,7 @@ func (x *DiskUsage) String() string {
 func (*DiskUsage) ProtoMessage() {}
 
 func (x *DiskUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[2]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -202,7 +290,7 @@ func (x *DiskUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskUsage.ProtoReflect.Descriptor instead.
 func (*DiskUsage) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DiskUsage) GetDir() string {
@@ -305,7 +393,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[3]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -317,7 +405,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[3]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -330,7 +418,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HeartbeatRequest) GetServer() uint64 {
@@ -562,7 +650,7 @@ type Admission struct {
 
 func (x *Admission) Reset() {
 	*x = Admission{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -574,7 +662,7 @@ func (x *Admission) String() string {
 func (*Admission) ProtoMessage() {}
 
 func (x *Admission) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -587,7 +675,7 @@ func (x *Admission) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admission.ProtoReflect.Descriptor instead.
 func (*Admission) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Admission) GetRole() string {
@@ -622,7 +710,7 @@ type PermitKey struct {
 
 func (x *PermitKey) Reset() {
 	*x = PermitKey{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +722,7 @@ func (x *PermitKey) String() string {
 func (*PermitKey) ProtoMessage() {}
 
 func (x *PermitKey) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +735,7 @@ func (x *PermitKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermitKey.ProtoReflect.Descriptor instead.
 func (*PermitKey) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PermitKey) GetPeriod() uint64 {
@@ -707,7 +795,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -719,7 +807,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -732,7 +820,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HeartbeatReply) GetClusterId() uint64 {
@@ -911,7 +999,7 @@ type ChunkReport struct {
 
 func (x *ChunkReport) Reset() {
 	*x = ChunkReport{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -923,7 +1011,7 @@ func (x *ChunkReport) String() string {
 func (*ChunkReport) ProtoMessage() {}
 
 func (x *ChunkReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -936,7 +1024,7 @@ func (x *ChunkReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkReport.ProtoReflect.Descriptor instead.
 func (*ChunkReport) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ChunkReport) GetServer() uint64 {
@@ -996,7 +1084,7 @@ type ChunkReportReply struct {
 
 func (x *ChunkReportReply) Reset() {
 	*x = ChunkReportReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1008,7 +1096,7 @@ func (x *ChunkReportReply) String() string {
 func (*ChunkReportReply) ProtoMessage() {}
 
 func (x *ChunkReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1021,7 +1109,7 @@ func (x *ChunkReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkReportReply.ProtoReflect.Descriptor instead.
 func (*ChunkReportReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 type AcquireLeaseRequest struct {
@@ -1041,7 +1129,7 @@ type AcquireLeaseRequest struct {
 
 func (x *AcquireLeaseRequest) Reset() {
 	*x = AcquireLeaseRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1053,7 +1141,7 @@ func (x *AcquireLeaseRequest) String() string {
 func (*AcquireLeaseRequest) ProtoMessage() {}
 
 func (x *AcquireLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1066,7 +1154,7 @@ func (x *AcquireLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireLeaseRequest.ProtoReflect.Descriptor instead.
 func (*AcquireLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AcquireLeaseRequest) GetServer() uint64 {
@@ -1120,7 +1208,7 @@ type AcquireLeaseReply struct {
 
 func (x *AcquireLeaseReply) Reset() {
 	*x = AcquireLeaseReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1132,7 +1220,7 @@ func (x *AcquireLeaseReply) String() string {
 func (*AcquireLeaseReply) ProtoMessage() {}
 
 func (x *AcquireLeaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1145,7 +1233,7 @@ func (x *AcquireLeaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireLeaseReply.ProtoReflect.Descriptor instead.
 func (*AcquireLeaseReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AcquireLeaseReply) GetConfig() *ChunkConfig {
@@ -1225,7 +1313,7 @@ type ReplicaCopiedRequest struct {
 
 func (x *ReplicaCopiedRequest) Reset() {
 	*x = ReplicaCopiedRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1237,7 +1325,7 @@ func (x *ReplicaCopiedRequest) String() string {
 func (*ReplicaCopiedRequest) ProtoMessage() {}
 
 func (x *ReplicaCopiedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1250,7 +1338,7 @@ func (x *ReplicaCopiedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaCopiedRequest.ProtoReflect.Descriptor instead.
 func (*ReplicaCopiedRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReplicaCopiedRequest) GetServer() uint64 {
@@ -1303,7 +1391,7 @@ type ReplicaCopiedReply struct {
 
 func (x *ReplicaCopiedReply) Reset() {
 	*x = ReplicaCopiedReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1315,7 +1403,7 @@ func (x *ReplicaCopiedReply) String() string {
 func (*ReplicaCopiedReply) ProtoMessage() {}
 
 func (x *ReplicaCopiedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1328,7 +1416,7 @@ func (x *ReplicaCopiedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaCopiedReply.ProtoReflect.Descriptor instead.
 func (*ReplicaCopiedReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 var File_dfs_v1_cluster_proto protoreflect.FileDescriptor
@@ -1347,7 +1435,12 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\atime_ns\x18\x06 \x01(\x03R\x06timeNs\x12\x1b\n" +
 	"\taudit_log\x18\a \x01(\tR\bauditLog\"(\n" +
 	"\rAnnounceReply\x12\x17\n" +
-	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"\xd3\x01\n" +
+	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"M\n" +
+	"\x14ReportListingRequest\x12\x16\n" +
+	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x02 \x01(\x04R\tclusterId\"\x14\n" +
+	"\x12ReportListingReply\"\xd3\x01\n" +
 	"\tDiskUsage\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12%\n" +
 	"\x0ecapacity_bytes\x18\x02 \x01(\x03R\rcapacityBytes\x12\x1d\n" +
@@ -1462,10 +1555,11 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x03seq\x18\x04 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12!\n" +
 	"\ferror_reason\x18\x06 \x01(\tR\verrorReason\"\x14\n" +
-	"\x12ReplicaCopiedReply2\xdc\x02\n" +
+	"\x12ReplicaCopiedReply2\xa7\x03\n" +
 	"\aCluster\x12A\n" +
 	"\tHeartbeat\x12\x18.dfs.v1.HeartbeatRequest\x1a\x16.dfs.v1.HeartbeatReply(\x010\x01\x12?\n" +
-	"\fReportChunks\x12\x13.dfs.v1.ChunkReport\x1a\x18.dfs.v1.ChunkReportReply(\x01\x12F\n" +
+	"\fReportChunks\x12\x13.dfs.v1.ChunkReport\x1a\x18.dfs.v1.ChunkReportReply(\x01\x12I\n" +
+	"\rReportListing\x12\x1c.dfs.v1.ReportListingRequest\x1a\x1a.dfs.v1.ReportListingReply\x12F\n" +
 	"\fAcquireLease\x12\x1b.dfs.v1.AcquireLeaseRequest\x1a\x19.dfs.v1.AcquireLeaseReply\x12I\n" +
 	"\rReplicaCopied\x12\x1c.dfs.v1.ReplicaCopiedRequest\x1a\x1a.dfs.v1.ReplicaCopiedReply\x12:\n" +
 	"\bAnnounce\x12\x17.dfs.v1.AnnounceRequest\x1a\x15.dfs.v1.AnnounceReplyB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
@@ -1483,51 +1577,55 @@ func file_dfs_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var (
-	file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+	file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 	file_dfs_v1_cluster_proto_goTypes  = []any{
 		(*AnnounceRequest)(nil),      // 0: dfs.v1.AnnounceRequest
 		(*AnnounceReply)(nil),        // 1: dfs.v1.AnnounceReply
-		(*DiskUsage)(nil),            // 2: dfs.v1.DiskUsage
-		(*HeartbeatRequest)(nil),     // 3: dfs.v1.HeartbeatRequest
-		(*Admission)(nil),            // 4: dfs.v1.Admission
-		(*PermitKey)(nil),            // 5: dfs.v1.PermitKey
-		(*HeartbeatReply)(nil),       // 6: dfs.v1.HeartbeatReply
-		(*ChunkReport)(nil),          // 7: dfs.v1.ChunkReport
-		(*ChunkReportReply)(nil),     // 8: dfs.v1.ChunkReportReply
-		(*AcquireLeaseRequest)(nil),  // 9: dfs.v1.AcquireLeaseRequest
-		(*AcquireLeaseReply)(nil),    // 10: dfs.v1.AcquireLeaseReply
-		(*ReplicaCopiedRequest)(nil), // 11: dfs.v1.ReplicaCopiedRequest
-		(*ReplicaCopiedReply)(nil),   // 12: dfs.v1.ReplicaCopiedReply
-		(*MasterRecord)(nil),         // 13: dfs.v1.MasterRecord
-		(*ServerAddr)(nil),           // 14: dfs.v1.ServerAddr
-		(*Load)(nil),                 // 15: dfs.v1.Load
-		(*ChunkConfig)(nil),          // 16: dfs.v1.ChunkConfig
+		(*ReportListingRequest)(nil), // 2: dfs.v1.ReportListingRequest
+		(*ReportListingReply)(nil),   // 3: dfs.v1.ReportListingReply
+		(*DiskUsage)(nil),            // 4: dfs.v1.DiskUsage
+		(*HeartbeatRequest)(nil),     // 5: dfs.v1.HeartbeatRequest
+		(*Admission)(nil),            // 6: dfs.v1.Admission
+		(*PermitKey)(nil),            // 7: dfs.v1.PermitKey
+		(*HeartbeatReply)(nil),       // 8: dfs.v1.HeartbeatReply
+		(*ChunkReport)(nil),          // 9: dfs.v1.ChunkReport
+		(*ChunkReportReply)(nil),     // 10: dfs.v1.ChunkReportReply
+		(*AcquireLeaseRequest)(nil),  // 11: dfs.v1.AcquireLeaseRequest
+		(*AcquireLeaseReply)(nil),    // 12: dfs.v1.AcquireLeaseReply
+		(*ReplicaCopiedRequest)(nil), // 13: dfs.v1.ReplicaCopiedRequest
+		(*ReplicaCopiedReply)(nil),   // 14: dfs.v1.ReplicaCopiedReply
+		(*MasterRecord)(nil),         // 15: dfs.v1.MasterRecord
+		(*ServerAddr)(nil),           // 16: dfs.v1.ServerAddr
+		(*Load)(nil),                 // 17: dfs.v1.Load
+		(*ChunkConfig)(nil),          // 18: dfs.v1.ChunkConfig
 	}
 )
 
 var file_dfs_v1_cluster_proto_depIdxs = []int32{
-	13, // 0: dfs.v1.AnnounceRequest.record:type_name -> dfs.v1.MasterRecord
-	14, // 1: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr
-	2,  // 2: dfs.v1.HeartbeatRequest.disks:type_name -> dfs.v1.DiskUsage
-	15, // 3: dfs.v1.HeartbeatRequest.load:type_name -> dfs.v1.Load
-	14, // 4: dfs.v1.HeartbeatReply.members:type_name -> dfs.v1.ServerAddr
-	4,  // 5: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
-	5,  // 6: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
-	14, // 7: dfs.v1.HeartbeatReply.member_changes:type_name -> dfs.v1.ServerAddr
-	16, // 8: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
-	10, // 9: dfs.v1.AcquireLeaseReply.granted:type_name -> dfs.v1.AcquireLeaseReply
-	3,  // 10: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
-	7,  // 11: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
-	9,  // 12: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
-	11, // 13: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
-	0,  // 14: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
-	6,  // 15: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
-	8,  // 16: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
-	10, // 17: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
-	12, // 18: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
-	1,  // 19: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
-	15, // [15:20] is the sub-list for method output_type
-	10, // [10:15] is the sub-list for method input_type
+	15, // 0: dfs.v1.AnnounceRequest.record:type_name -> dfs.v1.MasterRecord
+	16, // 1: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr
+	4,  // 2: dfs.v1.HeartbeatRequest.disks:type_name -> dfs.v1.DiskUsage
+	17, // 3: dfs.v1.HeartbeatRequest.load:type_name -> dfs.v1.Load
+	16, // 4: dfs.v1.HeartbeatReply.members:type_name -> dfs.v1.ServerAddr
+	6,  // 5: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
+	7,  // 6: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
+	16, // 7: dfs.v1.HeartbeatReply.member_changes:type_name -> dfs.v1.ServerAddr
+	18, // 8: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
+	12, // 9: dfs.v1.AcquireLeaseReply.granted:type_name -> dfs.v1.AcquireLeaseReply
+	5,  // 10: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
+	9,  // 11: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
+	2,  // 12: dfs.v1.Cluster.ReportListing:input_type -> dfs.v1.ReportListingRequest
+	11, // 13: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
+	13, // 14: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
+	0,  // 15: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
+	8,  // 16: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
+	10, // 17: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
+	3,  // 18: dfs.v1.Cluster.ReportListing:output_type -> dfs.v1.ReportListingReply
+	12, // 19: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
+	14, // 20: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
+	1,  // 21: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
+	16, // [16:22] is the sub-list for method output_type
+	10, // [10:16] is the sub-list for method input_type
 	10, // [10:10] is the sub-list for extension type_name
 	10, // [10:10] is the sub-list for extension extendee
 	0,  // [0:10] is the sub-list for field type_name
@@ -1547,7 +1645,7 @@ func file_dfs_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_cluster_proto_rawDesc), len(file_dfs_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

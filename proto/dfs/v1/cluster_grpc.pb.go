@@ -10,6 +10,7 @@ package dfsv1
 
 import (
 	context "context"
+
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -23,6 +24,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Cluster_Heartbeat_FullMethodName     = "/dfs.v1.Cluster/Heartbeat"
 	Cluster_ReportChunks_FullMethodName  = "/dfs.v1.Cluster/ReportChunks"
+	Cluster_ReportListing_FullMethodName = "/dfs.v1.Cluster/ReportListing"
 	Cluster_AcquireLease_FullMethodName  = "/dfs.v1.Cluster/AcquireLease"
 	Cluster_ReplicaCopied_FullMethodName = "/dfs.v1.Cluster/ReplicaCopied"
 	Cluster_Announce_FullMethodName      = "/dfs.v1.Cluster/Announce"
@@ -37,6 +39,8 @@ type ClusterClient interface {
 	Heartbeat(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[HeartbeatRequest, HeartbeatReply], error)
 	// ReportChunks sends the full list of a chunkserver's replicas, in ascending order of chunk id.
 	ReportChunks(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ChunkReport, ChunkReportReply], error)
+	// ReportListing says that a chunkserver cannot register yet, but has made progress in listing its disks.
+	ReportListing(ctx context.Context, in *ReportListingRequest, opts ...grpc.CallOption) (*ReportListingReply, error)
 	// AcquireLease grants or renews the write lease on a chunk to the first replica of its configuration. It
 	// waits until every replica left out of the configuration can no longer serve reads.
 	AcquireLease(ctx context.Context, in *AcquireLeaseRequest, opts ...grpc.CallOption) (*AcquireLeaseReply, error)
@@ -80,6 +84,16 @@ func (c *clusterClient) ReportChunks(ctx context.Context, opts ...grpc.CallOptio
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_ReportChunksClient = grpc.ClientStreamingClient[ChunkReport, ChunkReportReply]
 
+func (c *clusterClient) ReportListing(ctx context.Context, in *ReportListingRequest, opts ...grpc.CallOption) (*ReportListingReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportListingReply)
+	err := c.cc.Invoke(ctx, Cluster_ReportListing_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) AcquireLease(ctx context.Context, in *AcquireLeaseRequest, opts ...grpc.CallOption) (*AcquireLeaseReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(AcquireLeaseReply)
@@ -119,6 +133,8 @@ type ClusterServer interface {
 	Heartbeat(grpc.BidiStreamingServer[HeartbeatRequest, HeartbeatReply]) error
 	// ReportChunks sends the full list of a chunkserver's replicas, in ascending order of chunk id.
 	ReportChunks(grpc.ClientStreamingServer[ChunkReport, ChunkReportReply]) error
+	// ReportListing says that a chunkserver cannot register yet, but has made progress in listing its disks.
+	ReportListing(context.Context, *ReportListingRequest) (*ReportListingReply, error)
 	// AcquireLease grants or renews the write lease on a chunk to the first replica of its configuration. It
 	// waits until every replica left out of the configuration can no longer serve reads.
 	AcquireLease(context.Context, *AcquireLeaseRequest) (*AcquireLeaseReply, error)
@@ -139,15 +155,23 @@ type UnimplementedClusterServer struct{}
 func (UnimplementedClusterServer) Heartbeat(grpc.BidiStreamingServer[HeartbeatRequest, HeartbeatReply]) error {
 	return status.Error(codes.Unimplemented, "method Heartbeat not implemented")
 }
+
 func (UnimplementedClusterServer) ReportChunks(grpc.ClientStreamingServer[ChunkReport, ChunkReportReply]) error {
 	return status.Error(codes.Unimplemented, "method ReportChunks not implemented")
 }
+
+func (UnimplementedClusterServer) ReportListing(context.Context, *ReportListingRequest) (*ReportListingReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportListing not implemented")
+}
+
 func (UnimplementedClusterServer) AcquireLease(context.Context, *AcquireLeaseRequest) (*AcquireLeaseReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method AcquireLease not implemented")
 }
+
 func (UnimplementedClusterServer) ReplicaCopied(context.Context, *ReplicaCopiedRequest) (*ReplicaCopiedReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReplicaCopied not implemented")
 }
+
 func (UnimplementedClusterServer) Announce(context.Context, *AnnounceRequest) (*AnnounceReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Announce not implemented")
 }
@@ -185,6 +209,24 @@ func _Cluster_ReportChunks_Handler(srv interface{}, stream grpc.ServerStream) er
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_ReportChunksServer = grpc.ClientStreamingServer[ChunkReport, ChunkReportReply]
+
+func _Cluster_ReportListing_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportListingRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).ReportListing(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_ReportListing_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).ReportListing(ctx, req.(*ReportListingRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _Cluster_AcquireLease_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(AcquireLeaseRequest)
@@ -247,6 +289,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "dfs.v1.Cluster",
 	HandlerType: (*ClusterServer)(nil),
 	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "ReportListing",
+			Handler:    _Cluster_ReportListing_Handler,
+		},
 		{
 			MethodName: "AcquireLease",
 			Handler:    _Cluster_AcquireLease_Handler,
