@@ -271,7 +271,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 			low = low || (d.Failed == nil && d.Free < lowSpace)
 			req.Disks = append(req.Disks, &dfsv1.DiskUsage{
 				Dir: d.Name, CapacityBytes: d.Capacity, FreeBytes: d.Free, Failed: d.Failed != nil, UsedBytes: d.Used,
-				TakesUs: d.Takes.Microseconds(), Unmounted: d.Bare,
+				TakesUs: d.Takes.Microseconds(), Unmounted: d.Bare, ScrubOverdue: d.Failed == nil && s.counters.scrub.Overdue(d.Name),
 			})
 			req.Chunks += int64(d.Replicas)
 		}

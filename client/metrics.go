@@ -60,6 +60,7 @@ type DiskReport struct {
 	Failed               bool
 	Takes                time.Duration // latency of a small synced write; 0 if unknown
 	Unmounted            bool          // Dir may be the bare mount point of an absent disk
+	ScrubOverdue         bool          // the round of scrubbing has lasted much longer than scrub_interval
 }
 
 // Moves describes the running and the outstanding copies between chunkservers.
@@ -174,7 +175,7 @@ func disksOf(disks []*dfsv1.ServerReport_Disk) (out []DiskReport) {
 	for _, d := range disks {
 		out = append(out, DiskReport{
 			Dir: d.GetDir(), Capacity: d.GetCapacityBytes(), Used: d.GetUsedBytes(), Free: d.GetFreeBytes(), Failed: d.GetFailed(),
-			Takes: time.Duration(d.GetTakesUs()) * time.Microsecond, Unmounted: d.GetUnmounted(),
+			Takes: time.Duration(d.GetTakesUs()) * time.Microsecond, Unmounted: d.GetUnmounted(), ScrubOverdue: d.GetScrubOverdue(),
 		})
 	}
 	return out

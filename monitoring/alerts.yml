@@ -125,6 +125,13 @@ groups:
         annotations:
           summary: "{{ $value }} disks are much slower than the others."
           description: "Run 'dfs admin health' to see which. Look for other users of the disk, or replace it."
+      - alert: DfsScrubOverdue
+        expr: max(dfs_master_health_finding{finding="scrub-overdue"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The scrubbing of {{ $value }} disks is overdue."
+          description: "Run 'dfs admin health' to see which. Raise scrub_rate or scrub_interval on their chunkservers."
       - alert: DfsChunkserversPartitioned
         expr: max(dfs_master_health_finding{finding="partitions"}) > 0
         for: 2m

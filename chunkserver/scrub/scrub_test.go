@@ -114,11 +114,11 @@ func TestDisksSideBySide(t *testing.T) {
 		for _, u := range st.Usage() {
 			most = max(most, u.Used)
 		}
-		begin := time.Now()
-		if n, damaged := round(t.Context(), st, Options{Intact: func(context.Context, dfs.ChunkID) {}, Rate: 64 * dfs.KiB}); n != 20 || damaged != 0 {
-			t.Errorf("%d replicas were read, %d damaged", n, damaged)
+		ids, times := scrubFor(t, st, time.Minute, Options{Interval: time.Hour, Delay: 1, Rate: 64 * dfs.KiB})
+		if len(ids) != 20 {
+			t.Fatalf("%d replicas were intact", len(ids))
 		}
-		if took, want := time.Since(begin), time.Duration(most)*time.Second/(64*dfs.KiB); took < want/2 || took > want+time.Second {
+		if took, want := times[19], time.Duration(most)*time.Second/(64*dfs.KiB); took < want/2 || took > want+time.Second {
 			t.Errorf("it took %v, want that of the fullest disk, %v", took, want)
 		}
 	})
@@ -126,7 +126,7 @@ func TestDisksSideBySide(t *testing.T) {
 
 func TestPacer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		p := &pacer{rate: 1 << 20, next: time.Now()}
+		p := newPacer(1 << 20)
 		begin := time.Now()
 		for range 1000 {
 			if err := p.pace(context.Background(), 10<<10); err != nil {

@@ -34,8 +34,8 @@ func (d *disk) readMasterIndex() (index dfs.Index) {
 	return index
 }
 
-func encodeMarker(layout string, what any) []byte {
-	b := fmt.Appendf(nil, layout, what)
+func encodeMarker(layout string, what ...any) []byte {
+	b := fmt.Appendf(nil, layout, what...)
 	return fmt.Appendf(b, "crc %08x\n", dfs.CRC(b))
 }
 

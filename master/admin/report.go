@@ -151,7 +151,7 @@ func (a *Service) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.
 		for _, d := range s.Disks {
 			r.Disks = append(r.Disks, &dfsv1.ServerReport_Disk{
 				Dir: d.Dir, CapacityBytes: d.Capacity, UsedBytes: d.Used, FreeBytes: d.Free, Failed: d.Failed, TakesUs: d.SyncLatency.Microseconds(),
-				Unmounted: d.Unmounted,
+				Unmounted: d.Unmounted, ScrubOverdue: d.ScrubOverdue,
 			})
 		}
 		if t := loads[s.ID]; t != nil && s.State == cluster.Live {

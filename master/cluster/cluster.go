@@ -101,6 +101,8 @@ type Disk struct {
 	Failed      bool
 	Unmounted   bool          // Dir may be the bare mount point of an absent disk
 	SyncLatency time.Duration // latency of a small synced write; 0 if unknown
+
+	ScrubOverdue bool
 }
 
 // Hello is a chunkserver's registration.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"dfs/client"
+	"dfs/internal/wording"
 )
 
 // AbsentDiskHint says what to do about the result of AbsentDisks.
@@ -32,4 +33,24 @@ func (v *Verdict) addDamage(r *client.ClusterReport, f finding, extent int64, wh
 		what, advice = what+", and "+abbreviate(disks), append([]Step{{Text: AbsentDiskHint}}, advice...)
 	}
 	v.add(f, extent, what, hint, advice...)
+}
+
+// scrubs checks that the scrubbers of the given chunkservers keep up.
+func (v *Verdict) scrubs(r *client.ClusterReport, servers []client.ServerReport) {
+	var late []string
+	for _, s := range servers {
+		for _, d := range r.Disks[s.Server] {
+			if d.ScrubOverdue && s.State == "live" {
+				late = append(late, s.Addr+" "+d.Dir)
+			}
+		}
+	}
+	if len(late) > 0 {
+		v.add(scrubsOverdue, int64(len(late)), fmt.Sprintf("scrub overdue on %s (%s)", wording.Count(len(late), "disk"), abbreviate(late)), "",
+			Step{
+				"Corruption there stays unnoticed for longer. After a long downtime, wait for the round to end. " +
+					"Otherwise raise scrub_rate on the disk's machine, or scrub_interval if the disk is always busy.",
+				"dfs config show chunkserver",
+			})
+	}
 }

@@ -31,6 +31,7 @@ const (
 	serversFillingUp
 	certificatesOverdue
 	disksSlow
+	scrubsOverdue
 	serversApart
 	tooFewServers
 	clusterFillingUp
@@ -125,6 +126,11 @@ func Findings() []Finding {
 			"slow-disks", Warning, "DfsDiskSlow", "10m",
 			"{{ $value }} disks are much slower than the others.",
 			"Run 'dfs admin health' to see which. Look for other users of the disk, or replace it.",
+		},
+		scrubsOverdue: {
+			"scrub-overdue", Warning, "DfsScrubOverdue", "1h",
+			"The scrubbing of {{ $value }} disks is overdue.",
+			"Run 'dfs admin health' to see which. Raise scrub_rate or scrub_interval on their chunkservers.",
 		},
 		serversApart: {
 			"partitions", Warning, "DfsChunkserversPartitioned", "2m",

@@ -49,6 +49,7 @@ func TestEveryFinding(t *testing.T) {
 		serversFillingUp:    func(c *staged) { c.Servers[0].Used, c.Servers[0].Free = 85, 15 },
 		certificatesOverdue: func(c *staged) { c.Servers[0].CertificateEnds = c.now.AddDate(0, 0, 13) },
 		disksSlow:           func(c *staged) { c.SlowDisks = []client.SlowDisk{{Server: 1}} },
+		scrubsOverdue:       func(c *staged) { c.Disks = map[client.ServerID][]client.DiskReport{1: {{ScrubOverdue: true}}} },
 		serversApart:        func(c *staged) { c.Apart = [][2]client.ServerID{{1, 2}} },
 		tooFewServers:       func(c *staged) { c.Servers = c.Servers[:2] },
 		clusterFillingUp:    func(c *staged) { c.Totals = client.FSStats{Used: 85, Free: 15} },

@@ -121,6 +121,7 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 				adviceFor(r, p.what, first[p.what])...)
 		}
 	}
+	v.scrubs(r, servers)
 	if len(slow) > 0 {
 		v.add(disksSlow, int64(len(slow)), fmt.Sprintf("%s (%s)", wording.Count(len(slow), "slow disk"), abbreviate(slow)), ": "+SlowDiskHint,
 			Step{

@@ -284,7 +284,7 @@ func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
 	for _, d := range req.GetDisks() {
 		b.Disks = append(b.Disks, cluster.Disk{
 			Dir: d.GetDir(), Capacity: d.GetCapacityBytes(), Free: d.GetFreeBytes(), Used: d.GetUsedBytes(), Failed: d.GetFailed(),
-			SyncLatency: time.Duration(d.GetTakesUs()) * time.Microsecond, Unmounted: d.GetUnmounted(),
+			SyncLatency: time.Duration(d.GetTakesUs()) * time.Microsecond, Unmounted: d.GetUnmounted(), ScrubOverdue: d.GetScrubOverdue(),
 		})
 	}
 	return b

@@ -256,9 +256,10 @@ type DiskUsage struct {
 	CapacityBytes int64                  `protobuf:"varint,2,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"`
 	FreeBytes     int64                  `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"` // free space beyond the reserve, including the space of garbage replicas
 	Failed        bool                   `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
-	UsedBytes     int64                  `protobuf:"varint,5,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"` // space used by replicas that are not garbage
-	TakesUs       int64                  `protobuf:"varint,30,opt,name=takes_us,json=takesUs,proto3" json:"takes_us,omitempty"`      // latency of a small durable write, in microseconds; 0 if unknown
-	Unmounted     bool                   `protobuf:"varint,31,opt,name=unmounted,proto3" json:"unmounted,omitempty"`                 // the directory may be the bare mount point of an absent disk
+	UsedBytes     int64                  `protobuf:"varint,5,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`           // space used by replicas that are not garbage
+	TakesUs       int64                  `protobuf:"varint,30,opt,name=takes_us,json=takesUs,proto3" json:"takes_us,omitempty"`                // latency of a small durable write, in microseconds; 0 if unknown
+	Unmounted     bool                   `protobuf:"varint,31,opt,name=unmounted,proto3" json:"unmounted,omitempty"`                           // the directory may be the bare mount point of an absent disk
+	ScrubOverdue  bool                   `protobuf:"varint,32,opt,name=scrub_overdue,json=scrubOverdue,proto3" json:"scrub_overdue,omitempty"` // the round of scrubbing has lasted much longer than scrub_interval
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -338,6 +339,13 @@ func (x *DiskUsage) GetTakesUs() int64 {
 func (x *DiskUsage) GetUnmounted() bool {
 	if x != nil {
 		return x.Unmounted
+	}
+	return false
+}
+
+func (x *DiskUsage) GetScrubOverdue() bool {
+	if x != nil {
+		return x.ScrubOverdue
 	}
 	return false
 }
@@ -1440,7 +1448,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\x04R\tclusterId\"\x14\n" +
-	"\x12ReportListingReply\"\xd3\x01\n" +
+	"\x12ReportListingReply\"\xf8\x01\n" +
 	"\tDiskUsage\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12%\n" +
 	"\x0ecapacity_bytes\x18\x02 \x01(\x03R\rcapacityBytes\x12\x1d\n" +
@@ -1450,7 +1458,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x19\n" +
 	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\x12\x1c\n" +
-	"\tunmounted\x18\x1f \x01(\bR\tunmounted\"\xe8\a\n" +
+	"\tunmounted\x18\x1f \x01(\bR\tunmounted\x12#\n" +
+	"\rscrub_overdue\x18  \x01(\bR\fscrubOverdue\"\xe8\a\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
