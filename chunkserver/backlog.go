@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -93,18 +94,18 @@ func (b *backlog) observeLocked(q *replyQueue, now time.Time) {
 	}
 }
 
-// waiting returns how many connections from other machines than from's have replies queued, or 0
-// unless the link is congested. Even a reply that was queued just now counts then. Otherwise
-// readers that arrive together would all find the link idle.
-func (b *backlog) waiting(from source) (n uint32) {
+// waiting returns how many other machines than from's have replies queued, or 0 unless the link is
+// congested. Even a reply that was queued just now counts then. Otherwise readers that arrive
+// together would all find the link idle.
+func (b *backlog) waiting(from source) uint32 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	now := time.Now()
+	now, machines := time.Now(), make([]source, 0, maxWaiting)
 	for other, q := range b.queues {
 		if now.Sub(q.movedAt) > backlogExpiry {
 			delete(b.queues, other)
-		} else if b.observeLocked(q, now); !other.sharesLink(from) {
-			if n++; n == maxWaiting {
+		} else if b.observeLocked(q, now); !other.sharesLink(from) && !slices.ContainsFunc(machines, other.sharesLink) {
+			if machines = append(machines, other); len(machines) == maxWaiting {
 				break
 			}
 		}
@@ -112,5 +113,5 @@ func (b *backlog) waiting(from source) (n uint32) {
 	if now.Sub(b.congestedAt) > congestedFor {
 		return 0
 	}
-	return n
+	return uint32(len(machines))
 }

@@ -176,12 +176,12 @@ func (s *Server) reachable(ctx context.Context, id dfs.ServerID, addr string) bo
 }
 
 // dataPeer returns a client for streams of file bytes to another chunkserver.
-func (s *Server) dataPeer(id dfs.ServerID) (dfsv1.ChunkClient, error) {
+func (s *Server) dataPeer(id dfs.ServerID, lane rpc.Lane) (dfsv1.ChunkClient, error) {
 	addr, err := s.members.lookup(id)
 	if err != nil {
 		return nil, err
 	}
-	conn, err := s.data.GetServer(addr, id)
+	conn, err := s.data.GetLane(addr, id, lane)
 	if err != nil {
 		return nil, err
 	}

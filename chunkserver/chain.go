@@ -112,7 +112,7 @@ func (c *chunk) openLocked(l *link) bool {
 	if l.down != nil {
 		return true
 	}
-	d, err := c.srv.downs.get(route{l.server, len(l.rest)})
+	d, err := c.srv.downs.get(route{l.server, len(l.rest), c.srv.data.LaneOf(c.id)})
 	if err == nil {
 		err = d.join(c)
 	}

@@ -93,6 +93,8 @@ type Config struct {
 	// MaxCopies bounds the concurrent copies to this server that the master orders. The master,
 	// which knows their sizes, uses a lower limit. [64]
 	MaxCopies int
+	// DataConns is the number of connections for file data to each other chunkserver. [1]
+	DataConns int
 	// ScrubInterval is the time in which every replica is read and verified once. [7 days;
 	// negative: never]
 	ScrubInterval time.Duration

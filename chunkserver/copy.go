@@ -67,7 +67,7 @@ func (c *chunk) fetch(ctx context.Context, p pullRequest) (_ *store.Replica, err
 			err = &peerError{p.source, err}
 		}
 	}()
-	peer, err := s.dataPeer(p.source)
+	peer, err := s.dataPeer(p.source, s.data.LaneOf(id))
 	if err != nil {
 		return nil, err
 	}

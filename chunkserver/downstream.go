@@ -25,10 +25,12 @@ const (
 	inlineOutstanding = 3
 )
 
-// route identifies a stream: the successor, and the number of hops that its frames make after it.
+// route identifies a stream: the successor, the number of hops that its frames make after it, and
+// the lane of its chunks.
 type route struct {
 	server dfs.ServerID
 	hops   int
+	lane   rpc.Lane
 }
 
 // downstream is a stream of mutations to a successor, shared by all chunks with the same route. The
@@ -79,7 +81,7 @@ func (ds *downstreams) get(r route) (*downstream, error) {
 	if d := ds.m[r]; d != nil {
 		return d, nil
 	}
-	client, err := ds.srv.dataPeer(r.server)
+	client, err := ds.srv.dataPeer(r.server, r.lane)
 	if err != nil {
 		return nil, err
 	}
@@ -351,7 +353,7 @@ func (d *downstream) makesProgress(now time.Time, timeout time.Duration) bool {
 // than timeout, or progressFactor times as long if the connection still carries data.
 func (d *downstream) blocked(now time.Time, timeout time.Duration) bool {
 	if addr, err := d.srv.members.lookup(d.server); err == nil {
-		if n := d.srv.data.Traffic(addr, d.server).Sent; n >= d.sentBytes+rpc.Moved {
+		if n := d.srv.data.LaneTraffic(addr, d.server, d.lane).Sent; n >= d.sentBytes+rpc.Moved {
 			d.sentBytes, d.progressAt = n, now
 		}
 	}

@@ -35,7 +35,7 @@ func (s *Server) startRelay(w *work, begin *dfsv1.ForwardHeader) {
 	if len(chain) == 0 {
 		return
 	}
-	d, err := s.downs.get(route{dfs.ServerID(chain[0]), len(chain) - 1})
+	d, err := s.downs.get(route{dfs.ServerID(chain[0]), len(chain) - 1, s.data.LaneOf(dfs.ChunkID(begin.GetChunk()))})
 	if err != nil { // the mutation will meet the same error
 		return
 	}

@@ -102,7 +102,7 @@ func (s *Server) readBlock(ctx context.Context, server dfs.ServerID, req *dfsv1.
 	id, off, n := dfs.ChunkID(req.GetChunk()), req.GetOffset(), req.GetLength()
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.PeerTimeout)
 	defer cancel()
-	peer, err := s.dataPeer(server)
+	peer, err := s.dataPeer(server, s.data.LaneOf(id))
 	if err != nil {
 		return nil, err
 	}

@@ -118,12 +118,18 @@ func simulate(t *testing.T, seed uint64, config simConfig) {
 			if c.PieceSize = cellBytes / 3; i == 0 && config.oldPieces {
 				c.PieceSize = -1
 			}
+			if config.lanes {
+				c.DataConns = 4 - i%4
+			}
 			if config.idleChunks {
 				c.IdleRelease, c.MaxChunks = time.Second, 16
 			}
 			config.layout.configure(i, c)
 		},
 		Client: func(c *client.Config) {
+			if config.lanes {
+				c.DataConns = 4
+			}
 			c.OpTimeout, c.DialTimeout = 10*time.Minute, 10*time.Minute // a client may be paused while it dials
 			c.CacheNames = strings.HasPrefix(c.Name, "cacher")
 			c.LoginDir = s.keys.logins[c.Name]

@@ -50,7 +50,7 @@ func TestSlowClientLink(t *testing.T) {
 	for _, kind := range []struct {
 		name   string
 		config func(*client.Config)
-	}{{"mount", likeMounts}, {"SDK", nil}} {
+	}{{"mount", likeMounts}, {"SDK", nil}, {"lanes", func(c *client.Config) { c.DataConns = 4 }}} {
 		t.Run(kind.name, func(t *testing.T) {
 			inMemory(t, Config{Client: kind.config}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				c := cl.dial(ctx, t)

@@ -22,7 +22,7 @@
 //
 // # Writing
 //
-// A Writer sends the mutations of one chunk to its primary. All Writers share one stream per
+// A Writer sends the mutations of one chunk to its primary. Writers share a stream per lane and
 // chunkserver. Each mutation has a fixed (writer, request) id, so replicas apply it once however
 // often it is sent. A Writer has at most dfs.WriterWindow/2 requests and WindowBytes bytes
 // outstanding. A mutation waits for outstanding ones that overlap it, so overlapping mutations of

@@ -119,6 +119,13 @@ func (s *server) answered(n int64, took time.Duration) {
 	s.latency[sizeClass(n)].add(took)
 }
 
+// isQuick reports whether reads of about n bytes are known to take less than hedgeFirst.
+func (s *server) isQuick(n int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.latency[sizeClass(n)].usual() < hedgeFirst
+}
+
 // hedgeAfter returns how long a read of n bytes may take before it is hedged. A negative result
 // disables hedging.
 func (x *IO) hedgeAfter(s *server, n int64) time.Duration {

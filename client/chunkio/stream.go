@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 
 	"dfs/internal/async"
@@ -42,8 +43,8 @@ type sending struct {
 	overlap bool      // it may be sent in pieces
 }
 
-// stream is a Write call to one chunkserver, shared by all Writers. When it fails, all attempts on
-// it fail, and the next mutation opens a new stream.
+// stream is a Write call to one chunkserver, shared by the Writers of a lane. When it fails, all
+// attempts on it fail, and the next mutation opens a new stream.
 type stream struct {
 	x       *IO
 	to      peer
@@ -76,6 +77,15 @@ type peer struct {
 	server dfs.ServerID
 	addr   string
 	wide   bool
+	lane   rpc.Lane // 0 if wide, because a server grants only a few wide connections
+}
+
+// conn returns the connection for a stream.
+func (to peer) conn(pool *rpc.Pool) (*grpc.ClientConn, error) {
+	if to.wide {
+		return pool.GetWide(to.addr, to.server)
+	}
+	return pool.GetLane(to.addr, to.server, to.lane)
 }
 
 // send queues an attempt on the stream to a server, without blocking. The caller must call pump on
@@ -278,11 +288,7 @@ func (st *stream) run() {
 // serve opens the call and sends until something ends it.
 func (st *stream) serve() error {
 	st.server = st.x.recordAddr(Replica{Server: st.to.server, Addr: st.to.addr})
-	get := st.x.pool.GetServer
-	if st.to.wide {
-		get = st.x.pool.GetWide
-	}
-	cc, err := get(st.to.addr, st.to.server)
+	cc, err := st.to.conn(st.x.pool)
 	if err != nil {
 		return err
 	}

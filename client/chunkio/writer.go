@@ -345,7 +345,11 @@ func (w *Writer) sendLocked(p *Pending) *stream {
 		p.first = p.version
 	}
 	p.m.Data.Ref() // the stream's reference, until it has sent the data
-	st := w.x.send(peer{r.Server, r.Addr, w.wide}, &sending{
+	to := peer{server: r.Server, addr: r.Addr, wide: w.wide}
+	if !w.wide {
+		to.lane = w.x.pool.LaneOf(w.loc.Chunk)
+	}
+	st := w.x.send(to, &sending{
 		p: p, header: h, data: p.m.Data, version: p.version, gather: p.m.Gather && p.attempts == 1, overlap: w.overlapsHopsLocked(p),
 	})
 	p.stream = st

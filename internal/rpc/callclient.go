@@ -46,15 +46,13 @@ func (p *Pool) GetDedicated(addr string, id dfs.ServerID) (*CallConn, error) {
 func (p *Pool) getCalls(key peerKey) (*CallConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if pe := p.peerLocked(key); pe != nil && pe.calls != nil {
-		pe.usedAt = time.Now()
-		return pe.calls, nil
-	}
-	pe, cc, err := p.getLocked(key)
+	pe, err := p.getLocked(key)
 	if err != nil {
 		return nil, err
 	}
-	pe.calls = &CallConn{pool: p, peer: pe, cc: cc}
+	if pe.calls == nil {
+		pe.calls = &CallConn{pool: p, peer: pe, cc: pe.cc}
+	}
 	return pe.calls, nil
 }
 

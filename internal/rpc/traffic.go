@@ -39,11 +39,25 @@ func (c countedConn) Write(b []byte) (int, error) {
 func (p *Pool) Traffic(addr string, id dfs.ServerID) (sum Traffic) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, wide := range []bool{false, true} {
-		if pe := p.peers[peerKey{addr: addr, server: id, wide: wide}]; pe != nil {
-			sum.Sent += pe.traffic.sent.Load()
-			sum.Received += pe.traffic.received.Load()
-		}
+	sum.add(p.peers[peerKey{addr: addr, server: id, wide: true}])
+	for lane := range Lane(p.opts.Conns) {
+		sum.add(p.peers[peerKey{addr: addr, server: id, lane: lane}])
 	}
 	return sum
+}
+
+// LaneTraffic returns the byte counts for the connection of GetLane.
+func (p *Pool) LaneTraffic(addr string, id dfs.ServerID, lane Lane) (t Traffic) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	t.add(p.peers[peerKey{addr: addr, server: id, lane: lane}])
+	return t
+}
+
+// add adds the counts of a peer, which may be nil.
+func (t *Traffic) add(pe *peer) {
+	if pe != nil {
+		t.Sent += pe.traffic.sent.Load()
+		t.Received += pe.traffic.received.Load()
+	}
 }

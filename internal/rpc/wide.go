@@ -38,10 +38,7 @@ const (
 // GetWide is like GetServer, but asks the server for a wide connection. Only the server's
 // WideMethod may be called on it, one call at a time.
 func (p *Pool) GetWide(addr string, id dfs.ServerID) (*grpc.ClientConn, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	_, cc, err := p.getLocked(peerKey{addr: addr, server: id, wide: true})
-	return cc, err
+	return p.get(peerKey{addr: addr, server: id, wide: true})
 }
 
 // GrantedWide reports whether the server serves a call on a wide connection. It waits for the

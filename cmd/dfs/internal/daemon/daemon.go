@@ -307,7 +307,7 @@ func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Serv
 		log.Warn("advertised address does not belong to this machine and may be unreachable; check the advertise setting", "advertise", advertise)
 	}
 	c, err := chunkserver.New(chunkserver.Config{
-		Spare: spare,
+		Spare: spare, DataConns: DataConns(),
 		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
 		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Class: s.Class, Reserve: int64(s.Reserve),
 		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: env.Version, Logger: log,

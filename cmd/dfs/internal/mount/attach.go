@@ -13,6 +13,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/daemon"
 	"dfs/fusefs"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -97,7 +98,7 @@ func (m *Args) connect(ctx context.Context, where cli.Target, timeout time.Durat
 		CacheNames: true,
 		Masters:    where.Masters, Logger: m.Opts.Logger, Caller: &client.Caller{}, DialTimeout: timeout, OpTimeout: mountOpTimeout,
 		AckTimeout: mountAckTimeout, NoLocalReads: m.allSockets, Rack: m.rack, SyncNames: m.syncNames || m.Opts.Sync || m.Opts.Export,
-		AsyncClose: m.Opts.AsyncClose,
+		AsyncClose: m.Opts.AsyncClose, DataConns: daemon.DataConns(),
 	})
 	if err != nil {
 		return nil, 0, where.DialError(err)
