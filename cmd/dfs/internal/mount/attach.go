@@ -98,7 +98,7 @@ func (m *Args) connect(ctx context.Context, where cli.Target, timeout time.Durat
 		CacheNames: true,
 		Masters:    where.Masters, Logger: m.Opts.Logger, Caller: &client.Caller{}, DialTimeout: timeout, OpTimeout: mountOpTimeout,
 		AckTimeout: mountAckTimeout, NoLocalReads: m.allSockets, Rack: m.rack, SyncNames: m.syncNames || m.Opts.Sync || m.Opts.Export,
-		AsyncClose: m.Opts.AsyncClose, DataConns: daemon.DataConns(),
+		AsyncClose: m.Opts.AsyncClose, DataConns: daemon.DataConns(), Readahead: int64(m.Opts.MaxReadahead),
 	})
 	if err != nil {
 		return nil, 0, where.DialError(err)

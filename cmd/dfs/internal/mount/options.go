@@ -35,7 +35,7 @@ var MountOptionHelp = []struct{ Name, Usage string }{
 	{"dirsync", "disable write-back of directory changes, so that each create, rename and remove is committed before it returns; by default, they are committed up to 100 ms later or at fsync"},
 	{"close=MODE", "with sync, the default, a closed file survives the loss of this machine; with async, close does not wait for a new file, which speeds up builds and unpacking, but a mount that dies or is disconnected can lose files that were closed and not synced; async has no effect with the options sync and dirsync"},
 	{"attr_timeout=TIME", "cache attributes and names for this long without revalidation, which delays changes from other clients by up to the same time; the default is 0"},
-	{"max_readahead=SIZE", "set the kernel's maximum readahead, from 4k to 1g; the default is 16m"},
+	{"max_readahead=SIZE", "set the kernel's maximum readahead, from 4k to 1g; the default is 4m, and more than 128k requires root; the kernel also reads this much around each fault of a mapped file; if set, it also limits the mount's own readahead"},
 	{"max_inodes=N", "ask the kernel to evict unused inodes when it caches more than N, which limits the mount's memory use; the minimum is 1000 and the default is 500000"},
 	{"http_listen=HOST:PORT", "serve Prometheus metrics (/metrics) and the health check (/healthz) on this address, without authentication"},
 	{"uid=N, gid=N", "show all files as owned by this user or group id"},
