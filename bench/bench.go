@@ -87,9 +87,11 @@ func main() {
 	serve := flag.String("serve", "", "used by -base: measure this row once for each line of input, and print the result")
 	plain := flag.Bool("plain", false, "measure a cluster with one master and no TLS, and add the rows that need one")
 	peers := flag.Bool("peers", false, "compare mounts of dfs with MooseFS and SeaweedFS, if their programs are in PATH")
+	hardDisks := flag.Bool("hard-disks", false, "like -peers, but on simulated hard disks, and with rows for those")
+	serveDisk := flag.String("serve-disk", "", "used by -hard-disks: simulate a disk whose blocks are in this file")
 	flag.Parse()
-	if *rounds < 1 || *mib < 4 || *mib%4 != 0 {
-		fmt.Fprintln(os.Stderr, "bench: -rounds must be positive, and -mib a positive multiple of 4")
+	if *rounds < 1 || *mib < 4 || *mib%4 != 0 || *hardDisks && *mib%8 != 0 {
+		fmt.Fprintln(os.Stderr, "bench: -rounds must be positive, and -mib a positive multiple of 4, or of 8 with -hard-disks")
 		os.Exit(2)
 	}
 	e := &env{bin: *dfsBin, baseBin: *baseBin, dir: *dir, servers: defaultServers, streamBytes: int64(*mib) << 20, files: *files, changes: *changes, window: *window}
@@ -100,18 +102,23 @@ func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
 	err := profiled(*profile, func() error {
+		if *serveDisk != "" {
+			return serveHardDisk(*serveDisk)
+		}
 		if *trials > 0 {
 			return stalls(ctx, e, *match, *trials)
 		}
 		all := rows(*plain)
-		if *peers {
+		if e.hardDisks = *hardDisks; e.hardDisks {
+			all = hardDiskRows()
+		} else if *peers {
 			all = peerRows()
 		}
 		chosen, err := choose(all, *match, *serve)
 		switch {
 		case err != nil:
 			return err
-		case *peers:
+		case *peers || e.hardDisks:
 			return comparePeers(ctx, e, chosen, *rounds)
 		case *base != "":
 			return compare(ctx, e, *base, chosen, *rounds, []string{

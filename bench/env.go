@@ -60,8 +60,10 @@ type env struct {
 	coding      *codingCluster // nil until a row needs it
 
 	// These are used only with -peers.
-	root    string      // the directory in which workloads run
-	spawned []*exec.Cmd // the processes of another file system
+	root      string      // the directory in which workloads run
+	spawned   []*exec.Cmd // the processes of another file system
+	hardDisks bool
+	disks     []mountedDisk
 }
 
 func (e *env) start(ctx context.Context) error {
@@ -144,6 +146,7 @@ func (e *env) loggedIn() []string {
 }
 
 func (e *env) stop() {
+	defer e.stopDisks()
 	if e.coding != nil {
 		e.coding.stop()
 	}

@@ -24,6 +24,7 @@ const (
 	fuseRead    = 15
 	fuseWrite   = 16
 	fuseRelease = 18
+	fuseFsync   = 20
 	fuseFlush   = 25
 	fuseInit    = 26
 
@@ -47,8 +48,8 @@ func (e *env) fuseCosts() (read, write float64, err error) {
 		return 0, 0, err
 	}
 	defer os.Remove(name)
-	if err := unix.Mount("floor", name, "fuse", 0, fmt.Sprintf("fd=%d,rootmode=%o,user_id=0,group_id=0", dev, unix.S_IFREG)); err != nil {
-		return 0, 0, fmt.Errorf("mounting %s: %w", name, err)
+	if err := mountFile(dev, name); err != nil {
+		return 0, 0, err
 	}
 	served := make(chan struct{})
 	go func() {
@@ -76,10 +77,16 @@ func (e *env) fuseCosts() (read, write float64, err error) {
 	return read, write, err
 }
 
+// mountFile mounts the FUSE connection dev on a regular file.
+func mountFile(dev int, name string) error {
+	if err := unix.Mount("bench", name, "fuse", 0, fmt.Sprintf("fd=%d,rootmode=%o,user_id=0,group_id=0", dev, unix.S_IFREG)); err != nil {
+		return fmt.Errorf("mounting %s: %w", name, err)
+	}
+	return nil
+}
+
 // serveNothing answers requests until the file is unmounted. The file has floorMiB.
 func serveNothing(dev int) {
-	const asyncRead, bigWrites, maxPages = 1 << 0, 1 << 5, 1 << 22
-	order := binary.NativeEndian
 	request, reply := make([]byte, dfs.MiB+os.Getpagesize()), make([]byte, fuseOutHeader+dfs.MiB)
 	for {
 		if _, err := unix.Read(dev, request); err != nil {
@@ -88,33 +95,42 @@ func serveNothing(dev int) {
 			}
 			return
 		}
-		clear(reply[:256])
-		in, out, size := request[fuseInHeader:], reply[fuseOutHeader:], 0
-		switch order.Uint32(request[4:]) {
-		case fuseInit: // struct fuse_init_out
-			for i, field := range []uint32{7, 31, floorReadahead, asyncRead | bigWrites | maxPages, 0, dfs.MiB} {
-				order.PutUint32(out[4*i:], field)
-			}
-			order.PutUint16(out[28:], uint16(dfs.MiB/os.Getpagesize()))
-			size = 64
-		case fuseGetattr: // struct fuse_attr_out
-			order.PutUint64(out, 3600) // seconds of validity
-			order.PutUint64(out[24:], floorMiB*dfs.MiB)
-			order.PutUint32(out[76:], unix.S_IFREG|0o644)
-			size = 104
-		case fuseOpen:
-			size = 16
-		case fuseRead:
-			size = int(order.Uint32(in[16:]))
-		case fuseWrite:
-			order.PutUint32(out, order.Uint32(in[16:]))
-			size = 8
-		case fuseFlush, fuseRelease:
-		default:
-			order.PutUint32(reply[4:], -uint32(dfserr.Errno(dfserr.ErrUnsupported)))
-		}
-		order.PutUint32(reply, uint32(fuseOutHeader+size))
-		copy(reply[8:16], request[8:16])
-		_, _ = unix.Write(dev, reply[:fuseOutHeader+size]) // the kernel refuses a reply that it does not expect
+		_, _ = unix.Write(dev, fileReply(request, reply, floorMiB*dfs.MiB)) // the kernel refuses a reply that it does not expect
 	}
+}
+
+// fileReply builds, in reply, the answer to a request for a mounted file of the given length. The
+// bytes of a READ are arbitrary.
+func fileReply(request, reply []byte, length uint64) []byte {
+	const asyncRead, bigWrites, asyncDirect, maxPages = 1 << 0, 1 << 5, 1 << 15, 1 << 22
+	order := binary.NativeEndian
+	clear(reply[:256])
+	in, out, size := request[fuseInHeader:], reply[fuseOutHeader:], 0
+	switch order.Uint32(request[4:]) {
+	case fuseInit: // struct fuse_init_out
+		for i, field := range []uint32{7, 31, floorReadahead, asyncRead | bigWrites | asyncDirect | maxPages, 0, dfs.MiB} {
+			order.PutUint32(out[4*i:], field)
+		}
+		order.PutUint16(out[28:], uint16(dfs.MiB/os.Getpagesize()))
+		order.PutUint16(out[16:], diskQueue) // max_background
+		size = 64
+	case fuseGetattr: // struct fuse_attr_out
+		order.PutUint64(out, 3600) // seconds of validity
+		order.PutUint64(out[24:], length)
+		order.PutUint32(out[76:], unix.S_IFREG|0o644)
+		size = 104
+	case fuseOpen:
+		size = 16
+	case fuseRead:
+		size = int(order.Uint32(in[16:]))
+	case fuseWrite:
+		order.PutUint32(out, order.Uint32(in[16:]))
+		size = 8
+	case fuseFlush, fuseFsync, fuseRelease:
+	default:
+		order.PutUint32(reply[4:], -uint32(dfserr.Errno(dfserr.ErrUnsupported)))
+	}
+	order.PutUint32(reply, uint32(fuseOutHeader+size))
+	copy(reply[8:16], request[8:16])
+	return reply[:fuseOutHeader+size]
 }

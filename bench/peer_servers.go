@@ -161,6 +161,11 @@ func startMooseFS(ctx context.Context, e *env) (string, error) {
 	for i := range replicas {
 		name, port := fmt.Sprint("chunkserver", i), 9422+i
 		dir := filepath.Join(e.dir, name)
+		if e.hardDisks {
+			if err := e.addHardDisk(ctx, filepath.Join(dir, "data")); err != nil {
+				return "", err
+			}
+		}
 		if err := e.spawn(name, map[string]string{
 			"config": fmt.Sprintf(common+"HDD_CONF_FILENAME = %[1]s/disks\nMASTER_HOST = %[2]s\nCSSERV_LISTEN_PORT = %[3]d\n", dir, peerHost, port),
 			"disks":  dir + "/data\n",

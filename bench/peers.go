@@ -24,16 +24,17 @@ type contender struct {
 	peer     bool     // dfs is compared with it
 	programs []string // that must be in PATH
 	// start starts the system in e.dir, and returns the directory in which workloads run.
-	start func(ctx context.Context, e *env) (string, error)
+	start       func(ctx context.Context, e *env) (string, error)
+	onHardDisks bool // start obeys e.hardDisks
 
 	env *env
 }
 
 func contenders() []*contender {
 	return []*contender{
-		{name: "dfs", start: startDFS(recommended)},
-		{name: "dfs without TLS", start: startDFS(setup{threeMasters: true})},
-		{name: "MooseFS", peer: true, programs: mooseFSPrograms, start: startMooseFS},
+		{name: "dfs", start: startDFS(recommended), onHardDisks: true},
+		{name: "dfs without TLS", start: startDFS(setup{threeMasters: true}), onHardDisks: true},
+		{name: "MooseFS", peer: true, programs: mooseFSPrograms, start: startMooseFS, onHardDisks: true},
 		{name: "SeaweedFS", peer: true, programs: []string{"weed"}, start: startSeaweedFS},
 		{name: "local disk", start: func(_ context.Context, e *env) (string, error) { return e.dir, nil }},
 	}
@@ -45,34 +46,40 @@ func startDFS(s setup) func(context.Context, *env) (string, error) {
 		if err := e.start(ctx); err != nil {
 			return "", err
 		}
+		if e.hardDisks {
+			if err := e.moveToHardDisks(ctx); err != nil {
+				return "", err
+			}
+		}
 		err := e.ensureMount(ctx)
 		return e.mount, err
 	}
 }
 
+func peerRow(name, unit string, w work) row {
+	return row{name: name, unit: unit, run: func(ctx context.Context, e *env) (float64, error) { return in(ctx, e, e.root, w) }}
+}
+
 // peerRows returns the rows of the comparison. Higher values are better in all of them.
 func peerRows() []row {
-	of := func(name, unit string, w work) row {
-		return row{name: name, unit: unit, run: func(ctx context.Context, e *env) (float64, error) { return in(ctx, e, e.root, w) }}
-	}
 	return []row{
-		of("stream: write until fsync", "MiB/s", writeUntilFsync(1)),
-		of("stream: write until fsync, 4 streams", "MiB/s", writeUntilFsync(4)),
-		of("stream: write until sync", "MiB/s", writeUntilSync(1)),
-		of("stream: write until sync, 4 streams", "MiB/s", writeUntilSync(4)),
-		of("stream: read, cold", "MiB/s", readStreams(1, uncached)),
-		of("stream: read, warm", "MiB/s", readStreams(1, cachedOnServers)),
-		of("stream: read, cold, 4 streams", "MiB/s", readStreams(4, uncached)),
-		of("small: random read 4 KiB", "/s", randomReads),
-		of("small: random write 4 KiB", "/s", randomWrites),
-		of("small: append 4 KiB + fsync", "/s", appendFsync),
-		of("small: create", "/s", creating(0)),
-		of("small: rename", "/s", renaming),
-		of("small: unlink", "/s", unlinking),
-		of("small: stat, cold", "/s", statCold),
-		of("small: readdir, cold", "/s", listingCold),
-		of("small: write a 4 KiB file", "/s", creating(4*dfs.KiB)),
-		of("small: read a 4 KiB file, cold", "/s", readingCold),
+		peerRow("stream: write until fsync", "MiB/s", writeUntilFsync(1)),
+		peerRow("stream: write until fsync, 4 streams", "MiB/s", writeUntilFsync(4)),
+		peerRow("stream: write until sync", "MiB/s", writeUntilSync(1)),
+		peerRow("stream: write until sync, 4 streams", "MiB/s", writeUntilSync(4)),
+		peerRow("stream: read, cold", "MiB/s", readStreams(1, uncached)),
+		peerRow("stream: read, warm", "MiB/s", readStreams(1, cachedOnServers)),
+		peerRow("stream: read, cold, 4 streams", "MiB/s", readStreams(4, uncached)),
+		peerRow("small: random read 4 KiB", "/s", randomReads),
+		peerRow("small: random write 4 KiB", "/s", randomWrites),
+		peerRow("small: append 4 KiB + fsync", "/s", appendFsync),
+		peerRow("small: create", "/s", creating(0)),
+		peerRow("small: rename", "/s", renaming),
+		peerRow("small: unlink", "/s", unlinking),
+		peerRow("small: stat, cold", "/s", statCold),
+		peerRow("small: readdir, cold", "/s", listingCold),
+		peerRow("small: write a 4 KiB file", "/s", creating(4*dfs.KiB)),
+		peerRow("small: read a 4 KiB file, cold", "/s", readingCold),
 	}
 }
 
@@ -112,11 +119,14 @@ func comparePeers(ctx context.Context, e *env, chosen []row, rounds int) (err er
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	var running []*contender
 	for i, c := range contenders() {
+		if e.hardDisks && !c.onHardDisks {
+			continue
+		}
 		if missing := slices.IndexFunc(c.programs, notInPath); missing >= 0 {
 			fmt.Fprintf(os.Stderr, "%s is skipped: %s is not in PATH\n", c.name, c.programs[missing])
 			continue
 		}
-		c.env = &env{bin: e.bin, dir: filepath.Join(dir, fmt.Sprint(i)), streamBytes: e.streamBytes, window: e.window}
+		c.env = &env{bin: e.bin, dir: filepath.Join(dir, fmt.Sprint(i)), streamBytes: e.streamBytes, window: e.window, hardDisks: e.hardDisks}
 		if err := os.Mkdir(c.env.dir, 0o755); err != nil {
 			return err
 		}
