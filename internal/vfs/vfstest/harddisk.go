@@ -19,7 +19,7 @@ const (
 
 // HardDisk is a decorator that counts what reads would cost on a hard disk behind the page cache.
 // Each file lies in one piece, far from all others. Writes and metadata cost nothing, and no call
-// takes time. It is safe for concurrent use.
+// takes time, until TakeTime is called. It is safe for concurrent use.
 type HardDisk struct {
 	vfs.FS
 
@@ -27,6 +27,7 @@ type HardDisk struct {
 	cached map[diskPlace]bool // guarded by mu; the pages in the cache
 	head   diskPlace          // guarded by mu
 	cost   DiskCost           // guarded by mu
+	timing diskTiming         // guarded by mu
 }
 
 // diskPlace is the start of a page of a file.
@@ -78,6 +79,9 @@ type hardDiskFile struct {
 	d    *HardDisk
 	name string
 	next int64 // guarded by d.mu; where the last read has ended
+
+	dirty   int64     // guarded by d.mu; written bytes that are only in the cache
+	readyAt time.Time // guarded by d.mu; when the disk has served the file's requests
 }
 
 func (f *hardDiskFile) ReadAt(p []byte, off int64) (int, error) {
@@ -89,6 +93,7 @@ func (f *hardDiskFile) ReadAt(p []byte, off int64) (int, error) {
 	f.next = end
 	f.d.mu.Unlock()
 	f.ReadAhead(off, end+ahead-off)
+	f.await()
 	return f.File.ReadAt(p, off)
 }
 
@@ -98,7 +103,7 @@ func (f *hardDiskFile) ReadAhead(off, n int64) {
 	d := f.d
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	first := true
+	first, before := true, d.cost.Busy
 	for page := (diskPlace{f.name, off / cachePage * cachePage}); page.off < min(size, off+n); page.off += cachePage {
 		if d.cached[page] {
 			continue
@@ -109,6 +114,9 @@ func (f *hardDiskFile) ReadAhead(off, n int64) {
 		first, d.cached[page], d.head = false, true, diskPlace{f.name, page.off + cachePage}
 		d.cost.Bytes += cachePage
 		d.cost.Busy += transferTime(cachePage)
+	}
+	if !first {
+		f.readyAt = d.timing.enqueue(d.cost.Busy - before)
 	}
 }
 

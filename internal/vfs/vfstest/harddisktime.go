@@ -1,0 +1,106 @@
+package vfstest
+
+import (
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+)
+
+// diskTiming is the queue of a HardDisk, which serves its requests in the order of their arrival.
+type diskTiming struct {
+	slowdown time.Duration // 0: requests take no time
+	waiters  []string
+	idleAt   time.Time
+}
+
+// enqueue returns when a new request will have been served.
+func (t *diskTiming) enqueue(cost time.Duration) time.Time {
+	t.idleAt = time.Now().Add(max(0, time.Until(t.idleAt)) + cost*t.slowdown)
+	return t.idleAt
+}
+
+// TakeTime makes reads, writes and syncs occupy the disk, for slowdown times as long as on a real
+// one. A small file can thus stand for a large one.
+//
+// Virtual time stands still while a goroutine waits for a mutex, so a call must not sleep under
+// one. A read or a sync therefore waits for the disk only below a function whose name ends in one
+// of waiters. All other calls return at once, and delay the requests behind them.
+func (d *HardDisk) TakeTime(slowdown int, waiters ...string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.timing.slowdown, d.timing.waiters = time.Duration(slowdown), waiters
+}
+
+// SyncDir implements vfs.FS.
+func (d *HardDisk) SyncDir(name string) error {
+	d.mu.Lock()
+	d.writeLocked(0)
+	d.mu.Unlock()
+	return d.FS.SyncDir(name)
+}
+
+// writeLocked queues a seek and the transfer of n bytes, and returns when they end.
+func (d *HardDisk) writeLocked(n int64) time.Time {
+	if d.timing.slowdown > 0 {
+		d.head = diskPlace{}
+	}
+	return d.timing.enqueue(seekTime + transferTime(n))
+}
+
+func (f *hardDiskFile) WriteAt(p []byte, off int64) (int, error) {
+	return f.wrote(f.File.WriteAt(p, off))
+}
+
+func (f *hardDiskFile) WriteVAt(bufs [][]byte, off int64) (int, error) {
+	return f.wrote(f.File.WriteVAt(bufs, off))
+}
+
+func (f *hardDiskFile) wrote(n int, err error) (int, error) {
+	f.d.mu.Lock()
+	defer f.d.mu.Unlock()
+	f.dirty += int64(n)
+	return n, err
+}
+
+func (f *hardDiskFile) WriteOut(off, n int64) {
+	f.flush()
+	f.File.WriteOut(off, n)
+}
+
+func (f *hardDiskFile) Sync() error {
+	f.flush()
+	f.await()
+	return f.File.Sync()
+}
+
+// flush queues the file's dirty bytes.
+func (f *hardDiskFile) flush() {
+	f.d.mu.Lock()
+	defer f.d.mu.Unlock()
+	if f.dirty > 0 {
+		f.readyAt, f.dirty = f.d.writeLocked(f.dirty), 0
+	}
+}
+
+// await waits for the file's requests, if the caller may.
+func (f *hardDiskFile) await() {
+	f.d.mu.Lock()
+	left, waiters := time.Until(f.readyAt), f.d.timing.waiters
+	f.d.mu.Unlock()
+	if left > 0 && calledFrom(waiters) {
+		<-time.After(left)
+	}
+}
+
+// calledFrom reports whether the name of a near caller has one of the suffixes.
+func calledFrom(suffixes []string) bool {
+	var pcs [12]uintptr
+	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs[:])])
+	for {
+		frame, more := frames.Next()
+		if found := slices.ContainsFunc(suffixes, func(s string) bool { return strings.HasSuffix(frame.Function, s) }); found || !more {
+			return found
+		}
+	}
+}
