@@ -248,7 +248,8 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 	if err != nil {
 		return nil, err
 	}
-	source, permit, salvage := dfs.ServerID(req.GetSource()), req.GetPermit(), req.GetSalvage()
+	source := dfs.ServerID(req.GetSource())
+	pull := pullRequest{source: source, version: cfg.version, whole: true, permit: req.GetPermit(), salvage: req.GetSalvage(), share: dfs.Share(req.GetShare())}
 	if cfg.has(s.ID()) {
 		return nil, dfserr.Errorf(dfserr.ErrExist, "copy chunk %s version %d: this server already has a replica", cfg.chunk, cfg.version)
 	}
@@ -267,7 +268,7 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 	s.start(func() {
 		defer s.chunks.release(c)
 		defer s.copies.end(cfg.chunk)
-		seq, err := c.copyFrom(s.ctx, cfg, source, permit, salvage)
+		seq, err := c.copyFrom(s.ctx, cfg, pull)
 		if err != nil {
 			s.log.Warn("cannot copy replica", "chunk", cfg.chunk, "version", cfg.version, "source", source, "error", err)
 		}
@@ -280,15 +281,14 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 
 // copyFrom durably replaces any local replica with a copy of the source's. The copy serves no
 // requests until a primary prepares it.
-func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.ServerID, permit []byte, salvage bool) (dfs.Seq, error) {
+func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, pull pullRequest) (dfs.Seq, error) {
 	// Each pinned state can make the replica larger by a chunk. The source reports the real size.
 	ctx, cancel := context.WithTimeout(ctx, c.srv.copyTimeout(cfg.chunkSize)*time.Duration(1+len(cfg.pins)))
 	defer cancel()
-	var sized func(int64)
 	if len(cfg.pins) > 0 {
 		expiry := time.AfterFunc(c.srv.copyTimeout(cfg.chunkSize), cancel)
 		defer expiry.Stop()
-		sized = func(bytes int64) { expiry.Reset(c.srv.copyTimeout(bytes)) }
+		pull.sized = func(bytes int64) { expiry.Reset(c.srv.copyTimeout(bytes)) }
 	}
 	if err := c.lock(ctx); err != nil {
 		return 0, err
@@ -312,7 +312,7 @@ func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.Serve
 			return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "copy chunk %s version %d: the replica here has version %d", c.id, cfg.version, state.Version)
 		}
 	}
-	rep, err := c.fetch(ctx, pullRequest{source: source, version: cfg.version, whole: true, permit: permit, salvage: salvage, sized: sized})
+	rep, err := c.fetch(ctx, pull)
 	if err != nil {
 		return 0, err
 	}

@@ -24,6 +24,7 @@ type pullRequest struct {
 	last    dfs.Seq           // the source's last seq, if known
 	permit  []byte            // the master's permit for a server that is not yet in the configuration
 	salvage bool              // the source may be corrupt
+	share   dfs.Share         // of both disks; only with whole
 	sized   func(bytes int64) // if set, it gets the size that the source announces
 }
 
@@ -76,13 +77,14 @@ func (c *chunk) fetch(ctx context.Context, p pullRequest) (_ *store.Replica, err
 	req := &dfsv1.FetchLogRequest{Chunk: uint64(id), Version: uint64(p.version), AfterSeq: uint64(p.keep), Whole: p.whole, Permit: p.permit}
 	if p.whole {
 		req.Salvage = p.salvage
+		req.Share = uint32(p.share)
 		req.RoomBytes = max(1, s.store().MaxCopySize(id))
 	}
 	stream, err := peer.FetchLog(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	recv, err := c.receiveLog(stream, p)
+	recv, err := c.receiveLog(ctx, stream, p)
 	if err != nil {
 		if recv != nil {
 			recv.Abort()
@@ -107,7 +109,7 @@ func (c *chunk) fetch(ctx context.Context, p pullRequest) (_ *store.Replica, err
 
 // receiveLog reads a stream of log bytes up to its end frame. If it returns a Receiver, even with
 // an error, the caller must commit or abort it.
-func (c *chunk) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], p pullRequest) (recv *store.Receiver, err error) {
+func (c *chunk) receiveLog(ctx context.Context, stream grpc.ServerStreamingClient[dfsv1.LogFrame], p pullRequest) (recv *store.Receiver, err error) {
 	s, header := c.srv, new(dfsv1.LogHeader)
 	frame := rpc.Frame{Header: header}
 	for off := int64(0); ; {
@@ -146,6 +148,9 @@ func (c *chunk) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], p 
 		s.meter.Copied.Add(n)
 		c.copied.Add(n)
 		off += n
+		if err := recv.Spend(ctx, p.share, n); err != nil {
+			return recv, err
+		}
 		if header.GetEnd() {
 			return recv, nil
 		}
@@ -191,6 +196,11 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 	}
 	header := new(dfsv1.LogHeader)
 	for off := int64(0); ; {
+		// A small log counts as a full frame, which takes about as long as its seek.
+		cost := min(dfs.FrameSize, max(size, dfs.FrameSize, off)-off)
+		if err := rep.Spend(stream.Context(), dfs.Share(req.GetShare()), cost); err != nil {
+			return err
+		}
 		buf := s.buffers.Frame()
 		n, err := fill(reader, *buf)
 		if err != nil && !errors.Is(err, io.EOF) {

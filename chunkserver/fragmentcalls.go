@@ -23,6 +23,9 @@ func (h *handlers) ReadFragment(req *dfsv1.ReadFragmentRequest, stream grpc.Serv
 	if err := s.authorizeCopy(stream.Context(), dfs.ChunkID(req.GetStripe()), req.GetPermit()); err != nil {
 		return err
 	}
+	if err := s.fragments.AwaitRead(stream.Context(), dfs.ChunkID(req.GetStripe()), dfs.Share(req.GetShare())); err != nil {
+		return err
+	}
 	p, err := s.fragments.ReadFragment(req)
 	if err != nil {
 		return err

@@ -264,6 +264,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	if st := s.storeIfOpen(); st != nil {
 		req.Noted = uint64(st.MinMasterIndex())
 		req.DisksPresent = st.DisksPresent()
+		req.Budgets = uint32(st.Budgets())
 		req.ReportOutdated = h.losses.due(st.LostLogs(), number == 1)
 		req.SameRun = number == 1 && (s.bootPersisted.Load() || !st.Rebooted())
 		low := false

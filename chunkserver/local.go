@@ -111,6 +111,9 @@ func (c *chunk) planReplica(ctx context.Context, want readState, r dfs.Range, re
 		if plan, err = rep.PlanAsOf(want.asOf, off, n); err != nil {
 			return seen, err
 		}
+		if withLog {
+			rep.NoteClient()
+		}
 		if withLog && !req.GetSparse() {
 			rep.WillRead(want.asOf, off, plan.Len)
 		}

@@ -64,6 +64,7 @@ type disk struct {
 	layout   int        // the version in the identity file; guarded by layoutMu
 
 	packs   *packs
+	budget  *budget
 	latency latencies
 	syncs   meter.Histogram // latency of log syncs
 	errors  atomic.Int64    // failed operations, not counting lack of space

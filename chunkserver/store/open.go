@@ -95,6 +95,7 @@ func (s *Store) openDisk(cfg Disk) (*disk, error) {
 	}
 	d := &disk{Disk: cfg, s: s, id: id.Disk, layout: layout, reserve: s.opts.Reserve, logger: s.logger, unlock: unlock, syncing: make(chan struct{}, 1)}
 	d.packs, d.long = newPacks(d), map[*Replica]int64{}
+	d.budget = s.budgetFor(cfg.Device)
 	if d.reserve == 0 {
 		capacity, _, err := cfg.FS.Usage()
 		if err != nil {

@@ -30,7 +30,8 @@ type Receiver struct {
 	err   error   // the first failure; everything after it fails too
 	done  bool
 
-	sealed bool // the log is that of a Draft, which has synced it and must not change its version
+	sealed  bool // the log is that of a Draft, which has synced it and must not change its version
+	charged bool // Spend has counted newLogCost
 }
 
 // maxReceiveBuffer bounds the buffered part of a stream to one record.

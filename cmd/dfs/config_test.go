@@ -159,7 +159,7 @@ func TestConfigAsWritten(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if diff := cmp.Diff(want, got, cmp.AllowUnexported(config.Master{})); diff != "" {
+		if diff := cmp.Diff(want, got, cmp.AllowUnexported(config.Master{}, config.Master{}.Values)); diff != "" {
 			t.Errorf("%s (-clean +this):\n%s", name, diff)
 		}
 		if !strings.HasSuffix(l.Origin["min_replicas"], "master.toml") {

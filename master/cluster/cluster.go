@@ -119,6 +119,7 @@ type Hello struct {
 // Beat is the content of every heartbeat, including the one that registers.
 type Beat struct {
 	Disks           []Disk
+	Budgets         int       // working devices with a budget of background work; 0 for release 0.5.0
 	Chunks          int64     // replicas held
 	WriteRate       float64   // bytes per second that it has lately stored for clients
 	CertificateEnds time.Time // certificate expiry; zero if it has none or does not report it

@@ -56,6 +56,7 @@ type Server struct {
 	Disks       []Disk    // read-only
 	Chunks      int64
 
+	Budgets         int       // as in Beat
 	WriteRate       float64   // as in Beat
 	CertificateEnds time.Time // as in Beat
 
@@ -111,7 +112,7 @@ func (s *State) view(sv *server, now time.Time) Server {
 		ID: sv.id, Addr: sv.addr, Machine: sv.machine, Rack: sv.rack, Class: sv.class, Software: sv.software, Incarnation: sv.incarnation,
 		State: s.liveness(sv, now), HasStream: sv.stream != 0, Reported: sv.reported, Draining: sv.draining,
 		HeardAt: sv.heardAt, Disks: sv.beat.Disks, Chunks: sv.beat.Chunks, Refusal: sv.refusal,
-		WriteRate: sv.beat.WriteRate, CertificateEnds: sv.beat.CertificateEnds, deadAt: s.deadAt(sv),
+		Budgets: sv.beat.Budgets, WriteRate: sv.beat.WriteRate, CertificateEnds: sv.beat.CertificateEnds, deadAt: s.deadAt(sv),
 	}
 	for _, d := range sv.beat.Disks {
 		if d.Failed {

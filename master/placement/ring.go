@@ -33,6 +33,8 @@ type Node struct {
 	Fill float64
 	// SpaceBytes is that space, or 0 if it is unknown.
 	SpaceBytes int64
+	// Budgets is the number of its disks with a budget of background work. Only repair uses it.
+	Budgets int
 	// Unreachable lists the servers that this one is partitioned from. It must not share a chunk
 	// with them.
 	Unreachable []dfs.ServerID

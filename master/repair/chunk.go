@@ -185,8 +185,9 @@ type Command struct {
 	Version  dfs.Version // the record's version; for Delete, the replica's
 	Source   dfs.ServerID
 	Target   dfs.ServerID
-	Size     int64 // bytes to copy
-	Fragment int   // for a stripe: the index of the fragment
+	Size     int64     // bytes to copy
+	Fragment int       // for a stripe: the index of the fragment
+	Share    dfs.Share // of the disks that a Copy uses
 	// Replicas is the new configuration, primary first.
 	Replicas []dfs.ServerID
 	Reason   string // human-readable

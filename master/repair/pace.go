@@ -10,7 +10,8 @@ import (
 
 const (
 	// moveRate limits the bytes per second that rebalancing or a storage policy moves to or from
-	// one chunkserver, so that clients have priority.
+	// one chunkserver, where no disk's budget gives clients priority: on release 0.5.0, and in
+	// decodes.
 	moveRate = 32 << 20
 	// paceAhead is how much of its allowance a server may use in advance. Callers try again at
 	// least that often.

@@ -16,6 +16,7 @@ import (
 type Limits struct {
 	Copies          int           // [32] concurrent copies in the cluster
 	CopiesPerServer int           // [2] concurrent copies with one server as source or target
+	PerDisk         bool          // CopiesPerServer grows to a server's number of budgets
 	CopyUnit        int64         // [none] bytes of a full copy in the two limits above; a smaller copy counts proportionally, at least 1/16
 	BytesPerSecond  int64         // [no limit] rate at which copies start, averaged over a few seconds
 	CopyTimeout     time.Duration // [15 min] until an unfinished copy counts as failed; added once more for each full dfs.DefaultChunkSize
@@ -29,7 +30,7 @@ type Limits struct {
 // withDefaults fills in the zero fields.
 func (l Limits) withDefaults() Limits {
 	l.Copies = cmp.Or(l.Copies, 32)
-	l.CopiesPerServer = cmp.Or(l.CopiesPerServer, 2)
+	l.CopiesPerServer = cmp.Or(l.CopiesPerServer, minSlots)
 	l.CopyTimeout = cmp.Or(l.CopyTimeout, 15*time.Minute)
 	l.RetryAfter = cmp.Or(l.RetryAfter, 30*time.Second)
 	l.RetryLast = cmp.Or(l.RetryLast, time.Second)
@@ -56,13 +57,15 @@ type Planner struct {
 	running  map[dfs.ChunkID]running // at most partsPerCopy*limits.Copies
 	used     int                     // parts of all copies in progress
 	perNode  map[dfs.ServerID]int    // the same per server, as source or target
+	copies   map[dfs.ServerID]int    // the number of those copies
+	coding   map[dfs.ServerID]int    // conversions in progress, by the servers that they read from
 	incoming map[dfs.ServerID]int64  // bytes of copies in progress, by target
 	failed   map[dfs.ChunkID]failure // at most limits.Queue
 	fails    []dfs.ChunkID           // keys of failed, oldest first
 
 	tokens   float64 // token bucket: bytes that may start now; may be negative
 	tokensAt time.Time
-	pace     Pace // of relocations, and of moves out of crowded domains
+	pace     Pace // of relocations, conversions, and moves out of crowded domains
 	arrived  map[dfs.ServerID]arrival
 }
 
@@ -90,11 +93,6 @@ func (l *Limits) parts(size int64) int {
 // deadline returns when a copy of the given size that begins now counts as failed.
 func (l *Limits) deadline(now time.Time, size int64) time.Time {
 	return now.Add(l.CopyTimeout * time.Duration(1+size/dfs.DefaultChunkSize))
-}
-
-// fits reports whether a server is within its limit with another copy of this weight.
-func (p *Planner) fits(id dfs.ServerID, parts int) bool {
-	return p.perNode[id]+parts <= partsPerCopy*p.limits.CopiesPerServer
 }
 
 // failure is a failed copy. The chunk's tasks of that class back off, and queue behind the others
@@ -135,6 +133,8 @@ func New(placer *placement.Placer, limits Limits) *Planner {
 		byChunk:  make(map[dfs.ChunkID]*task),
 		running:  make(map[dfs.ChunkID]running),
 		perNode:  make(map[dfs.ServerID]int),
+		copies:   make(map[dfs.ServerID]int),
+		coding:   make(map[dfs.ServerID]int),
 		incoming: make(map[dfs.ServerID]int64),
 		failed:   make(map[dfs.ChunkID]failure),
 		pace:     Pace{},
@@ -365,6 +365,8 @@ func (p *Planner) begin(chunk dfs.ChunkID, r running) {
 	p.used += r.parts
 	p.perNode[r.source] += r.parts
 	p.perNode[r.target] += r.parts
+	p.copies[r.source]++
+	p.copies[r.target]++
 	p.incoming[r.target] += r.size
 	p.tokens -= float64(r.size)
 }
@@ -374,8 +376,10 @@ func (p *Planner) end(chunk dfs.ChunkID, r running) {
 	delete(p.running, chunk)
 	p.used -= r.parts
 	for _, id := range []dfs.ServerID{r.source, r.target} {
+		p.copies[id]--
 		if p.perNode[id] -= r.parts; p.perNode[id] <= 0 {
 			delete(p.perNode, id)
+			delete(p.copies, id)
 		}
 	}
 	if p.incoming[r.target] -= r.size; p.incoming[r.target] <= 0 {
@@ -495,11 +499,11 @@ func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep boo
 		p.tokens += float64(t.chunk.Size)
 	}
 	if paced {
-		p.pace.Record(now, t.chunk.Size, source, target)
+		p.pace.Record(now, t.chunk.Size, p.WithoutBudgets(source, target)...)
 	}
 	return []Command{{
 		Kind: Copy, Chunk: t.chunk.ID, Version: t.chunk.Version, Source: source, Target: target, Size: t.chunk.Size, Fragment: t.fragment, Reason: t.reason,
-		Salvage: t.salvages,
+		Salvage: t.salvages, Share: p.share(t, target),
 	}}, false
 }
 

@@ -28,6 +28,7 @@ func (r Records) Values(base Values) (Values, error) {
 			errs = append(errs, err, k.Set(standard))
 		}
 	}
+	base.copiesSet, base.copiesPerServerSet = r["repair_copies"].GetValue() != "", r["repair_copies_per_server"].GetValue() != ""
 	return base, errors.Join(errs...)
 }
 

@@ -21,10 +21,13 @@ type Values struct {
 	GarbageGrace          time.Duration `toml:"garbage_grace" range:"0s to 8760h" usage:"how long chunkservers keep the replicas of deleted chunks; these count as free space, and are removed earlier if the space is needed"`
 	SafeMode              string        `toml:"safe_mode" choice:"auto or on" usage:"on makes the leader refuse changes, as 'dfs admin safemode enter' does; auto enters safe mode only while a new leader waits for the chunkservers"`
 	SafeModeTimeout       time.Duration `toml:"safe_mode_timeout" range:"0s to 8760h" usage:"time after which a new leader leaves safe mode even if some chunkservers have not reported"`
-	RepairCopies          int           `toml:"repair_copies" range:"1 to 10000" usage:"maximum number of concurrent replica copies in the cluster; the default grows to a quarter of the chunkservers when there are more than 128"`
-	RepairCopiesPerServer int           `toml:"repair_copies_per_server" range:"1 to 1000" usage:"maximum number of concurrent replica copies from or to one chunkserver"`
-	RepairRate            conf.Size     `toml:"repair_rate" range:"0 to 1TiB" usage:"maximum throughput of replica copies in the cluster, in bytes per second; 0 means no limit"`
+	RepairCopies          int           `toml:"repair_copies" range:"1 to 10000" usage:"maximum number of concurrent replica copies in the cluster; unless it is set, it grows to a third of the cluster's disks, up to 1000"`
+	RepairCopiesPerServer int           `toml:"repair_copies_per_server" range:"1 to 1000" usage:"maximum number of concurrent replica copies from or to one chunkserver; unless it is set, it grows to the number of that server's disks, up to 32"`
+	RepairRate            conf.Size     `toml:"repair_rate" range:"0 to 1TiB" usage:"maximum throughput of replica copies and erasure coding in the cluster, in bytes per second; 0 means no limit"`
 	TrashInterval         time.Duration `toml:"trash_interval" range:"0s to 8760h" usage:"how long files that dfs rm has removed stay in the trash before the leader deletes them; 0 turns the trash off"`
+
+	// Whether an operator has set these two, even if to their defaults.
+	copiesSet, copiesPerServerSet bool
 }
 
 // Default returns the values that apply unless a setting is configured or set.
@@ -42,6 +45,13 @@ func (v Values) RepairCopiesFor(servers int) int {
 		return v.RepairCopies
 	}
 	return max(v.RepairCopies, servers/4)
+}
+
+// GrowWithDisks reports whether the limits on copies grow with the disks, because nobody has set
+// them.
+func GrowWithDisks(v *Values) (inCluster, perServer bool) {
+	d := Default()
+	return !v.copiesSet && v.RepairCopies == d.RepairCopies, !v.copiesPerServerSet && v.RepairCopiesPerServer == d.RepairCopiesPerServer
 }
 
 // ManualSafeMode reports whether an administrator has made the leader refuse changes.

@@ -23,6 +23,7 @@ type build struct {
 	s       *Service
 	index   int
 	version dfs.Version
+	share   dfs.Share
 }
 
 // Build returns a sealed draft of a fragment, which the caller must commit or abort. It returns
@@ -42,7 +43,7 @@ func (s *Service) Build(ctx context.Context, req *dfsv1.BuildFragmentRequest) (*
 		return nil, err
 	}
 	defer s.builds.Release(1)
-	b := &build{st, s, int(req.GetIndex()), dfs.Version(req.GetVersion())}
+	b := &build{st, s, int(req.GetIndex()), dfs.Version(req.GetVersion()), dfs.Share(req.GetShare())}
 	if kept, err := b.keep(ctx); kept || err != nil {
 		return nil, err
 	}
@@ -106,6 +107,9 @@ func (b *build) draft(ctx context.Context, useReserve bool, fill func(add func(P
 		if p.Len() == 0 || p.Len()%dfs.BlockSize != 0 {
 			return dfserr.Errorf(dfserr.ErrCorrupt, "it has sent %d bytes, which are not whole blocks", p.Len())
 		}
+		if err := d.Spend(ctx, b.share, p.Len()); err != nil {
+			return err
+		}
 		crcs = append(crcs, p.CRCs...)
 		storeErr = d.Add(p.views(), p.CRCs)
 		return storeErr
@@ -155,6 +159,7 @@ func (b *build) fromFragments(ctx context.Context, servers []*dfsv1.ServerAddr) 
 		return nil, err
 	}
 	r.forLog, r.careful, r.patient, r.copied = true, true, true, b.s.cfg.Copied
+	r.share = b.share
 	if in, err := b.s.inspect(b.id); err == nil && r.own < 0 { // a stray, which the new log will replace
 		if r.own = in.index; r.own < 0 || r.own >= len(servers) {
 			r.own = slices.Index(b.crcs, in.crc)

@@ -144,6 +144,9 @@ func (e *encoder) sums(ctx context.Context) ([]uint32, error) {
 	parity := make([][]uint32, m)
 	for off := int64(0); off < e.FragmentBytes(); off += rowBytes {
 		n := min(rowBytes, e.FragmentBytes()-off)
+		if err := e.rep.Spend(ctx, dfs.ShareMove, int64(k)*n); err != nil {
+			return nil, err
+		}
 		spare := slices.Collect(slices.Chunk((*buf)[:2*int64(m)*n], int(n)))
 		err := e.readRow(ctx, off, n, func(row [][]byte) error {
 			copy(row[k:], spare)
@@ -231,6 +234,10 @@ func (s *Service) Compute(ctx context.Context, req *dfsv1.ComputeFragmentRequest
 // fragment returns n bytes at off of a fragment.
 func (e *encoder) fragment(ctx context.Context, index int, off, n int64) (Piece, error) {
 	if err := ctx.Err(); err != nil {
+		return Piece{}, err
+	}
+	// The fragments of a stripe are computed together, so the page cache has most of what parity needs.
+	if err := e.rep.Spend(ctx, dfs.ShareMove, n); err != nil {
 		return Piece{}, err
 	}
 	if index < e.Code.Data {

@@ -66,12 +66,16 @@ type Config struct {
 	Counts  *Counts
 	// Copied counts the bytes that are received to rebuild or move a fragment.
 	Copied *atomic.Int64
+	// Disks is the number of devices that the store uses.
+	Disks int
 }
 
 const (
 	// How many calls of each kind work at a time. Decodes have slots of their own, because writers
 	// wait for them.
 	maxComputes, maxBuilds, maxDecodes = 8, 4, 4
+	// With more than fewDisks, the slots of computes and builds grow in proportion.
+	fewDisks = 6
 	// degradedMemory bounds the bytes that the reconstructions for clients hold.
 	degradedMemory = 64 * dfs.MiB
 	// maxIdentities bounds the local logs whose comparison with their stripes is remembered.
@@ -97,8 +101,9 @@ type Service struct {
 
 // New returns a Service, which needs no closing.
 func New(cfg Config) *Service {
+	disks := int64(min(max(cfg.Disks, fewDisks), dfs.MaxBudgets))
 	return &Service{
-		cfg: cfg, computes: semaphore.NewWeighted(maxComputes), builds: semaphore.NewWeighted(maxBuilds),
+		cfg: cfg, computes: semaphore.NewWeighted(maxComputes * disks / fewDisks), builds: semaphore.NewWeighted(maxBuilds * disks / fewDisks),
 		decodes: semaphore.NewWeighted(maxDecodes), memory: semaphore.NewWeighted(degradedMemory),
 		coders: map[dfs.Code]*erasure.Coder{}, avoided: map[dfs.ServerID]time.Time{},
 	}

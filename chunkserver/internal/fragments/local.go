@@ -1,6 +1,7 @@
 package fragments
 
 import (
+	"context"
 	"errors"
 
 	"dfs/chunkserver/store"
@@ -164,6 +165,20 @@ func (s *Service) ReadFragment(req *dfsv1.ReadFragmentRequest) (Piece, error) {
 	crcs, err := s.localCRCs(name)
 	crcs = crcs[min(int64(len(crcs)), off/dfs.BlockSize):]
 	return Piece{CRCs: crcs[:min(len(crcs), crcsPerReply)]}, err
+}
+
+// AwaitRead waits until a share of its disk allows the read of a frame from the local fragment of a
+// stripe. A read with dfs.ShareAll counts as a client's. It fails only if ctx ends.
+func (s *Service) AwaitRead(ctx context.Context, stripe dfs.ChunkID, share dfs.Share) error {
+	rep, err := s.cfg.Store.Replica(stripe)
+	if err != nil {
+		return nil // the read reports it
+	}
+	if share == dfs.ShareAll {
+		rep.NoteClient()
+		return nil
+	}
+	return rep.Spend(ctx, share, dfs.FrameSize)
 }
 
 // localCRCs returns the checksums of a local fragment's blocks, even if those are damaged.

@@ -33,6 +33,8 @@ type Reader struct {
 	copied *atomic.Int64
 	// givenUp are servers that it does not ask.
 	givenUp []dfs.ServerID
+	// share is its share of the fragments' disks.
+	share dfs.Share
 }
 
 // Open returns a Reader for a coded configuration. It does no I/O. The error wraps ErrInvalid.

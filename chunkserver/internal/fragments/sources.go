@@ -50,6 +50,9 @@ func (r *Reader) isLocal(index int) bool { return r.server(index) == r.s.cfg.Ser
 // fragment may have a copy of one that is listed elsewhere, and then tries both.
 func (r *Reader) fetch(ctx context.Context, sp erasure.Span) (Piece, error) {
 	if i := sp.Fragment; i == r.own || r.isLocal(i) {
+		if err := r.s.AwaitRead(ctx, r.id, r.share); err != nil {
+			return Piece{}, err
+		}
 		p, err := r.s.readLocal(r.name(i), sp.Off, sp.Len)
 		if err == nil || r.isLocal(i) {
 			return p, r.s.reportIfCorrupt(r.id, err)
@@ -90,6 +93,7 @@ func (r *Reader) ask(ctx context.Context, sp erasure.Span) (Piece, error) {
 	}
 	p, err := r.s.cfg.Peers.Read(ctx, r.server(i), &dfsv1.ReadFragmentRequest{
 		Stripe: uint64(r.id), Index: uint32(i), Crc: r.crcs[i], Offset: sp.Off, Length: sp.Len, Permit: r.servers[i].GetPermit(),
+		Share: uint32(r.share),
 	}, r.patient)
 	if ctx.Err() == nil {
 		r.s.setAnswered(r.server(i), rpc.Answers(err))

@@ -273,14 +273,14 @@ func (ca *Caller) Activate(ctx context.Context, config *dfsv1.ChunkConfig, suspe
 }
 
 // Copy orders target to copy a chunk from source.
-func (ca *Caller) Copy(ctx context.Context, target dfs.ServerID, config *dfsv1.ChunkConfig, source dfs.ServerID, salvage bool) error {
+func (ca *Caller) Copy(ctx context.Context, target dfs.ServerID, config *dfsv1.ChunkConfig, source dfs.ServerID, salvage bool, share dfs.Share) error {
 	c, err := ca.Client(target)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
-	req := &dfsv1.CopyReplicaRequest{Config: config, Source: uint64(source), Salvage: salvage}
+	req := &dfsv1.CopyReplicaRequest{Config: config, Source: uint64(source), Salvage: salvage, Share: uint32(share)}
 	if ca.permits != nil {
 		req.Permit = ca.permits.Copy(dfs.ChunkID(config.GetChunk()), target, source)
 	}

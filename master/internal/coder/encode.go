@@ -202,6 +202,7 @@ func (c *Coder) buildStripe(ctx context.Context, id dfs.ChunkID, r *chunks.Recor
 		g.Go(func() error {
 			return c.Calls.BuildFragment(ctx, target, &dfsv1.BuildFragmentRequest{
 				Stripe: stripe, Index: uint32(i), Version: uint64(r.Version), Replicas: c.Calls.Sources(id, target, sourcesOf(r, i, target)),
+				Share: uint32(dfs.ShareMove),
 			})
 		})
 	}

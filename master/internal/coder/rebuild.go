@@ -12,7 +12,7 @@ import (
 // Rebuild has target store one fragment of a stripe that has the given version, and records it as
 // that fragment's server. The target may be the present one, whose copy is lost or damaged. After
 // an error the target may have a stray, which the caller must record.
-func (c *Coder) Rebuild(ctx context.Context, stripe dfs.ChunkID, expect dfs.Version, index int, target dfs.ServerID) error {
+func (c *Coder) Rebuild(ctx context.Context, stripe dfs.ChunkID, expect dfs.Version, index int, target dfs.ServerID, share dfs.Share) error {
 	s, err := c.unchanged(stripe, expect)
 	if err != nil {
 		return err
@@ -35,7 +35,7 @@ func (c *Coder) Rebuild(ctx context.Context, stripe dfs.ChunkID, expect dfs.Vers
 	// The stripe still existed at that commit, so it is the one in r.
 	err = c.Calls.BuildFragment(ctx, target, &dfsv1.BuildFragmentRequest{
 		Stripe: schema.StripeProto(id, &r.Coded.Stripe), Index: uint32(index), Version: uint64(version),
-		Fragments: c.Calls.Sources(stripe, target, s.Replicas),
+		Fragments: c.Calls.Sources(stripe, target, s.Replicas), Share: uint32(share),
 	})
 	if err == nil {
 		err = c.finishRebuild(ctx, id, s.Replicas[index], process, &dfsv1.FinishRebuildCommand{

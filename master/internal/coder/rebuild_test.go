@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/internal/replicatest"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -20,7 +21,7 @@ func TestRebuild(t *testing.T) {
 	})
 	runCoded(t, "restores a fragment in place", func(w *world) {
 		w.Server(5).Put(w.stripe, nil)
-		w.Must(w.coder.Rebuild(w.ctx, w.stripe, w.Record(w.stripe).Version, 1, 5))
+		w.Must(w.coder.Rebuild(w.ctx, w.stripe, w.Record(w.stripe).Version, 1, 5, dfs.ShareRepair))
 		w.expectCoded(fragmentServers...)
 		w.expectCalls("Fence", 0)
 	})
@@ -39,7 +40,7 @@ func TestRebuild(t *testing.T) {
 
 func TestRebuildRefusals(t *testing.T) {
 	runCoded(t, "an outdated order", func(w *world) {
-		w.expect(w.coder.Rebuild(w.ctx, w.stripe, w.Record(w.stripe).Version-1, 1, spareServer), dfserr.ErrStaleVersion)
+		w.expect(w.coder.Rebuild(w.ctx, w.stripe, w.Record(w.stripe).Version-1, 1, spareServer, dfs.ShareRepair), dfserr.ErrStaleVersion)
 		w.expectCalls("Renew", 0)
 	})
 	runCoded(t, "a decoded chunk", func(w *world) {

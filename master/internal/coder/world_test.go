@@ -152,7 +152,7 @@ func (w *world) rescue() error { return w.coder.Rescue(w.ctx, w.id, 1) }
 
 // rebuild moves the fragment of server 5 to the spare server.
 func (w *world) rebuild() error {
-	return w.coder.Rebuild(w.ctx, w.stripe, w.Record(w.stripe).Version, 1, spareServer)
+	return w.coder.Rebuild(w.ctx, w.stripe, w.Record(w.stripe).Version, 1, spareServer, dfs.ShareRepair)
 }
 
 // start runs a call in the background until it blocks. The channel gets its result.

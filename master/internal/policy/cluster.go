@@ -38,6 +38,9 @@ type storage interface {
 	Paused() bool
 	Repairing() bool
 	WantsRelocations() bool
+	MaxConversions() int
+	MayConvert(repair.Conversion) bool
+	BeginConversion(repair.Conversion) (end func())
 
 	Encode(ctx context.Context, id dfs.ChunkID, length int64, goal coder.Goal) error
 	Decode(ctx context.Context, id dfs.ChunkID, class string) error
@@ -78,6 +81,13 @@ func (s replicaStorage) HasClass(class string) bool { return s.rs.Fleet.HasClass
 func (s replicaStorage) Repairing() bool            { return s.rs.Repairer.Repairing() }
 func (s replicaStorage) WantsRelocations() bool     { return s.rs.Repairer.WantsRelocations() }
 func (s replicaStorage) Changed(id dfs.ChunkID)     { s.rs.Repairer.Changed(id) }
+
+func (s replicaStorage) MaxConversions() int                 { return s.rs.Repairer.MaxConversions() }
+func (s replicaStorage) MayConvert(c repair.Conversion) bool { return s.rs.Repairer.MayConvert(c) }
+
+func (s replicaStorage) BeginConversion(c repair.Conversion) (end func()) {
+	return s.rs.Repairer.BeginConversion(c)
+}
 
 func (s replicaStorage) Encode(ctx context.Context, id dfs.ChunkID, length int64, goal coder.Goal) error {
 	return s.rs.Coder.Encode(ctx, id, length, goal)

@@ -8,6 +8,6 @@
 //
 // # Locks and goroutines
 //
-// Start runs the walker, one worker that changes classes, and a few that convert chunks. The
+// Start runs the walker, one worker that changes classes, and one for each conversion. The
 // mutexes of the walker, the queues, the workers and the setbacks are leaves.
 package policy

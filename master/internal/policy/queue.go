@@ -3,6 +3,7 @@ package policy
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"dfs/internal/async"
 	"dfs/internal/dfs"
@@ -20,7 +21,7 @@ const (
 // queue holds chunks for workers. The trees take turns, so that a new policy does not wait for the
 // backlog of another. It is safe for concurrent use.
 type queue struct {
-	ready chan struct{} // capacity 1; wakes a worker
+	ready chan struct{} // capacity 1; wakes serve
 
 	mu     sync.Mutex
 	byTree map[dfs.InodeID][]dfs.ChunkID // guarded by mu; no list is empty
@@ -62,9 +63,6 @@ func (q *queue) take() (id dfs.ChunkID, ok bool) {
 	} else {
 		delete(q.byTree, tree)
 	}
-	if len(q.turns) > 0 {
-		async.Wake(q.ready)
-	}
 	return list[0], true
 }
 
@@ -74,13 +72,24 @@ func (q *queue) finish(id dfs.ChunkID) {
 	delete(q.has, id)
 }
 
-// serve passes one chunk after another to do, until ctx ends.
-func (q *queue) serve(ctx context.Context, do func(context.Context, dfs.ChunkID)) {
+// serve passes the chunks to do, up to limit at a time, until ctx ends.
+func (q *queue) serve(ctx context.Context, limit func() int, do func(context.Context, dfs.ChunkID)) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	var running atomic.Int64
 	for ctx.Err() == nil {
-		if id, ok := q.take(); ok {
-			do(ctx, id)
-			q.finish(id)
-			continue
+		for ctx.Err() == nil && int(running.Load()) < limit() {
+			id, ok := q.take()
+			if !ok {
+				break
+			}
+			running.Add(1)
+			wg.Go(func() {
+				do(ctx, id)
+				q.finish(id)
+				running.Add(-1)
+				async.Wake(q.ready)
+			})
 		}
 		select {
 		case <-q.ready:

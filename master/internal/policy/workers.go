@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// converters is the number of chunks that are converted at a time.
-	converters = 4
+	// failingConversions bounds the concurrent conversions once that many have failed in a row.
+	failingConversions = 4
 	// workerPoll is how often a worker looks whether it may go on.
 	workerPoll = 100 * time.Millisecond
 	// After each further failure in a row, the workers pause for workerPoll longer, up to
@@ -39,21 +39,28 @@ type workers struct {
 	reclassing, converting *queue
 
 	mu       sync.Mutex
-	pace     repair.Pace // guarded by mu
-	failures int         // guarded by mu; conversions that have failed in a row
-	warnedAt time.Time   // guarded by mu
+	failures int       // guarded by mu; conversions that have failed in a row
+	warnedAt time.Time // guarded by mu
 }
 
 func newWorkers(meta metadata, s storage, log hclog.Logger) *workers {
-	return &workers{meta: meta, storage: s, log: log, reclassing: newQueue(), converting: newQueue(), pace: repair.Pace{}}
+	return &workers{meta: meta, storage: s, log: log, reclassing: newQueue(), converting: newQueue()}
 }
 
-// start passes the loop of each worker to run, which starts a goroutine.
+// start passes the loop of each queue to run, which starts a goroutine.
 func (w *workers) start(run func(func(context.Context))) {
-	run(func(ctx context.Context) { w.reclassing.serve(ctx, w.reclass) })
-	for range converters {
-		run(func(ctx context.Context) { w.converting.serve(ctx, w.convert) })
+	run(func(ctx context.Context) { w.reclassing.serve(ctx, func() int { return 1 }, w.reclass) })
+	run(func(ctx context.Context) { w.converting.serve(ctx, w.maxConversions, w.convert) })
+}
+
+func (w *workers) maxConversions() int {
+	most := w.storage.MaxConversions()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.failures >= failingConversions {
+		return min(most, failingConversions)
 	}
+	return most
 }
 
 func (w *workers) paused() bool { return w.storage.Paused() || w.meta.CheckSpace() != nil }
@@ -131,12 +138,18 @@ func (w *workers) convertOnce(ctx context.Context, id dfs.ChunkID) action {
 	var j *judge
 	var c *subject
 	var step action
+	var cost repair.Conversion // by the last decision, which is too expensive to repeat while it waits
+	var end func()
 	if !w.await(ctx, func() bool {
-		if w.storage.Repairing() {
+		if w.storage.Repairing() || !w.storage.MayConvert(cost) {
 			return false
 		}
-		j, c, step = w.decide(id)
-		return step != encode && step != decode || w.charge(j, c, step)
+		if j, c, step = w.decide(id); step != encode && step != decode {
+			return true
+		}
+		cost = conversionOf(j, c, step)
+		end = w.storage.BeginConversion(cost)
+		return end != nil
 	}) {
 		return leave
 	}
@@ -151,6 +164,7 @@ func (w *workers) convertOnce(ctx context.Context, id dfs.ChunkID) action {
 	default:
 		return leave
 	}
+	end()
 	why := reasonOf(err)
 	w.setbacks.record(c, goalOf(j.Policy), why)
 	if ctx.Err() != nil || async.Sleep(ctx, w.pauseAfter(id, why, err)) != nil || err != nil {
@@ -159,21 +173,13 @@ func (w *workers) convertOnce(ctx context.Context, id dfs.ChunkID) action {
 	return step
 }
 
-// charge reports whether the chunk's servers may take part in a conversion now, and if so counts
-// what they will send. The coder chooses the targets, which are spread like these servers.
-func (w *workers) charge(j *judge, c *subject, step action) bool {
-	servers, bytes := c.record.Members(), c.length()*int64(c.record.Copies())
+// conversionOf returns what an encode or a decode of a chunk costs.
+func conversionOf(j *judge, c *subject, step action) repair.Conversion {
+	bytes := c.length() * int64(c.record.Copies())
 	if code := j.Code(); step == encode {
 		bytes = c.length() * int64(code.Fragments()) / int64(code.Data)
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	now := time.Now()
-	if !w.pace.Allows(now, servers...) {
-		return false
-	}
-	w.pace.Record(now, bytes/int64(len(servers)), servers...)
-	return true
+	return repair.Conversion{Servers: c.record.Members(), Bytes: bytes, Decodes: step == decode}
 }
 
 // reasonOf interprets the outcome of a conversion.

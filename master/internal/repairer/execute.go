@@ -232,7 +232,7 @@ func (r *Repairer) orderCopy(ctx context.Context, c repair.Command) error {
 			return nil
 		}
 	}
-	return r.Calls.Copy(ctx, c.Target, r.Records.Config(c.Chunk, &rec), c.Source, c.Salvage)
+	return r.Calls.Copy(ctx, c.Target, r.Records.Config(c.Chunk, &rec), c.Source, c.Salvage, c.Share)
 }
 
 // trim executes a Reconfigure command, which usually shrinks the configuration. It first checks

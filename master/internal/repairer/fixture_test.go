@@ -211,7 +211,7 @@ func (c *fakeCoder) ordered() string {
 	return strings.Join(c.orders, ", ")
 }
 
-func (c *fakeCoder) Rebuild(_ context.Context, _ dfs.ChunkID, _ dfs.Version, index int, target dfs.ServerID) error {
+func (c *fakeCoder) Rebuild(_ context.Context, _ dfs.ChunkID, _ dfs.Version, index int, target dfs.ServerID, _ dfs.Share) error {
 	return c.order(fmt.Sprintf("fragment %d to server %d", index, target))
 }
 

@@ -19,10 +19,10 @@ import (
 // administrator who repeats it after a restart of the master gets the remaining moves.
 
 const (
-	// maxMoves bounds the moves planned per round, maxMoving those in progress, and
+	// maxMoves bounds the moves planned per round, minMoving those in progress with few disks, and
 	// maxCheckedPerTick those checked in one tick for whether they can start.
 	maxMoves          = 65_536
-	maxMoving         = 256
+	minMoving         = 256
 	maxCheckedPerTick = 4096
 	// activeWriteWait is how long a round waits for chunks that are being written: twice the length
 	// of a write lease.
@@ -219,7 +219,7 @@ func (mv *Mover) makeMoves(ctx context.Context, run uint64, moves []repair.Move)
 		if mv.urgent() {
 			begunAt = time.Now()
 		} else {
-			checked := 0
+			checked, maxMoving := 0, mv.repairer.maxMoving()
 			moves = slices.DeleteFunc(moves, func(m repair.Move) bool {
 				now := time.Now()
 				if inFlight >= maxMoving || checked >= maxCheckedPerTick || !pace.Allows(now, m.From, m.To) {
@@ -230,7 +230,7 @@ func (mv *Mover) makeMoves(ctx context.Context, run uint64, moves []repair.Move)
 				if begun {
 					inFlight++
 					begunAt = now
-					pace.Record(now, m.Size, m.From, m.To)
+					pace.Record(now, m.Size, mv.repairer.withoutBudgets(m.From, m.To)...)
 				}
 				return !later
 			})

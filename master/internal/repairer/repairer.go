@@ -41,7 +41,6 @@ import (
 	"dfs/master/internal/replicaenv"
 	"dfs/master/placement"
 	"dfs/master/repair"
-	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -91,6 +90,7 @@ type Repairer struct {
 	pinsSent      map[strayKey]dfs.Version       // guarded by mu; for entries of strays: the version whose pins it was last sent
 	freed         map[dfs.ServerID]*fleet.Growth // guarded by mu; bytes of strays recently chosen for deletion
 	rejoined      map[strayKey]time.Time         // guarded by mu; when strays last joined chunks without a good replica
+	budgets       int                            // guarded by mu; of all live servers, as of the last tick
 	strayN        int                            // guarded by mu; number of entries in strays
 	strayOverflow map[dfs.ServerID]struct{}      // guarded by mu; servers with strays that exceeded maxStrays
 	inFlight      map[dfs.ChunkID]copyOrder      // guarded by mu; copies in progress
@@ -153,7 +153,7 @@ func New(e *replicaenv.Env) *Repairer {
 		steps:         map[step]bool{},
 		changes:       1,
 	}
-	r.planner = repair.New(r.placer, limits(e.Settings(), 0))
+	r.planner = repair.New(r.placer, limits(e.Settings(), 0, 0))
 	r.Defects = &Defects{Env: e, mu: &r.mu, changes: &r.changes, byServer: map[dfs.ServerID]*serverDefects{}}
 	r.Mover = &Mover{Env: e, repairer: r}
 	async.Wake(r.wakeScan)
@@ -191,21 +191,6 @@ func (r *Repairer) updatePlacerLocked() {
 func (r *Repairer) SettingsChanged() {
 	r.updateLimits()
 	async.Wake(r.wakeExecute)
-}
-
-// updateLimits gives the planner the limits for the current settings and number of servers.
-func (r *Repairer) updateLimits() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.planner.SetLimits(limits(r.Settings(), r.placer.Len()))
-}
-
-// limits derives the repair planner's limits from the settings.
-func limits(v *settings.Values, servers int) repair.Limits {
-	return repair.Limits{
-		Copies: v.RepairCopiesFor(servers), CopiesPerServer: v.RepairCopiesPerServer, BytesPerSecond: int64(v.RepairRate),
-		CopyUnit: 16 * dfs.MiB, CopyTimeout: 5 * time.Minute,
-	}
 }
 
 // Wake requests a scan after a change of servers or replicas.

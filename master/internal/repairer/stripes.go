@@ -23,7 +23,7 @@ import (
 // Coder converts chunks for a Repairer.
 type Coder interface {
 	// Rebuild has target store one fragment of a stripe, and records it as that fragment's server.
-	Rebuild(ctx context.Context, stripe dfs.ChunkID, expect dfs.Version, index int, target dfs.ServerID) error
+	Rebuild(ctx context.Context, stripe dfs.ChunkID, expect dfs.Version, index int, target dfs.ServerID, share dfs.Share) error
 	// Abandon ends an encode that nothing is carrying out.
 	Abandon(ctx context.Context, id dfs.ChunkID) error
 	// Rescue replaces a stripe that is lost by a server's former replica, if that is equal to it.
@@ -176,7 +176,7 @@ func (r *Repairer) confirmSuspects(ctx context.Context, id dfs.ChunkID, rec *chu
 func (r *Repairer) rebuild(ctx context.Context, c repair.Command) {
 	fragment, err := r.fragmentFor(ctx, c)
 	if err == nil {
-		err = r.coder.Rebuild(ctx, c.Chunk, c.Version, fragment, c.Target)
+		err = r.coder.Rebuild(ctx, c.Chunk, c.Version, fragment, c.Target, c.Share)
 	}
 	// A new version is no fault of the servers, so the next attempt need not wait.
 	outdated := errors.Is(err, dfserr.ErrStaleVersion) || records.IsGone(err)

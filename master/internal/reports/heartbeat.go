@@ -277,7 +277,7 @@ func checkBeat(req *dfsv1.HeartbeatRequest) error {
 
 // beatOf extracts the part of a heartbeat that package cluster keeps.
 func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
-	b := cluster.Beat{Chunks: req.GetChunks(), WriteRate: req.GetLoad().GetStored()}
+	b := cluster.Beat{Chunks: req.GetChunks(), WriteRate: req.GetLoad().GetStored(), Budgets: int(min(req.GetBudgets(), dfs.MaxBudgets))}
 	if ns := req.GetCertificateEndsNs(); ns > 0 {
 		b.CertificateEnds = time.Unix(0, ns)
 	}

@@ -12,12 +12,11 @@
 package dfsv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -2401,8 +2400,9 @@ type FetchLogRequest struct {
 	Whole    bool                   `protobuf:"varint,4,opt,name=whole,proto3" json:"whole,omitempty"`
 	Permit   []byte                 `protobuf:"bytes,5,opt,name=permit,proto3" json:"permit,omitempty"` // the permit from CopyReplicaRequest
 	// The caller's free space. The server refuses to send a longer log. 0 means unspecified.
-	RoomBytes     int64 `protobuf:"varint,6,opt,name=room_bytes,json=roomBytes,proto3" json:"room_bytes,omitempty"`
-	Salvage       bool  `protobuf:"varint,7,opt,name=salvage,proto3" json:"salvage,omitempty"` // as in CopyReplicaRequest; only with whole
+	RoomBytes     int64  `protobuf:"varint,6,opt,name=room_bytes,json=roomBytes,proto3" json:"room_bytes,omitempty"`
+	Salvage       bool   `protobuf:"varint,7,opt,name=salvage,proto3" json:"salvage,omitempty"` // as in CopyReplicaRequest; only with whole
+	Share         uint32 `protobuf:"varint,8,opt,name=share,proto3" json:"share,omitempty"`     // as in CopyReplicaRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2484,6 +2484,13 @@ func (x *FetchLogRequest) GetSalvage() bool {
 		return x.Salvage
 	}
 	return false
+}
+
+func (x *FetchLogRequest) GetShare() uint32 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
 }
 
 type LogHeader struct {
@@ -2857,7 +2864,9 @@ type CopyReplicaRequest struct {
 	Source uint64                 `protobuf:"varint,2,opt,name=source,proto3" json:"source,omitempty"`
 	Permit []byte                 `protobuf:"bytes,3,opt,name=permit,proto3" json:"permit,omitempty"` // lets the receiver read the chunk at the source, which does not know the receiver yet
 	// The source may be corrupt. It takes its bad blocks from the other replicas, and marks the rest of them as lost.
-	Salvage       bool `protobuf:"varint,4,opt,name=salvage,proto3" json:"salvage,omitempty"`
+	Salvage bool `protobuf:"varint,4,opt,name=salvage,proto3" json:"salvage,omitempty"`
+	// The copy's share of a disk that clients use: 1 is that of repairs, and 2 that of moves. Other values set no limit.
+	Share         uint32 `protobuf:"varint,5,opt,name=share,proto3" json:"share,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2918,6 +2927,13 @@ func (x *CopyReplicaRequest) GetSalvage() bool {
 		return x.Salvage
 	}
 	return false
+}
+
+func (x *CopyReplicaRequest) GetShare() uint32 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
 }
 
 type CopyReplicaReply struct {
@@ -3315,6 +3331,7 @@ type ReadFragmentRequest struct {
 	Offset        int64                  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"` // from the end of the fragment's header
 	Length        int64                  `protobuf:"varint,5,opt,name=length,proto3" json:"length,omitempty"`
 	Permit        []byte                 `protobuf:"bytes,6,opt,name=permit,proto3" json:"permit,omitempty"` // lets the caller read the stripe at this server
+	Share         uint32                 `protobuf:"varint,7,opt,name=share,proto3" json:"share,omitempty"`  // as in CopyReplicaRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3391,6 +3408,13 @@ func (x *ReadFragmentRequest) GetPermit() []byte {
 	return nil
 }
 
+func (x *ReadFragmentRequest) GetShare() uint32 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
 type BuildFragmentRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Stripe  *Stripe                `protobuf:"bytes,1,opt,name=stripe,proto3" json:"stripe,omitempty"`
@@ -3401,6 +3425,7 @@ type BuildFragmentRequest struct {
 	// Otherwise: the stripe's servers in the order of their fragments, with permits for the stripe. The receiver keeps the
 	// fragment if it has it already, or else copies it, and reconstructs the blocks that it cannot copy.
 	Fragments     []*ServerAddr `protobuf:"bytes,5,rep,name=fragments,proto3" json:"fragments,omitempty"`
+	Share         uint32        `protobuf:"varint,6,opt,name=share,proto3" json:"share,omitempty"` // as in CopyReplicaRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3468,6 +3493,13 @@ func (x *BuildFragmentRequest) GetFragments() []*ServerAddr {
 		return x.Fragments
 	}
 	return nil
+}
+
+func (x *BuildFragmentRequest) GetShare() uint32 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
 }
 
 type BuildFragmentReply struct {
@@ -4031,7 +4063,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"activation\x12\x19\n" +
 	"\blast_seq\x18\x06 \x01(\x04R\alastSeq\")\n" +
 	"\fCatchUpReply\x12\x19\n" +
-	"\blast_seq\x18\x01 \x01(\x04R\alastSeq\"\xc5\x01\n" +
+	"\blast_seq\x18\x01 \x01(\x04R\alastSeq\"\xdb\x01\n" +
 	"\x0fFetchLogRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1b\n" +
@@ -4040,7 +4072,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x06permit\x18\x05 \x01(\fR\x06permit\x12\x1d\n" +
 	"\n" +
 	"room_bytes\x18\x06 \x01(\x03R\troomBytes\x12\x18\n" +
-	"\asalvage\x18\a \x01(\bR\asalvage\"\xad\x01\n" +
+	"\asalvage\x18\a \x01(\bR\asalvage\x12\x14\n" +
+	"\x05share\x18\b \x01(\rR\x05share\"\xad\x01\n" +
 	"\tLogHeader\x12\x1d\n" +
 	"\n" +
 	"log_offset\x18\x01 \x01(\x03R\tlogOffset\x12\x10\n" +
@@ -4070,12 +4103,13 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12\x1c\n" +
 	"\trestarted\x18\x02 \x03(\x04R\trestarted\"?\n" +
 	"\rActivateReply\x12.\n" +
-	"\areplica\x18\x01 \x01(\v2\x14.dfs.v1.ReplicaStateR\areplica\"\x8b\x01\n" +
+	"\areplica\x18\x01 \x01(\v2\x14.dfs.v1.ReplicaStateR\areplica\"\xa1\x01\n" +
 	"\x12CopyReplicaRequest\x12+\n" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\x04R\x06source\x12\x16\n" +
 	"\x06permit\x18\x03 \x01(\fR\x06permit\x12\x18\n" +
-	"\asalvage\x18\x04 \x01(\bR\asalvage\"\x12\n" +
+	"\asalvage\x18\x04 \x01(\bR\asalvage\x12\x14\n" +
+	"\x05share\x18\x05 \x01(\rR\x05share\"\x12\n" +
 	"\x10CopyReplicaReply\"\xf8\x01\n" +
 	"\x15DeleteReplicasRequest\x128\n" +
 	"\x05items\x18\x01 \x03(\v2\".dfs.v1.DeleteReplicasRequest.ItemR\x05items\x12\x1d\n" +
@@ -4104,20 +4138,22 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x06stripe\x18\x01 \x01(\v2\x0e.dfs.v1.StripeR\x06stripe\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x16\n" +
-	"\x06permit\x18\x04 \x01(\fR\x06permit\"\x9d\x01\n" +
+	"\x06permit\x18\x04 \x01(\fR\x06permit\"\xb3\x01\n" +
 	"\x13ReadFragmentRequest\x12\x16\n" +
 	"\x06stripe\x18\x01 \x01(\x04R\x06stripe\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x10\n" +
 	"\x03crc\x18\x03 \x01(\aR\x03crc\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x05 \x01(\x03R\x06length\x12\x16\n" +
-	"\x06permit\x18\x06 \x01(\fR\x06permit\"\xd0\x01\n" +
+	"\x06permit\x18\x06 \x01(\fR\x06permit\x12\x14\n" +
+	"\x05share\x18\a \x01(\rR\x05share\"\xe6\x01\n" +
 	"\x14BuildFragmentRequest\x12&\n" +
 	"\x06stripe\x18\x01 \x01(\v2\x0e.dfs.v1.StripeR\x06stripe\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12.\n" +
 	"\breplicas\x18\x04 \x03(\v2\x12.dfs.v1.ServerAddrR\breplicas\x120\n" +
-	"\tfragments\x18\x05 \x03(\v2\x12.dfs.v1.ServerAddrR\tfragments\"\x14\n" +
+	"\tfragments\x18\x05 \x03(\v2\x12.dfs.v1.ServerAddrR\tfragments\x12\x14\n" +
+	"\x05share\x18\x06 \x01(\rR\x05share\"\x14\n" +
 	"\x12BuildFragmentReply\"\x82\x01\n" +
 	"\x12DecodeChunkRequest\x12+\n" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12$\n" +
@@ -4180,70 +4216,67 @@ func file_dfs_v1_chunk_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_chunk_proto_rawDescData
 }
 
-var (
-	file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-	file_dfs_v1_chunk_proto_msgTypes  = make([]protoimpl.MessageInfo, 51)
-	file_dfs_v1_chunk_proto_goTypes   = []any{
-		MutationKind(0),                    // 0: dfs.v1.MutationKind
-		RelayStep(0),                       // 1: dfs.v1.RelayStep
-		(*WriteHeader)(nil),                // 2: dfs.v1.WriteHeader
-		(*WriteFrame)(nil),                 // 3: dfs.v1.WriteFrame
-		(*WriteAck)(nil),                   // 4: dfs.v1.WriteAck
-		(*ForwardHeader)(nil),              // 5: dfs.v1.ForwardHeader
-		(*ForwardFrame)(nil),               // 6: dfs.v1.ForwardFrame
-		(*ForwardAck)(nil),                 // 7: dfs.v1.ForwardAck
-		(*ReadRequest)(nil),                // 8: dfs.v1.ReadRequest
-		(*ReadHeader)(nil),                 // 9: dfs.v1.ReadHeader
-		(*ReadFrame)(nil),                  // 10: dfs.v1.ReadFrame
-		(*ReadPlanRequest)(nil),            // 11: dfs.v1.ReadPlanRequest
-		(*PlannedExtent)(nil),              // 12: dfs.v1.PlannedExtent
-		(*ReadPlanReply)(nil),              // 13: dfs.v1.ReadPlanReply
-		(*DigestRequest)(nil),              // 14: dfs.v1.DigestRequest
-		(*DigestReply)(nil),                // 15: dfs.v1.DigestReply
-		(*SyncRequest)(nil),                // 16: dfs.v1.SyncRequest
-		(*SyncReply)(nil),                  // 17: dfs.v1.SyncReply
-		(*ChunkStatRequest)(nil),           // 18: dfs.v1.ChunkStatRequest
-		(*ChunkStatReply)(nil),             // 19: dfs.v1.ChunkStatReply
-		(*StatReplicasRequest)(nil),        // 20: dfs.v1.StatReplicasRequest
-		(*StatReplicasReply)(nil),          // 21: dfs.v1.StatReplicasReply
-		(*MeasureReplicaRequest)(nil),      // 22: dfs.v1.MeasureReplicaRequest
-		(*MeasureReplicaReply)(nil),        // 23: dfs.v1.MeasureReplicaReply
-		(*Epoch)(nil),                      // 24: dfs.v1.Epoch
-		(*PrepareRequest)(nil),             // 25: dfs.v1.PrepareRequest
-		(*PrepareReply)(nil),               // 26: dfs.v1.PrepareReply
-		(*CatchUpRequest)(nil),             // 27: dfs.v1.CatchUpRequest
-		(*CatchUpReply)(nil),               // 28: dfs.v1.CatchUpReply
-		(*FetchLogRequest)(nil),            // 29: dfs.v1.FetchLogRequest
-		(*LogHeader)(nil),                  // 30: dfs.v1.LogHeader
-		(*LogFrame)(nil),                   // 31: dfs.v1.LogFrame
-		(*CommittedRequest)(nil),           // 32: dfs.v1.CommittedRequest
-		(*CommittedReply)(nil),             // 33: dfs.v1.CommittedReply
-		(*ActivateRequest)(nil),            // 34: dfs.v1.ActivateRequest
-		(*ActivateReply)(nil),              // 35: dfs.v1.ActivateReply
-		(*CopyReplicaRequest)(nil),         // 36: dfs.v1.CopyReplicaRequest
-		(*CopyReplicaReply)(nil),           // 37: dfs.v1.CopyReplicaReply
-		(*DeleteReplicasRequest)(nil),      // 38: dfs.v1.DeleteReplicasRequest
-		(*DeleteReplicasReply)(nil),        // 39: dfs.v1.DeleteReplicasReply
-		(*ProbeRequest)(nil),               // 40: dfs.v1.ProbeRequest
-		(*ProbeReply)(nil),                 // 41: dfs.v1.ProbeReply
-		(*DescribeStripeRequest)(nil),      // 42: dfs.v1.DescribeStripeRequest
-		(*ComputeFragmentRequest)(nil),     // 43: dfs.v1.ComputeFragmentRequest
-		(*ReadFragmentRequest)(nil),        // 44: dfs.v1.ReadFragmentRequest
-		(*BuildFragmentRequest)(nil),       // 45: dfs.v1.BuildFragmentRequest
-		(*BuildFragmentReply)(nil),         // 46: dfs.v1.BuildFragmentReply
-		(*DecodeChunkRequest)(nil),         // 47: dfs.v1.DecodeChunkRequest
-		(*DecodeChunkReply)(nil),           // 48: dfs.v1.DecodeChunkReply
-		(*RenewReplicaRequest)(nil),        // 49: dfs.v1.RenewReplicaRequest
-		(*RenewReplicaReply)(nil),          // 50: dfs.v1.RenewReplicaReply
-		(*MeasureReplicaReply_Pin)(nil),    // 51: dfs.v1.MeasureReplicaReply.Pin
-		(*DeleteReplicasRequest_Item)(nil), // 52: dfs.v1.DeleteReplicasRequest.Item
-		(*ChunkConfig)(nil),                // 53: dfs.v1.ChunkConfig
-		(*ReplicaState)(nil),               // 54: dfs.v1.ReplicaState
-		(*Stripe)(nil),                     // 55: dfs.v1.Stripe
-		(*ServerAddr)(nil),                 // 56: dfs.v1.ServerAddr
-	}
-)
-
+var file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_dfs_v1_chunk_proto_goTypes = []any{
+	(MutationKind)(0),                  // 0: dfs.v1.MutationKind
+	(RelayStep)(0),                     // 1: dfs.v1.RelayStep
+	(*WriteHeader)(nil),                // 2: dfs.v1.WriteHeader
+	(*WriteFrame)(nil),                 // 3: dfs.v1.WriteFrame
+	(*WriteAck)(nil),                   // 4: dfs.v1.WriteAck
+	(*ForwardHeader)(nil),              // 5: dfs.v1.ForwardHeader
+	(*ForwardFrame)(nil),               // 6: dfs.v1.ForwardFrame
+	(*ForwardAck)(nil),                 // 7: dfs.v1.ForwardAck
+	(*ReadRequest)(nil),                // 8: dfs.v1.ReadRequest
+	(*ReadHeader)(nil),                 // 9: dfs.v1.ReadHeader
+	(*ReadFrame)(nil),                  // 10: dfs.v1.ReadFrame
+	(*ReadPlanRequest)(nil),            // 11: dfs.v1.ReadPlanRequest
+	(*PlannedExtent)(nil),              // 12: dfs.v1.PlannedExtent
+	(*ReadPlanReply)(nil),              // 13: dfs.v1.ReadPlanReply
+	(*DigestRequest)(nil),              // 14: dfs.v1.DigestRequest
+	(*DigestReply)(nil),                // 15: dfs.v1.DigestReply
+	(*SyncRequest)(nil),                // 16: dfs.v1.SyncRequest
+	(*SyncReply)(nil),                  // 17: dfs.v1.SyncReply
+	(*ChunkStatRequest)(nil),           // 18: dfs.v1.ChunkStatRequest
+	(*ChunkStatReply)(nil),             // 19: dfs.v1.ChunkStatReply
+	(*StatReplicasRequest)(nil),        // 20: dfs.v1.StatReplicasRequest
+	(*StatReplicasReply)(nil),          // 21: dfs.v1.StatReplicasReply
+	(*MeasureReplicaRequest)(nil),      // 22: dfs.v1.MeasureReplicaRequest
+	(*MeasureReplicaReply)(nil),        // 23: dfs.v1.MeasureReplicaReply
+	(*Epoch)(nil),                      // 24: dfs.v1.Epoch
+	(*PrepareRequest)(nil),             // 25: dfs.v1.PrepareRequest
+	(*PrepareReply)(nil),               // 26: dfs.v1.PrepareReply
+	(*CatchUpRequest)(nil),             // 27: dfs.v1.CatchUpRequest
+	(*CatchUpReply)(nil),               // 28: dfs.v1.CatchUpReply
+	(*FetchLogRequest)(nil),            // 29: dfs.v1.FetchLogRequest
+	(*LogHeader)(nil),                  // 30: dfs.v1.LogHeader
+	(*LogFrame)(nil),                   // 31: dfs.v1.LogFrame
+	(*CommittedRequest)(nil),           // 32: dfs.v1.CommittedRequest
+	(*CommittedReply)(nil),             // 33: dfs.v1.CommittedReply
+	(*ActivateRequest)(nil),            // 34: dfs.v1.ActivateRequest
+	(*ActivateReply)(nil),              // 35: dfs.v1.ActivateReply
+	(*CopyReplicaRequest)(nil),         // 36: dfs.v1.CopyReplicaRequest
+	(*CopyReplicaReply)(nil),           // 37: dfs.v1.CopyReplicaReply
+	(*DeleteReplicasRequest)(nil),      // 38: dfs.v1.DeleteReplicasRequest
+	(*DeleteReplicasReply)(nil),        // 39: dfs.v1.DeleteReplicasReply
+	(*ProbeRequest)(nil),               // 40: dfs.v1.ProbeRequest
+	(*ProbeReply)(nil),                 // 41: dfs.v1.ProbeReply
+	(*DescribeStripeRequest)(nil),      // 42: dfs.v1.DescribeStripeRequest
+	(*ComputeFragmentRequest)(nil),     // 43: dfs.v1.ComputeFragmentRequest
+	(*ReadFragmentRequest)(nil),        // 44: dfs.v1.ReadFragmentRequest
+	(*BuildFragmentRequest)(nil),       // 45: dfs.v1.BuildFragmentRequest
+	(*BuildFragmentReply)(nil),         // 46: dfs.v1.BuildFragmentReply
+	(*DecodeChunkRequest)(nil),         // 47: dfs.v1.DecodeChunkRequest
+	(*DecodeChunkReply)(nil),           // 48: dfs.v1.DecodeChunkReply
+	(*RenewReplicaRequest)(nil),        // 49: dfs.v1.RenewReplicaRequest
+	(*RenewReplicaReply)(nil),          // 50: dfs.v1.RenewReplicaReply
+	(*MeasureReplicaReply_Pin)(nil),    // 51: dfs.v1.MeasureReplicaReply.Pin
+	(*DeleteReplicasRequest_Item)(nil), // 52: dfs.v1.DeleteReplicasRequest.Item
+	(*ChunkConfig)(nil),                // 53: dfs.v1.ChunkConfig
+	(*ReplicaState)(nil),               // 54: dfs.v1.ReplicaState
+	(*Stripe)(nil),                     // 55: dfs.v1.Stripe
+	(*ServerAddr)(nil),                 // 56: dfs.v1.ServerAddr
+}
 var file_dfs_v1_chunk_proto_depIdxs = []int32{
 	0,  // 0: dfs.v1.WriteHeader.kind:type_name -> dfs.v1.MutationKind
 	2,  // 1: dfs.v1.WriteHeader.each:type_name -> dfs.v1.WriteHeader

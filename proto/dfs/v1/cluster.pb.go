@@ -9,12 +9,11 @@
 package dfsv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -395,6 +394,7 @@ type HeartbeatRequest struct {
 	ReportOutdated bool     `protobuf:"varint,36,opt,name=report_outdated,json=reportOutdated,proto3" json:"report_outdated,omitempty"` // the server has lost a log that its last chunk report may have listed
 	RenewsReplicas bool     `protobuf:"varint,37,opt,name=renews_replicas,json=renewsReplicas,proto3" json:"renews_replicas,omitempty"` // in the first request: the server has the call RenewReplica
 	DisksPresent   bool     `protobuf:"varint,38,opt,name=disks_present,json=disksPresent,proto3" json:"disks_present,omitempty"`       // no data directory can be the bare mount point of a disk that the server has used
+	Budgets        uint32   `protobuf:"varint,39,opt,name=budgets,proto3" json:"budgets,omitempty"`                                     // working devices, each with a budget of background work; 0 from release 0.5.0
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -644,6 +644,13 @@ func (x *HeartbeatRequest) GetDisksPresent() bool {
 		return x.DisksPresent
 	}
 	return false
+}
+
+func (x *HeartbeatRequest) GetBudgets() uint32 {
+	if x != nil {
+		return x.Budgets
+	}
+	return 0
 }
 
 // Admission gives the lowest admission number for which the certificates of a member name are valid.
@@ -1459,7 +1466,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x19\n" +
 	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\x12\x1c\n" +
 	"\tunmounted\x18\x1f \x01(\bR\tunmounted\x12#\n" +
-	"\rscrub_overdue\x18  \x01(\bR\fscrubOverdue\"\xe8\a\n" +
+	"\rscrub_overdue\x18  \x01(\bR\fscrubOverdue\"\x82\b\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -1493,7 +1500,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\atime_ns\x18# \x01(\x03R\x06timeNs\x12'\n" +
 	"\x0freport_outdated\x18$ \x01(\bR\x0ereportOutdated\x12'\n" +
 	"\x0frenews_replicas\x18% \x01(\bR\x0erenewsReplicas\x12#\n" +
-	"\rdisks_present\x18& \x01(\bR\fdisksPresent\"I\n" +
+	"\rdisks_present\x18& \x01(\bR\fdisksPresent\x12\x18\n" +
+	"\abudgets\x18' \x01(\rR\abudgets\"I\n" +
 	"\tAdmission\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1585,31 +1593,28 @@ func file_dfs_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_cluster_proto_rawDescData
 }
 
-var (
-	file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
-	file_dfs_v1_cluster_proto_goTypes  = []any{
-		(*AnnounceRequest)(nil),      // 0: dfs.v1.AnnounceRequest
-		(*AnnounceReply)(nil),        // 1: dfs.v1.AnnounceReply
-		(*ReportListingRequest)(nil), // 2: dfs.v1.ReportListingRequest
-		(*ReportListingReply)(nil),   // 3: dfs.v1.ReportListingReply
-		(*DiskUsage)(nil),            // 4: dfs.v1.DiskUsage
-		(*HeartbeatRequest)(nil),     // 5: dfs.v1.HeartbeatRequest
-		(*Admission)(nil),            // 6: dfs.v1.Admission
-		(*PermitKey)(nil),            // 7: dfs.v1.PermitKey
-		(*HeartbeatReply)(nil),       // 8: dfs.v1.HeartbeatReply
-		(*ChunkReport)(nil),          // 9: dfs.v1.ChunkReport
-		(*ChunkReportReply)(nil),     // 10: dfs.v1.ChunkReportReply
-		(*AcquireLeaseRequest)(nil),  // 11: dfs.v1.AcquireLeaseRequest
-		(*AcquireLeaseReply)(nil),    // 12: dfs.v1.AcquireLeaseReply
-		(*ReplicaCopiedRequest)(nil), // 13: dfs.v1.ReplicaCopiedRequest
-		(*ReplicaCopiedReply)(nil),   // 14: dfs.v1.ReplicaCopiedReply
-		(*MasterRecord)(nil),         // 15: dfs.v1.MasterRecord
-		(*ServerAddr)(nil),           // 16: dfs.v1.ServerAddr
-		(*Load)(nil),                 // 17: dfs.v1.Load
-		(*ChunkConfig)(nil),          // 18: dfs.v1.ChunkConfig
-	}
-)
-
+var file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_dfs_v1_cluster_proto_goTypes = []any{
+	(*AnnounceRequest)(nil),      // 0: dfs.v1.AnnounceRequest
+	(*AnnounceReply)(nil),        // 1: dfs.v1.AnnounceReply
+	(*ReportListingRequest)(nil), // 2: dfs.v1.ReportListingRequest
+	(*ReportListingReply)(nil),   // 3: dfs.v1.ReportListingReply
+	(*DiskUsage)(nil),            // 4: dfs.v1.DiskUsage
+	(*HeartbeatRequest)(nil),     // 5: dfs.v1.HeartbeatRequest
+	(*Admission)(nil),            // 6: dfs.v1.Admission
+	(*PermitKey)(nil),            // 7: dfs.v1.PermitKey
+	(*HeartbeatReply)(nil),       // 8: dfs.v1.HeartbeatReply
+	(*ChunkReport)(nil),          // 9: dfs.v1.ChunkReport
+	(*ChunkReportReply)(nil),     // 10: dfs.v1.ChunkReportReply
+	(*AcquireLeaseRequest)(nil),  // 11: dfs.v1.AcquireLeaseRequest
+	(*AcquireLeaseReply)(nil),    // 12: dfs.v1.AcquireLeaseReply
+	(*ReplicaCopiedRequest)(nil), // 13: dfs.v1.ReplicaCopiedRequest
+	(*ReplicaCopiedReply)(nil),   // 14: dfs.v1.ReplicaCopiedReply
+	(*MasterRecord)(nil),         // 15: dfs.v1.MasterRecord
+	(*ServerAddr)(nil),           // 16: dfs.v1.ServerAddr
+	(*Load)(nil),                 // 17: dfs.v1.Load
+	(*ChunkConfig)(nil),          // 18: dfs.v1.ChunkConfig
+}
 var file_dfs_v1_cluster_proto_depIdxs = []int32{
 	15, // 0: dfs.v1.AnnounceRequest.record:type_name -> dfs.v1.MasterRecord
 	16, // 1: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr

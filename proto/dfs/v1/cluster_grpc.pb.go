@@ -10,7 +10,6 @@ package dfsv1
 
 import (
 	context "context"
-
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -155,23 +154,18 @@ type UnimplementedClusterServer struct{}
 func (UnimplementedClusterServer) Heartbeat(grpc.BidiStreamingServer[HeartbeatRequest, HeartbeatReply]) error {
 	return status.Error(codes.Unimplemented, "method Heartbeat not implemented")
 }
-
 func (UnimplementedClusterServer) ReportChunks(grpc.ClientStreamingServer[ChunkReport, ChunkReportReply]) error {
 	return status.Error(codes.Unimplemented, "method ReportChunks not implemented")
 }
-
 func (UnimplementedClusterServer) ReportListing(context.Context, *ReportListingRequest) (*ReportListingReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportListing not implemented")
 }
-
 func (UnimplementedClusterServer) AcquireLease(context.Context, *AcquireLeaseRequest) (*AcquireLeaseReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method AcquireLease not implemented")
 }
-
 func (UnimplementedClusterServer) ReplicaCopied(context.Context, *ReplicaCopiedRequest) (*ReplicaCopiedReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReplicaCopied not implemented")
 }
-
 func (UnimplementedClusterServer) Announce(context.Context, *AnnounceRequest) (*AnnounceReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Announce not implemented")
 }

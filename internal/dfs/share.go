@@ -1,0 +1,18 @@
+package dfs
+
+// Share selects how much of a disk's time some work may take while clients use that disk
+// (docs/design/background-work.md). The values are part of the protocol.
+type Share uint32
+
+const (
+	// ShareAll is for clients, and for the repair of chunks without redundancy. It never waits.
+	ShareAll Share = iota
+	// ShareRepair is for other repairs, and for drains.
+	ShareRepair
+	// ShareMove is for moves and for coding.
+	ShareMove
+)
+
+// MaxBudgets is the number of disks up to which a chunkserver's concurrent background work grows.
+// It bounds the memory of that work, and the copies that must share one link within their timeout.
+const MaxBudgets = 32
