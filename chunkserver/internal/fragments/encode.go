@@ -236,7 +236,8 @@ func (e *encoder) fragment(ctx context.Context, index int, off, n int64) (Piece,
 	if err := ctx.Err(); err != nil {
 		return Piece{}, err
 	}
-	// The fragments of a stripe are computed together, so the page cache has most of what parity needs.
+	// The fragments of a stripe are computed together, so the page cache has most of what parity
+	// needs.
 	if err := e.rep.Spend(ctx, dfs.ShareMove, n); err != nil {
 		return Piece{}, err
 	}
