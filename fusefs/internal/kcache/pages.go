@@ -48,8 +48,7 @@ type pageFile struct {
 	mapping      int    // handles whose mappings can change it
 	atimeReaders int    // handles whose reads update the access time
 
-	sent     []sentLength // the oldest first
-	writeEnd int64        // of the last write through the page cache
+	zeroing
 
 	dropping      sync.Mutex // held throughout DropForLock; taken before Pages.mu
 	emptied       bool       // the kernel has cached nothing since DropForLock last began a drop
@@ -241,6 +240,7 @@ func (p *Pages) BeforeRead(a *wire.Attr, shared bool, lease uint64) {
 	}
 	f.mtime, f.length, f.version, f.read, f.shared, f.lease = a.MtimeNS, a.Length, a.Version, true, shared, lease
 	f.shortRead = false
+	f.hadWriters, f.hasWriters = f.hasWriters, shared
 }
 
 // Mappable reports whether a file has a handle on this mount through which a mapping can change it.

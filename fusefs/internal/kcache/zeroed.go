@@ -3,7 +3,6 @@ package kcache
 import (
 	"bytes"
 	"os"
-	"slices"
 	"time"
 
 	"dfs/fusefs/internal/wire"
@@ -20,6 +19,15 @@ const (
 	zeroingTimeout = time.Minute
 )
 
+// zeroing is what the mount remembers of one file for that.
+type zeroing struct {
+	sent       []sentLength // the oldest first
+	lastSent   int64        // the last length, even if it is not in sent
+	writeEnd   int64        // of the last write through the page cache
+	hasWriters bool         // other clients could write at the last read
+	hadWriters bool         // or at the one before, because a writer's last length can arrive after its close
+}
+
 // sentLength is a length that may have been new to the kernel.
 type sentLength struct {
 	length int64
@@ -34,12 +42,14 @@ func (p *Pages) SendingLength(a *wire.Attr, thread uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[a.Inode]
-	if f == nil || !f.shared || a.Length == f.writeEnd || a.Length%int64(os.Getpagesize()) == 0 {
+	if f == nil {
 		return
 	}
-	if i := slices.IndexFunc(f.sent, func(s sentLength) bool { return s.length == a.Length }); i < 0 {
+	changed := a.Length != f.lastSent && a.Length != f.writeEnd
+	f.lastSent = a.Length
+	if changed && (f.hasWriters || f.hadWriters) && a.Length%int64(os.Getpagesize()) != 0 {
 		f.sent = append(f.sent[max(0, len(f.sent)+1-maxSentLengths):], sentLength{length: a.Length, at: time.Now(), thread: thread})
-	} else if f.sent[i].thread != thread {
+	} else if i := len(f.sent) - 1; i >= 0 && f.sent[i].length == a.Length && f.sent[i].thread != thread {
 		f.sent[i].thread = 0
 	}
 }

@@ -53,3 +53,25 @@ func TestWhichWritesMayBeZeroed(t *testing.T) {
 		})
 	}
 }
+
+func TestWhichLengthsAreNew(t *testing.T) {
+	const inode = 2
+	p := NewPages()
+	p.Opened(inode, 0)
+	expect := func(when string, length int64, want bool) {
+		t.Helper()
+		p.SendingLength(&wire.Attr{Inode: inode, Length: length}, 0)
+		if got := p.MayBeZeroed(inode, 0, length, []byte{0}); got != want {
+			t.Errorf("%s: got %v", when, got)
+		}
+	}
+	p.Distrust(inode)
+	expect("after a restart of the worker", 10, false)
+	p.BeforeRead(&wire.Attr{Inode: inode}, true, 0)
+	expect("with another writer, at the same length", 10, false)
+	expect("at a new length", 20, true)
+	expect("after a truncation", 0, false)
+	expect("at that length again", 20, true)
+	p.BeforeRead(&wire.Attr{Inode: inode}, false, 0)
+	expect("after the writer's close", 30, true)
+}
