@@ -5,12 +5,14 @@ package dfs
 type Share uint32
 
 const (
-	// ShareAll is for clients, and for the repair of chunks without redundancy. It never waits.
-	ShareAll Share = iota
-	// ShareRepair is for other repairs, and for drains.
+	// ShareClient is for clients. It never waits.
+	ShareClient Share = iota
+	// ShareRepair is for repairs and drains.
 	ShareRepair
 	// ShareMove is for moves and for coding.
 	ShareMove
+	// ShareAll is for the repair of chunks without redundancy. It never waits either.
+	ShareAll
 )
 
 // MaxBudgets is the number of disks up to which a chunkserver's concurrent background work grows.

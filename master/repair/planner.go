@@ -473,7 +473,8 @@ func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep boo
 	}
 	source, ok := p.source(t, parts)
 	paced := t.class == classRelocate || t.class == classSpread && !t.relists()
-	if !ok || paced && !p.pace.Allows(now, source) {
+	moves := t.class > classDrain && !t.relists()
+	if !ok || paced && !p.pace.Allows(now, source) || moves && !p.hasMoveSlot(source, parts) {
 		return nil, true
 	}
 	var busy []dfs.ServerID
@@ -485,7 +486,7 @@ func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep boo
 	}
 	for id := range p.perNode {
 		n, _ := p.placer.Node(id)
-		if !p.fits(id, parts) || !n.Fits(t.chunk.spaceNeeded()+p.incoming[id]) {
+		if !p.fits(id, parts) || moves && !p.hasMoveSlot(id, parts) || !n.Fits(t.chunk.spaceNeeded()+p.incoming[id]) {
 			busy = append(busy, id)
 		}
 	}

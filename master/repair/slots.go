@@ -29,6 +29,12 @@ func (p *Planner) fits(id dfs.ServerID, parts int) bool {
 		p.limits.PerDisk && parts <= partsPerCopy*p.budgets(id) && p.copies[id] < maxSmallCopies
 }
 
+// hasMoveSlot reports whether a server may take part in another move. More moves than disks would
+// only wait for their share, while they keep the slots from repairs.
+func (p *Planner) hasMoveSlot(id dfs.ServerID, parts int) bool {
+	return p.budgets(id) == 0 || p.perNode[id]+parts <= partsPerCopy*max(minSlots, p.budgets(id))
+}
+
 // WithoutBudgets returns those of the servers that do not yield to clients by themselves.
 func (p *Planner) WithoutBudgets(servers ...dfs.ServerID) []dfs.ServerID {
 	return slices.DeleteFunc(slices.Clone(servers), func(id dfs.ServerID) bool { return p.budgets(id) > 0 })

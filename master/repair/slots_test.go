@@ -37,6 +37,7 @@ func TestCopiesGrowWithTheDisks(t *testing.T) {
 		"a lower setting":        {12, Limits{CopiesPerServer: 3}, repair, 3, dfs.ShareRepair},
 		"a higher setting":       {1, Limits{CopiesPerServer: 3}, repair, 3, dfs.ShareAll},
 		"moves":                  {12, auto, move, 12, dfs.ShareMove},
+		"moves on an array":      {1, Limits{CopiesPerServer: 24}, move, 2, dfs.ShareMove},
 		"moves on release 0.5.0": {0, auto, move, 1, dfs.ShareMove},
 	} {
 		p := diskPlanner(tc.budgets, tc.limits)

@@ -168,13 +168,13 @@ func (s *Service) ReadFragment(req *dfsv1.ReadFragmentRequest) (Piece, error) {
 }
 
 // AwaitRead waits until a share of its disk allows the read of a frame from the local fragment of a
-// stripe. A read with dfs.ShareAll counts as a client's. It fails only if ctx ends.
+// stripe. A read with dfs.ShareClient counts as a client's. It fails only if ctx ends.
 func (s *Service) AwaitRead(ctx context.Context, stripe dfs.ChunkID, share dfs.Share) error {
 	rep, err := s.cfg.Store.Replica(stripe)
 	if err != nil {
 		return nil // the read reports it
 	}
-	if share == dfs.ShareAll {
+	if share == dfs.ShareClient {
 		rep.NoteClient()
 		return nil
 	}
