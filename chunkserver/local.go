@@ -114,7 +114,7 @@ func (c *chunk) planReplica(ctx context.Context, want readState, r dfs.Range, re
 		if withLog {
 			rep.NoteClient()
 		}
-		if withLog && !req.GetSparse() {
+		if withLog && req.GetReadAhead() {
 			rep.WillRead(want.asOf, off, plan.Len)
 		}
 		return plan.Seen, nil

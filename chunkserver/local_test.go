@@ -222,7 +222,7 @@ func TestSparsePlansReadNothing(t *testing.T) {
 		w.retry(0, text(1, 256*dfs.KiB), 9, 1)
 		for _, sparse := range []bool{true, false} {
 			cost := disk.Cold(func() {
-				if _, err := w.nodes[0].srv().plan(w.ctx, &dfsv1.ReadPlanRequest{Chunk: testChunk, Length: dfs.MaxPlan, Sparse: sparse}); err != nil {
+				if _, err := w.nodes[0].srv().plan(w.ctx, &dfsv1.ReadPlanRequest{Chunk: testChunk, Length: dfs.MaxPlan, ReadAhead: !sparse}); err != nil {
 					w.t.Fatal(err)
 				}
 			})

@@ -234,7 +234,7 @@ func (x *IO) plan(ctx context.Context, l *Location, r Replica, s *server, off, n
 	err = x.detector.Try(limited, r.Server, func(ctx context.Context) (err error) {
 		reply, err = dfsv1.NewChunkClient(cc).ReadPlan(ctx, &dfsv1.ReadPlanRequest{
 			Chunk: uint64(l.Chunk), Version: uint64(l.Version), Offset: off, Length: min(n, dfs.MaxPlan), Process: process[:], Permit: []byte(r.Permit),
-			ReadBytes: new(s.unreported.Swap(0)), AsOf: uint64(l.AsOf), Sparse: sparse,
+			ReadBytes: new(s.unreported.Swap(0)), AsOf: uint64(l.AsOf), ReadAhead: !sparse,
 		})
 		return err
 	})

@@ -150,7 +150,7 @@ func TestPlansForSmallReadsAreSparse(t *testing.T) {
 			}
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if last := s.asked[len(s.asked)-1]; last.GetLength() != stretchBytes || last.GetSparse() != q.small {
+			if last := s.asked[len(s.asked)-1]; last.GetLength() != stretchBytes || last.GetReadAhead() == q.small {
 				t.Errorf("reads of %d bytes ask for %v", n, last)
 			}
 		})

@@ -1101,8 +1101,8 @@ type ReadPlanRequest struct {
 	// For metrics: the bytes that the caller has read, or is about to read, from this server's logs and has not
 	// reported yet.
 	ReadBytes     *int64 `protobuf:"varint,8,opt,name=read_bytes,json=readBytes,proto3,oneof" json:"read_bytes,omitempty"`
-	AsOf          uint64 `protobuf:"varint,9,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"` // as in ReadRequest
-	Sparse        bool   `protobuf:"varint,10,opt,name=sparse,proto3" json:"sparse,omitempty"`        // the caller keeps the plan for small reads, so the server should not read ahead
+	AsOf          uint64 `protobuf:"varint,9,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`                 // as in ReadRequest
+	ReadAhead     bool   `protobuf:"varint,10,opt,name=read_ahead,json=readAhead,proto3" json:"read_ahead,omitempty"` // the caller will probably read the whole range, so it counts towards a scan
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1200,9 +1200,9 @@ func (x *ReadPlanRequest) GetAsOf() uint64 {
 	return 0
 }
 
-func (x *ReadPlanRequest) GetSparse() bool {
+func (x *ReadPlanRequest) GetReadAhead() bool {
 	if x != nil {
-		return x.Sparse
+		return x.ReadAhead
 	}
 	return false
 }
@@ -3951,7 +3951,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\bdeclined\x18\x06 \x01(\rR\bdeclined\"K\n" +
 	"\tReadFrame\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.dfs.v1.ReadHeaderR\x06header\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\xa4\x02\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\xab\x02\n" +
 	"\x0fReadPlanRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -3963,9 +3963,10 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"withoutLog\x12\"\n" +
 	"\n" +
 	"read_bytes\x18\b \x01(\x03H\x00R\treadBytes\x88\x01\x01\x12\x13\n" +
-	"\x05as_of\x18\t \x01(\x04R\x04asOf\x12\x16\n" +
-	"\x06sparse\x18\n" +
-	" \x01(\bR\x06sparseB\r\n" +
+	"\x05as_of\x18\t \x01(\x04R\x04asOf\x12\x1d\n" +
+	"\n" +
+	"read_ahead\x18\n" +
+	" \x01(\bR\treadAheadB\r\n" +
 	"\v_read_bytes\"\x8c\x01\n" +
 	"\rPlannedExtent\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
