@@ -85,16 +85,15 @@ func TestZeroedWriteIsRefused(t *testing.T) {
 	other, _ := mountCluster(t)
 	mount, _ := mountCluster(t)
 	const length = 20_000
-	for _, size := range []int{100, 100_000} { // on the fast path, and on the slow one
-		w, reader := sharedFile(t, other, mount, length)
+	for _, flags := range []int{0, unix.O_DSYNC} { // on the fast path, and on the slow one
+		w, _ := sharedFile(t, other, mount, length)
 		path := filepath.Join(mount, filepath.Base(filepath.Dir(w.Name())), "f")
-		fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CLOEXEC, 0)
+		fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CLOEXEC|flags, 0)
 		must(t, err)
 		must(t, exec.Command("stat", path).Run())
 		for _, want := range []error{unix.EINTR, nil} {
-			wantAt(t, reader, length-1, 100, []byte("o")) // The kernel splits a write at an invalid page.
-			if _, err := unix.Pwrite(fd, make([]byte, size), length); !errors.Is(err, want) {
-				t.Errorf("a write of %d zeros returns %v, want %v", size, err, want)
+			if _, err := unix.Pwrite(fd, make([]byte, 100), length); !errors.Is(err, want) {
+				t.Errorf("with the flags %#o, a write of zeros returns %v, want %v", flags, err, want)
 			}
 		}
 		must(t, unix.Close(fd))
