@@ -195,12 +195,12 @@ func TestStablePages(t *testing.T) {
 	check("reads are to be noted", 5, true, false)
 	check("another lease", 6, false, false)
 	a := wire.Attr{Inode: 9, MtimeNS: 100, Version: 1}
-	if p.BeforeRead(&a, false, 6); a.MtimeNS == 100 {
+	if p.BeforeRead(&a, false, 6, 0); a.MtimeNS == 100 {
 		t.Error("pages that may have been read without a question under another lease are kept")
 	}
 	check("read since", 6, false, true)
 	check("no more under the first", 5, false, false)
-	p.BeforeRead(&a, true, 6)
+	p.BeforeRead(&a, true, 6, 0)
 	check("shared", 6, false, false)
 	p.Closed(9)
 	check("closed", 6, true, true)
@@ -208,7 +208,7 @@ func TestStablePages(t *testing.T) {
 	check("opened without a lease", 6, false, false)
 	p.Bypassed(9)
 	a.MtimeNS = 100
-	p.BeforeRead(&a, false, 6)
+	p.BeforeRead(&a, false, 6, 0)
 	check("written around", 6, false, false)
 }
 

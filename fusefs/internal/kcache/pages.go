@@ -191,13 +191,14 @@ func (p *Pages) Stable(inode dfs.InodeID, lease uint64, atime bool) bool {
 	return f == nil || f.handles == 0 || f.lease == lease && !f.shared && !f.bypassed && (!atime || f.atimeReaders == 0)
 }
 
-// RecordAttr records that the kernel gets a file's real attributes.
-func (p *Pages) RecordAttr(a *wire.Attr) {
+// RecordAttr records that the kernel gets a file's real attributes, for a thread's request.
+func (p *Pages) RecordAttr(a *wire.Attr, thread uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// The version stays: only the GETATTR before a read takes a new one into account.
 	if f := p.files[a.Inode]; f != nil {
-		f.mtime, f.length = a.MtimeNS, a.Length
+		f.mtime = a.MtimeNS
+		f.sendLengthLocked(a.Length, thread)
 	}
 }
 
@@ -220,8 +221,8 @@ func (f *pageFile) upToDateLocked(a *wire.Attr, shared bool, lease uint64) bool 
 	return f.lease != 0 && f.lease == lease && !f.bypassed || f.version == a.Version && (f.lease == 0 || f.lease == lease)
 }
 
-// BeforeRead sets a's mtime to the value that the kernel must see before it reads.
-func (p *Pages) BeforeRead(a *wire.Attr, shared bool, lease uint64) {
+// BeforeRead sets a's mtime to the value that the kernel must see before a thread reads.
+func (p *Pages) BeforeRead(a *wire.Attr, shared bool, lease uint64, thread uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[a.Inode]
@@ -238,9 +239,10 @@ func (p *Pages) BeforeRead(a *wire.Attr, shared bool, lease uint64) {
 		p.last = max(p.last+1, time.Now().UnixNano())
 		a.MtimeNS = p.last
 	}
-	f.mtime, f.length, f.version, f.read, f.shared, f.lease = a.MtimeNS, a.Length, a.Version, true, shared, lease
+	f.mtime, f.version, f.read, f.shared, f.lease = a.MtimeNS, a.Version, true, shared, lease
 	f.shortRead = false
 	f.hadWriters, f.hasWriters = f.hasWriters, shared
+	f.sendLengthLocked(a.Length, thread)
 }
 
 // Mappable reports whether a file has a handle on this mount through which a mapping can change it.

@@ -39,7 +39,7 @@ func TestPagesFilledWithoutGetattr(t *testing.T) {
 			p.Bypassed(inode)
 		}
 		a := wire.Attr{Inode: inode, MtimeNS: mtime}
-		if p.BeforeRead(&a, false, lease); (a.MtimeNS != mtime) != c.dropped {
+		if p.BeforeRead(&a, false, lease, 0); (a.MtimeNS != mtime) != c.dropped {
 			t.Errorf("pages that were read %s: dropped is %v", name, !c.dropped)
 		}
 	}
@@ -50,10 +50,10 @@ func TestPages(t *testing.T) {
 	p := NewPages()
 	truth := wire.Attr{Inode: 9, MtimeNS: 100, Version: 1}
 	p.Opened(9, 0)
-	p.RecordAttr(&truth)
+	p.RecordAttr(&truth, 0)
 	ask := func(shared bool) int64 {
 		a := truth
-		p.BeforeRead(&a, shared, 0)
+		p.BeforeRead(&a, shared, 0, 0)
 		return a.MtimeNS
 	}
 	first := ask(false)
@@ -95,7 +95,7 @@ func TestPagesOwnVersions(t *testing.T) {
 		truth.Version++
 		truth.MtimeNS += 10
 		a := truth
-		p.BeforeRead(&a, false, lease)
+		p.BeforeRead(&a, false, lease, 0)
 		return a.MtimeNS
 	}
 	first := ask(5)
@@ -136,7 +136,7 @@ func TestPagesKept(t *testing.T) {
 			t.Errorf("%s: pages are kept at the first open", name)
 		}
 		if !c.unread {
-			p.BeforeRead(&wire.Attr{Inode: inode, Version: 1, MtimeNS: 100}, c.shared, c.before)
+			p.BeforeRead(&wire.Attr{Inode: inode, Version: 1, MtimeNS: 100}, c.shared, c.before, 0)
 		}
 		if c.around {
 			p.Bypassed(inode)
@@ -147,7 +147,7 @@ func TestPagesKept(t *testing.T) {
 		}
 		// If the lease was lost meanwhile, the next read must drop the kept pages.
 		a := wire.Attr{Inode: inode, Version: 1, MtimeNS: 100}
-		p.BeforeRead(&a, false, c.after+1)
+		p.BeforeRead(&a, false, c.after+1, 0)
 		if c.keep && a.MtimeNS == 100 {
 			t.Errorf("%s: pages outlive the lease", name)
 		}
@@ -156,7 +156,7 @@ func TestPagesKept(t *testing.T) {
 	p := NewPages()
 	for i := range dfs.InodeID(idleFiles + 100) {
 		p.Opened(i+1, 5)
-		p.BeforeRead(&wire.Attr{Inode: i + 1}, false, 5)
+		p.BeforeRead(&wire.Attr{Inode: i + 1}, false, 5, 0)
 		p.Closed(i + 1)
 	}
 	if len(p.files) != idleFiles || p.idle != idleFiles {

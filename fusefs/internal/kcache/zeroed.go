@@ -5,7 +5,6 @@ import (
 	"os"
 	"time"
 
-	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 )
 
@@ -22,7 +21,6 @@ const (
 // zeroing is what the mount remembers of one file for that.
 type zeroing struct {
 	sent       []sentLength // the oldest first
-	lastSent   int64        // the last length, even if it is not in sent
 	writeEnd   int64        // of the last write through the page cache
 	hasWriters bool         // other clients could write at the last read
 	hadWriters bool         // or at the one before, because a writer's last length can arrive after its close
@@ -36,20 +34,14 @@ type sentLength struct {
 	spent  bool   // it has explained a write already, and the kernel zeroes only once for each length
 }
 
-// SendingLength records that a thread is about to get a file's attributes. Only files that others
+// sendLengthLocked records that a thread is about to get the file's length. Only files that others
 // write while this mount reads them count: without a reader, a write keeps a partial page locked.
-func (p *Pages) SendingLength(a *wire.Attr, thread uint32) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f := p.files[a.Inode]
-	if f == nil {
-		return
-	}
-	changed := a.Length != f.lastSent && a.Length != f.writeEnd
-	f.lastSent = a.Length
-	if changed && (f.hasWriters || f.hadWriters) && a.Length%int64(os.Getpagesize()) != 0 {
-		f.sent = append(f.sent[max(0, len(f.sent)+1-maxSentLengths):], sentLength{length: a.Length, at: time.Now(), thread: thread})
-	} else if i := len(f.sent) - 1; i >= 0 && f.sent[i].length == a.Length && f.sent[i].thread != thread {
+func (f *pageFile) sendLengthLocked(length int64, thread uint32) {
+	changed := length != f.length && length != f.writeEnd
+	f.length = length
+	if changed && (f.hasWriters || f.hadWriters) && length%int64(os.Getpagesize()) != 0 {
+		f.sent = append(f.sent[max(0, len(f.sent)+1-maxSentLengths):], sentLength{length: length, at: time.Now(), thread: thread})
+	} else if i := len(f.sent) - 1; i >= 0 && f.sent[i].length == length && f.sent[i].thread != thread {
 		f.sent[i].thread = 0
 	}
 }

@@ -3,10 +3,10 @@ package kcache
 import (
 	"os"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"dfs/fusefs/internal/wire"
+	"dfs/internal/bubble"
 )
 
 func TestWhichWritesMayBeZeroed(t *testing.T) {
@@ -33,14 +33,14 @@ func TestWhichWritesMayBeZeroed(t *testing.T) {
 		"no other writer":        {length: 10, off: 10, data: "\x00", threads: []uint32{other}, alone: true},
 		"much later":             {length: 10, off: 10, data: "\x00", threads: []uint32{other}, wait: zeroingTimeout},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			p, a := NewPages(), &wire.Attr{Inode: inode, Length: tc.length}
 			p.Opened(inode, 0)
 			p.MayBeZeroed(inode, writer, 0, make([]byte, tc.ownEnd))
-			p.BeforeRead(a, !tc.alone, 0)
+			p.BeforeRead(a, !tc.alone, 0, tc.threads[0])
 			for attempt, want := range []bool{tc.want, false} {
 				for _, thread := range tc.threads {
-					p.SendingLength(a, thread)
+					p.RecordAttr(a, thread)
 				}
 				time.Sleep(tc.wait)
 				if got := p.MayBeZeroed(inode, writer, tc.off, []byte(tc.data)); got != want {
@@ -60,18 +60,18 @@ func TestWhichLengthsAreNew(t *testing.T) {
 	p.Opened(inode, 0)
 	expect := func(when string, length int64, want bool) {
 		t.Helper()
-		p.SendingLength(&wire.Attr{Inode: inode, Length: length}, 0)
+		p.RecordAttr(&wire.Attr{Inode: inode, Length: length}, 0)
 		if got := p.MayBeZeroed(inode, 0, length, []byte{0}); got != want {
 			t.Errorf("%s: got %v", when, got)
 		}
 	}
 	p.Distrust(inode)
 	expect("after a restart of the worker", 10, false)
-	p.BeforeRead(&wire.Attr{Inode: inode}, true, 0)
+	p.BeforeRead(&wire.Attr{Inode: inode, Length: 10}, true, 0, 0)
 	expect("with another writer, at the same length", 10, false)
 	expect("at a new length", 20, true)
 	expect("after a truncation", 0, false)
 	expect("at that length again", 20, true)
-	p.BeforeRead(&wire.Attr{Inode: inode}, false, 0)
+	p.BeforeRead(&wire.Attr{Inode: inode, Length: 30}, false, 0, 0)
 	expect("after the writer's close", 30, true)
 }
