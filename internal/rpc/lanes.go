@@ -21,6 +21,9 @@ func (p *Pool) GetLane(addr string, id dfs.ServerID, lane Lane) (*grpc.ClientCon
 
 // nextLane returns the lanes to a server in turn.
 func (p *Pool) nextLane(addr string, id dfs.ServerID) Lane {
+	if p.opts.Conns == 1 {
+		return 0
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	first := p.peers[peerKey{addr: addr, server: id}]
