@@ -13,7 +13,8 @@ import (
 const (
 	// listingInterval is how often a server reports its progress in listing its disks.
 	listingInterval = 2 * time.Second
-	// maxListing ends those reports. The leader has the same limit, but a new one would count anew.
+	// maxListing ends those reports. The leader has the same limit, but a new one would start
+	// again.
 	maxListing = 10 * time.Minute
 )
 

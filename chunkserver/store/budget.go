@@ -11,8 +11,8 @@ import (
 )
 
 // Background work leaves most of a disk's time to clients, if there are any. The store estimates
-// that time from bytes, because calls say little about it: the kernel reads ahead and writes
-// behind, and a call also waits for the requests of others (docs/design/background-work.md).
+// that time from bytes, because calls say little about it: the kernel reads ahead and delays
+// writes, and a call also waits for the requests of others (docs/design/background-work.md).
 
 const (
 	// hardDiskRate is the bytes per second that a hard disk transfers, with a seek for each

@@ -47,8 +47,8 @@ func (v Values) RepairCopiesFor(servers int) int {
 	return max(v.RepairCopies, servers/4)
 }
 
-// GrowWithDisks reports whether the limits on copies grow with the disks, because nobody has set
-// them.
+// GrowWithDisks reports whether the limits on copies grow with the disks, because no operator has
+// set them.
 func GrowWithDisks(v *Values) (inCluster, perServer bool) {
 	d := Default()
 	return !v.copiesSet && v.RepairCopies == d.RepairCopies, !v.copiesPerServerSet && v.RepairCopiesPerServer == d.RepairCopiesPerServer
