@@ -61,7 +61,25 @@ func (f *File) perform(ctx context.Context, w *chunkio.Writer, m chunkio.Mutatio
 	if err != nil {
 		return chunkio.Result{}, err
 	}
-	return p.Wait(ctx)
+	return f.wait(ctx, p)
+}
+
+// wait returns the outcome of a mutation, or abandons it when ctx ends.
+func (f *File) wait(ctx context.Context, p *chunkio.Pending) (chunkio.Result, error) {
+	res, err := p.Wait(ctx)
+	if err != nil && ctx.Err() != nil {
+		f.gaveUp()
+	}
+	return res, err
+}
+
+// gaveUp records that no caller will pass a mutation's acknowledgement to acked. The mutation may
+// succeed all the same, so only the leader can find the file's length.
+func (f *File) gaveUp() {
+	f.t.Tree.Doubt(f.id)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.writtenLocked()
 }
 
 // reached returns the file's minimum length after a mutation of the chunk that starts at base. For
@@ -125,7 +143,7 @@ const vanishedTries = 16
 // removed the chunk, follow writes the data to the chunk that replaces it.
 func (f *File) follow(ctx context.Context, fr *frame, data []byte) error {
 	for range vanishedTries {
-		res, err := fr.p.Wait(cmp.Or(fr.waits, ctx))
+		res, err := f.wait(cmp.Or(fr.waits, ctx), fr.p)
 		if err == nil {
 			f.acked(fr.index, fr.w, fr.m.Off+fr.m.Len, res)
 			return nil

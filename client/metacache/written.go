@@ -101,7 +101,19 @@ func (t *Tree[A]) EndWrite(inode dfs.InodeID, end int64, how Outcome) {
 	case how == Unknown:
 		t.inDoubt.Add(inode)
 	}
-	if n != nil {
+	t.forgetLengthLocked(inode)
+}
+
+// Doubt adds a file to InDoubt, and keeps the replies in flight from removing it again.
+func (t *Tree[A]) Doubt(inode dfs.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.inDoubt.Add(inode)
+	t.forgetLengthLocked(inode)
+}
+
+func (t *Tree[A]) forgetLengthLocked(inode dfs.InodeID) {
+	if n := t.nodes.Peek(inode); n != nil {
 		n.known = false
 	}
 	t.touchLocked(inode)
