@@ -173,6 +173,9 @@ func (a *activation) alignSelf(ctx context.Context) error {
 	c := a.c
 	best := -1
 	for i, p := range a.others {
+		if a.rep != nil && outlived(a.own, p.end, a.rep.CaughtUpVersion()) {
+			continue
+		}
 		if p.end.exists && compareLogs(p.end, a.bestOf(best)) > 0 {
 			best = i
 		}

@@ -2,6 +2,7 @@ package chunkserver
 
 import (
 	"cmp"
+	"slices"
 
 	"dfs/internal/dfs"
 )
@@ -64,6 +65,23 @@ func commonPrefix(a, b logEnd) dfs.Seq {
 		}
 	}
 	return 0
+}
+
+// adopted reports whether the log shows that its replica was prepared for version v.
+func (l logEnd) adopted(v dfs.Version) bool {
+	return slices.ContainsFunc(l.epochs, func(e epoch) bool { return e.version == v })
+}
+
+// outlived reports whether own has caught up in a configuration that came after all mutations of
+// other, and did not include it. What only other has was then never acknowledged, and must not win:
+//
+//  1. A primary appends a mutation, and is dropped before a secondary gets it.
+//  2. The secondaries are activated. The master takes a snapshot, or fences the writer.
+//  3. The former primary, or a copy of its log, joins. Adopting its mutation would change the
+//     snapshot, or undo the fence.
+func outlived(own, other logEnd, caughtUp dfs.Version) bool {
+	return other.lastVersion() < caughtUp && own.adopted(caughtUp) && !other.adopted(caughtUp) &&
+		other.base <= commonPrefix(own, other)
 }
 
 // copyPlan decides how target becomes a copy of source. target keeps its mutations up to keep. It

@@ -79,6 +79,11 @@ func TestReportOfACopyIsChecked(t *testing.T) {
 		f.SetReplicas(f.id, 1, 2, 4)
 		expect(f, "members", f.copied(4, nil), "1 2 4")
 	})
+	withCopy(t, "the source has been dropped", func(f *fixture) {
+		f.SetReplicas(f.id, 1)
+		expect(f, "members", f.copied(4, nil), "1, failed")
+		expect(f, "the copy is a stray", f.r.isStray(f.id, 4), true)
+	})
 	withCopy(t, "a coded chunk", func(f *fixture) {
 		f.AddStripe(f.id, 2, 1, 2, 3)
 		f.expectError(f.r.finishCopy(f.ctx, f.id, 4), dfserr.ErrStaleVersion)

@@ -366,13 +366,14 @@ func (r *Repairer) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs.
 	states := r.Fleet.States()
 	r.mu.Lock()
 	c := r.chunkLocked(id, &rec, 0, states)
-	salvage := r.inFlight[id].salvage
+	source, salvage := r.inFlight[id].source, r.inFlight[id].salvage
 	r.mu.Unlock()
 	replicas := repair.Joined(c, target)
 	if salvage {
 		replicas = repair.Salvaged(c, target)
 	}
-	if replicas == nil {
+	// A dropped source may have had a mutation that the others have gone on without.
+	if replicas == nil || !slices.Contains(rec.Replicas, source) {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: the source of the copy is gone", id)
 	}
 	var left []dfs.ServerID // includes corrupt members, because the copy has their bytes
