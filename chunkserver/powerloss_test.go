@@ -157,3 +157,29 @@ func TestFencedWhileRepaired(t *testing.T) {
 		}
 	})
 }
+
+// A power failure brings back the footer that an acknowledged write had removed. The log then has
+// the current version and looks cleanly closed, but its server must not answer from it.
+func TestReadAfterFooterReturns(t *testing.T) {
+	for victim := range 3 {
+		t.Run(fmt.Sprint("replica ", victim), func(t *testing.T) {
+			p := powered{}
+			inBubble(t, 3, p.tune, func(w *world) {
+				v, nd := w.master.configure(testChunk, nil, w.nodes...).GetVersion(), w.nodes[victim]
+				wr := w.writer(w.nodes[0])
+				if _, err := wr.put(0, text(1, 5000), 1, 1); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(8 * idleInterval) // the logs get their footers
+				if err := p[nd.host].SyncAll(); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := wr.put(0, text(2, 5000), 1, 2); err != nil {
+					t.Fatal(err)
+				}
+				p.losePower(w, nd)
+				w.mustRead(nd, v, 0, text(2, 5000))
+			})
+		})
+	}
+}

@@ -31,7 +31,8 @@ import (
 // (extension). In most configurations an administrator takes and deletes snapshots meanwhile
 // (simSnapshots), and storage policies have idle files coded while clients go on changing them
 // (simPolicies). Each commit is compared with the disks (invariants), and in the end those must
-// hold nothing that no file needs (audit).
+// hold nothing that no file needs (audit). Some runs then reset a chunkserver to a recent image of
+// its disk (imageReset).
 //
 // A seed fixes the configuration (simRuns), every client's operations and the whole schedule of
 // faults in virtual time. Under tools/replay it fixes everything, so that a run can be repeated
@@ -235,6 +236,7 @@ func (s *sim) run(ctx context.Context) {
 			s.policies.check(ctx, s, admin)
 		}
 		s.checkLeftovers(ctx, admin)
+		s.checkImageReset(ctx, admin)
 		s.cl.checkDerivedState(s.t)
 	} else if left := s.snapshots.model.c; left != nil {
 		_ = left.Close() // its goroutines would make the bubble panic, and so end the other subtests
