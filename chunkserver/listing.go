@@ -7,22 +7,18 @@ import (
 
 	"dfs/chunkserver/store"
 	"dfs/internal/async"
+	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-const (
-	// listingInterval is how often a server reports its progress in listing its disks.
-	listingInterval = 2 * time.Second
-	// maxListing ends those reports. The leader has the same limit, but a new one would start
-	// again.
-	maxListing = 10 * time.Minute
-)
+// listingInterval is how often a server reports its progress in listing its disks.
+const listingInterval = 2 * time.Second
 
 // listDisks opens the store, which takes minutes with millions of replicas on hard disks. Meanwhile
 // it reports its progress to the leader, which then does not replace those replicas.
 func (s *Server) listDisks(ctx context.Context, opts store.Options) (*store.Store, error) {
 	opts.Listed = new(atomic.Int64)
-	listing, cancel := context.WithTimeout(s.ctx, maxListing)
+	listing, cancel := context.WithTimeout(s.ctx, dfs.MaxListing)
 	defer cancel()
 	s.start(func() {
 		for reported := int64(0); async.Sleep(listing, listingInterval) == nil; {

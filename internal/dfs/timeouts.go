@@ -47,3 +47,8 @@ const (
 	// committed: those two timeouts plus the other replica's latency.
 	ReaderStall = ReadAskAfter + ReadLateAfter + 80*time.Millisecond
 )
+
+// MaxListing is for how long a chunkserver that lists its disks can postpone the repair of its
+// chunks. The leader counts it between two registrations, because the server may keep crashing. The
+// server counts it too, because a new leader would start again.
+const MaxListing = 10 * time.Minute

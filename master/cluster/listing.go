@@ -6,13 +6,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-const (
-	// listingGrace is how long a server that lists its disks may go without progress.
-	listingGrace = 30 * time.Second
-	// maxListing bounds the postponement between two registrations, so that a server which keeps
-	// crashing during its start is repaired too.
-	maxListing = 10 * time.Minute
-)
+// listingGrace is how long a server that lists its disks may go without progress.
+const listingGrace = 30 * time.Second
 
 // Listing records that a known server has made progress in listing its disks. It is then not Dead
 // for a while, even if it was, because a reboot alone often outlasts DeadAfter. Listing grants no
@@ -25,7 +20,7 @@ func (s *State) Listing(id dfs.ServerID, now time.Time) (began bool) {
 	if sv.listingSince.IsZero() {
 		sv.listingSince = now
 	}
-	left := maxListing - now.Sub(sv.listingSince)
+	left := dfs.MaxListing - now.Sub(sv.listingSince)
 	if left <= 0 {
 		return false
 	}
