@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"dfs/internal/dfs"
 	"dfs/internal/vfs"
@@ -23,15 +24,24 @@ const (
 
 // readMasterIndex returns the index stored on a disk, or 0 if the file is missing or corrupt.
 func (d *disk) readMasterIndex() (index dfs.Index) {
-	b, err := vfs.ReadFile(d.FS, masterIndexFile, 4*dfs.KiB)
-	if err != nil {
-		return 0
-	}
-	if _, err := fmt.Sscanf(string(b), masterIndexLayout, &index); err != nil || string(encodeMarker(masterIndexLayout, index)) != string(b) {
-		d.logger.Warn("file with the highest master index is damaged", "disk", d.Name)
+	if !d.readMarker(masterIndexFile, masterIndexLayout, &index) {
 		return 0
 	}
 	return index
+}
+
+// readMarker scans a file that encodeMarker has made, and reports whether it exists and is intact.
+func (d *disk) readMarker(file, layout string, into ...any) bool {
+	b, err := vfs.ReadFile(d.FS, file, 4*dfs.KiB)
+	if err != nil {
+		return false
+	}
+	body, _, _ := strings.Cut(string(b), "crc ")
+	if _, err := fmt.Sscanf(body, layout, into...); err != nil || string(encodeMarker("%s", body)) != string(b) {
+		d.logger.Warn("marker file is damaged", "disk", d.Name, "file", file)
+		return false
+	}
+	return true
 }
 
 func encodeMarker(layout string, what ...any) []byte {

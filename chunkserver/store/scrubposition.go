@@ -1,7 +1,6 @@
 package store
 
 import (
-	"fmt"
 	"time"
 
 	"dfs/internal/dfs"
@@ -22,16 +21,10 @@ type ScrubPosition struct {
 // ScrubPosition returns what was last saved for the named disk, unless that is missing or damaged.
 func (s *Store) ScrubPosition(name string) (p ScrubPosition, ok bool) {
 	d := s.diskNamed(name)
-	if d == nil {
-		return p, false
-	}
 	var start int64
-	b, err := vfs.ReadFile(d.FS, scrubFile, 4*dfs.KiB)
-	if err == nil {
-		_, err = fmt.Sscanf(string(b), scrubLayout, &start, &p.After)
-	}
+	ok = d != nil && d.readMarker(scrubFile, scrubLayout, &start, &p.After)
 	p.StartAt = time.Unix(start, 0)
-	return p, err == nil && string(b) == string(encodeMarker(scrubLayout, start, p.After))
+	return p, ok
 }
 
 // SaveScrubPosition durably stores a position on the named disk, unless that has failed.
