@@ -1,9 +1,12 @@
 package vfstest
 
 import (
+	"bytes"
+	"debug/elf"
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -25,12 +28,30 @@ func (t *diskTiming) enqueue(cost time.Duration) time.Time {
 //
 // Virtual time stands still while a goroutine waits for a mutex, so a call must not sleep under
 // one. A read or a sync therefore waits for the disk only below a function whose name ends in one
-// of waiters. All other calls return at once, and delay the requests behind them.
+// of waiters. All other calls return at once, and delay the requests behind them. TakeTime panics
+// if the program has no such function, so that a rename cannot make the disk fast unnoticed.
 func (d *HardDisk) TakeTime(slowdown int, waiters ...string) {
+	for _, name := range waiters {
+		if table := functionTable(); table != nil && !bytes.Contains(table, []byte(name+"\x00")) {
+			panic("vfstest: no function's name ends in " + name)
+		}
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.timing.slowdown, d.timing.waiters = time.Duration(slowdown), waiters
 }
+
+// functionTable returns the part of this program that has the names of its functions, each followed
+// by a zero byte. It returns nil if it cannot read that part, as on systems other than Linux.
+var functionTable = sync.OnceValue(func() (table []byte) {
+	if f, err := elf.Open("/proc/self/exe"); err == nil {
+		defer f.Close()
+		if s := f.Section(".gopclntab"); s != nil {
+			table, _ = s.Data()
+		}
+	}
+	return table
+})
 
 // SyncDir implements vfs.FS.
 func (d *HardDisk) SyncDir(name string) error {
