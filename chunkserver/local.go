@@ -112,7 +112,7 @@ func (c *chunk) planReplica(ctx context.Context, want readState, r dfs.Range, re
 			return seen, err
 		}
 		if withLog {
-			rep.NoteClient()
+			plan.NoteClient()
 		}
 		if withLog && req.GetReadAhead() {
 			rep.WillRead(want.asOf, off, plan.Len)

@@ -29,7 +29,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// seeking is a disk that takes a while to open a log.
+// seeking is a disk that takes a while to open a log, and whose probe is that of a hard disk.
 type seeking struct {
 	vfs.FS
 	takes time.Duration
@@ -38,6 +38,9 @@ type seeking struct {
 func (d *seeking) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
 	if strings.HasPrefix(name, "chunks/") {
 		time.Sleep(d.takes)
+	}
+	if name == "timed" {
+		time.Sleep(10 * time.Millisecond)
 	}
 	return d.FS.OpenFile(name, flag, perm)
 }

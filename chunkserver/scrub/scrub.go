@@ -178,9 +178,18 @@ func (s *scrubber) verify(ctx context.Context, id dfs.ChunkID, p *pacer) (int64,
 	if err != nil {
 		return 0, err
 	}
+	spend := func(bytes int) error {
+		began := time.Now()
+		err := rep.SpendOnScrub(ctx, int64(bytes), p.hurry)
+		p.resumedAt = p.resumedAt.Add(time.Since(began)) // waiting is no work
+		return err
+	}
+	if err := spend(seekBytes); err != nil {
+		return 0, err
+	}
 	err = rep.Verify(ctx, func(ctx context.Context, bytes int) error {
 		s.Counts.Bytes.Add(int64(bytes))
-		return p.pace(ctx, bytes)
+		return cmp.Or(p.pace(ctx, bytes), spend(bytes))
 	})
 	if err == nil && s.Check != nil {
 		err = s.Check(id)

@@ -25,18 +25,34 @@ const (
 	newLogCost = 4 * dfs.MiB
 	// clientsLinger is how long a disk counts as used after a client's read or write.
 	clientsLinger = 2 * time.Second
-	// budgetCredit is for how long unused time stays available. It covers the gap between copies.
-	budgetCredit = 100 * time.Millisecond
+	// workLinger is how long a disk counts as used after a frame of background work. It covers that
+	// frame's wait behind a long queue of clients.
+	workLinger = 10 * time.Second
+	// budgetCredit is for how long unused time stays available. It covers the gap between copies,
+	// and a window's wait for the disk.
+	budgetCredit = 200 * time.Millisecond
+)
+
+// The shares of a disk's time, in percent.
+const (
+	urgentPercent  = 45
+	repairPercent  = 30
+	movePercent    = 15
+	overduePercent = 10
+	scrubPercent   = 2
 )
 
 // budget divides the time of one device. It is safe for concurrent use.
 type budget struct {
-	epoch        time.Time
-	clientsUntil atomic.Int64 // nanoseconds since epoch
+	epoch time.Time
+	// Until when clients, repairs and moves use the device, in nanoseconds since epoch.
+	clientsUntil, repairsUntil, movesUntil atomic.Int64
+
+	reads readQueue // those of clients, while repairs use the device
 
 	mu sync.Mutex
 	// Guarded by mu: the time since epoch up to which each share is spent.
-	repairs, moves time.Duration
+	repairs, moves, scrubs time.Duration
 }
 
 // budgetFor returns the budget of a disk that is being opened. Disks on one device share it.
@@ -60,40 +76,67 @@ func (s *Store) Budgets() int {
 	return len(working)
 }
 
-func (b *budget) noteClient() { b.clientsUntil.Store(int64(time.Since(b.epoch) + clientsLinger)) }
+func (b *budget) now() int64 { return int64(time.Since(b.epoch)) }
 
-// reserve takes some of the device's time from a share, and returns how long the work must wait.
-func (b *budget) reserve(share dfs.Share, cost time.Duration) time.Duration {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	now := time.Since(b.epoch)
-	take := func(spent *time.Duration, percent time.Duration) time.Duration {
-		begin := max(*spent, now-budgetCredit)
-		*spent = begin + cost*100/percent
-		return begin - now
+// noteClient makes background work yield, and reports whether repairs use the device.
+func (b *budget) noteClient() (repairing bool) {
+	now := b.now()
+	b.clientsUntil.Store(now + int64(clientsLinger))
+	return now < b.repairsUntil.Load()
+}
+
+// take charges the transfer of n bytes to one of the budget's shares, and waits for its turn.
+func (d *disk) take(ctx context.Context, spent *time.Duration, percent int, n int64) error {
+	slowness := min(1, float64(d.latency.median())/float64(hardDiskProbe))
+	cost := time.Duration(slowness * float64(n) / hardDiskRate * float64(time.Second))
+	d.budget.mu.Lock()
+	now := time.Since(d.budget.epoch)
+	begin := max(*spent, now-budgetCredit)
+	*spent = begin + cost*100/time.Duration(percent)
+	d.budget.mu.Unlock()
+	if begin <= now {
+		return nil
 	}
-	switch {
-	case int64(now) >= b.clientsUntil.Load():
-	case share == dfs.ShareRepair:
-		return take(&b.repairs, 30)
-	case share == dfs.ShareMove:
-		return take(&b.moves, 15)
-	}
-	return 0
+	return async.Sleep(ctx, begin-now)
 }
 
 // spend waits until a share allows the transfer of n bytes.
 func (d *disk) spend(ctx context.Context, share dfs.Share, n int64) error {
-	slowness := min(1, float64(d.latency.median())/float64(hardDiskProbe))
-	cost := time.Duration(slowness * float64(n) / hardDiskRate * float64(time.Second))
-	if wait := d.budget.reserve(share, cost); wait > 0 {
-		return async.Sleep(ctx, wait)
+	b := d.budget
+	until, spent, percent := &b.repairsUntil, &b.repairs, repairPercent
+	switch share {
+	case dfs.ShareRepair, dfs.ShareAll:
+	case dfs.ShareUrgent:
+		percent = urgentPercent
+	case dfs.ShareMove:
+		until, spent, percent = &b.movesUntil, &b.moves, movePercent
+	default:
+		return nil
 	}
-	return nil
+	now := b.now()
+	until.Store(now + int64(workLinger))
+	if share == dfs.ShareAll || now >= b.clientsUntil.Load() {
+		return nil
+	}
+	return d.take(ctx, spent, percent, n)
 }
 
-// NoteClient records that a client reads the replica, so that background work on its disk yields.
-func (r *Replica) NoteClient() { r.onDisk().budget.noteClient() }
+// SpendOnScrub is like Spend, for the scrubber. That has a small share while other background work
+// uses the disk, and a larger one if its round is overdue. Otherwise it does not wait here.
+func (r *Replica) SpendOnScrub(ctx context.Context, n int64, overdue bool) error {
+	d := r.onDisk()
+	switch b := d.budget; {
+	case b.now() >= max(b.repairsUntil.Load(), b.movesUntil.Load()):
+		return nil
+	case overdue:
+		return d.take(ctx, &b.scrubs, overduePercent, n)
+	default:
+		return d.take(ctx, &b.scrubs, scrubPercent, n)
+	}
+}
+
+// NoteClient records that a client reads by the plan, so that background work on its disk yields.
+func (p *Plan) NoteClient() { p.budget.noteClient() }
 
 // Spend waits until the budget of the replica's disk allows background work to read n bytes. It
 // fails only if ctx ends.

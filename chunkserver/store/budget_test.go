@@ -22,7 +22,8 @@ func TestBackgroundWorkKeepsToItsShare(t *testing.T) {
 	}{
 		"a repair":         {dfs.ShareRepair, 10 * ms, 0, 500 * ms},
 		"a move":           {dfs.ShareMove, 10 * ms, 0, 1000 * ms},
-		"no redundancy":    {dfs.ShareAll, 10 * ms, 0, 0},
+		"no redundancy":    {dfs.ShareUrgent, 10 * ms, 0, 333 * ms},
+		"raised limits":    {dfs.ShareAll, 10 * ms, 0, 0},
 		"an unknown share": {9, 10 * ms, 0, 0},
 		"no clients":       {dfs.ShareMove, 10 * ms, clientsLinger, 0},
 		"an SSD":           {dfs.ShareMove, ms, 0, 125 * ms},

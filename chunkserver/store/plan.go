@@ -24,6 +24,8 @@ type Plan struct {
 	Len int64
 	// Extents are in ascending order and do not overlap.
 	Extents []PlanExtent
+
+	budget *budget // of the log's disk
 }
 
 // PlanExtent locates bytes [Off, End) of the chunk in the log. To verify them, the reader reads the
@@ -45,7 +47,11 @@ func (r *Replica) PlanAsOf(asOf dfs.Index, off, n int64) (*Plan, error) {
 	if !dfs.CheckRange(off, n, dfs.MaxChunkSize) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunk %v: plan of %d+%d", r.id, off, n)
 	}
-	o, err := r.acquire()
+	b, err := r.use()
+	if err != nil {
+		return nil, err
+	}
+	o, err := r.openUsed()
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +61,7 @@ func (r *Replica) PlanAsOf(asOf dfs.Index, off, n int64) (*Plan, error) {
 		return nil, err
 	}
 	defer o.releaseLog(at.log)
-	p := &Plan{Seen: at.Seen, Log: at.log.head.nonce}
+	p := &Plan{Seen: at.Seen, Log: at.log.head.nonce, budget: b}
 	extents, end := at.extents, max(off, min(off+n, at.Length))
 	if len(extents) > MaxPlanExtents {
 		extents, end = extents[:MaxPlanExtents], extents[MaxPlanExtents].off

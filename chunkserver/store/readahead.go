@@ -47,8 +47,9 @@ type scanDetector struct {
 	runs [8]readRun // guarded by mu; the latest first
 }
 
-// note records a read, and returns the range to read ahead, which is mostly empty.
-func (d *scanDetector) note(asOf dfs.Index, off, n int64) dfs.Range {
+// note records a read, and returns the range to read ahead, which is mostly empty. With early,
+// it returns that range before a read needs it.
+func (d *scanDetector) note(asOf dfs.Index, off, n int64, early bool) dfs.Range {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	run := readRun{asOf, off, off + n, off}
@@ -59,7 +60,7 @@ func (d *scanDetector) note(asOf dfs.Index, off, n int64) dfs.Range {
 		run.end, run.ahead = after.end, max(run.ahead, after.ahead)
 	}
 	var next dfs.Range
-	if window := run.window(n); window > 0 && run.ahead < run.end+window/4 {
+	if window := run.window(n); window > 0 && (run.ahead < run.end || early && run.ahead < run.end+window/4) {
 		next = dfs.Range{Off: max(run.ahead, run.end-n), Len: window}
 		run.ahead = next.End()
 	}
@@ -97,13 +98,13 @@ func (r *readRun) window(n int64) int64 {
 func (r *Replica) WillRead(asOf dfs.Index, off, n int64) {
 	if o, err := r.acquire(); err == nil {
 		defer r.release()
-		o.readAhead(asOf, off, n)
+		o.readAhead(asOf, off, n, true)
 	}
 }
 
 // readAhead records a read. If that continues a scan, it may start to read the next window.
-func (o *openLog) readAhead(asOf dfs.Index, off, n int64) {
-	next := o.scans.note(asOf, off, n)
+func (o *openLog) readAhead(asOf dfs.Index, off, n int64, early bool) {
+	next := o.scans.note(asOf, off, n, early)
 	if next.Len == 0 {
 		return
 	}

@@ -138,21 +138,29 @@ func newOpenLog(r *Replica, log *logFile, x *index) *openLog {
 
 // acquire keeps the replica's log open until release, and opens it first when it is closed.
 func (r *Replica) acquire() (*openLog, error) {
-	r.s.mu.Lock()
-	var err error
-	switch {
-	case r.s.closed:
-		err = dfserr.Errorf(dfserr.ErrClosed, "store")
-	case r.gone:
-		err = dfserr.Errorf(dfserr.ErrNotExist, "replica of chunk %v was deleted", r.id)
-	default:
-		r.users++
-		r.used, r.recent = true, true
-	}
-	r.s.mu.Unlock()
-	if err != nil {
+	if _, err := r.use(); err != nil {
 		return nil, err
 	}
+	return r.openUsed()
+}
+
+// use is the first half of acquire, which does no I/O. It returns the budget of the replica's disk.
+func (r *Replica) use() (*budget, error) {
+	r.s.mu.Lock()
+	defer r.s.mu.Unlock()
+	switch {
+	case r.s.closed:
+		return nil, dfserr.Errorf(dfserr.ErrClosed, "store")
+	case r.gone:
+		return nil, dfserr.Errorf(dfserr.ErrNotExist, "replica of chunk %v was deleted", r.id)
+	}
+	r.users++
+	r.used, r.recent = true, true
+	return r.disk.budget, nil
+}
+
+// openUsed is the second half of acquire. If it fails, it releases the replica.
+func (r *Replica) openUsed() (_ *openLog, err error) {
 	r.openMu.Lock()
 	o := r.open
 	if o == nil {

@@ -5,14 +5,16 @@ package dfs
 type Share uint32
 
 const (
-	// ShareClient is for clients. It never waits.
+	// ShareClient is for clients. It has no limit.
 	ShareClient Share = iota
 	// ShareRepair is for repairs and drains.
 	ShareRepair
 	// ShareMove is for moves and for coding.
 	ShareMove
-	// ShareAll is for the repair of chunks without redundancy. It never waits either.
+	// ShareAll is for the repairs of an operator who has raised their limits. It never waits.
 	ShareAll
+	// ShareUrgent is for the repair of chunks without redundancy.
+	ShareUrgent
 )
 
 // MaxBudgets is the number of disks up to which a chunkserver's concurrent background work grows.

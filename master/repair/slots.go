@@ -46,8 +46,10 @@ func (p *Planner) share(t *task, target dfs.ServerID) dfs.Share {
 	switch {
 	case t.class > classDrain:
 		return dfs.ShareMove
-	case t.last(), p.limits.CopiesPerServer > max(minSlots, p.budgets(target)):
+	case p.limits.CopiesPerServer > max(minSlots, p.budgets(target)):
 		return dfs.ShareAll
+	case t.last():
+		return dfs.ShareUrgent
 	}
 	return dfs.ShareRepair
 }

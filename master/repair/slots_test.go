@@ -33,7 +33,7 @@ func TestCopiesGrowWithTheDisks(t *testing.T) {
 		"one disk":               {1, auto, repair, 2, dfs.ShareRepair},
 		"twelve disks":           {12, auto, repair, 12, dfs.ShareRepair},
 		"small chunks":           {12, auto, chunk(3, 1, 1, 2), maxSmallCopies, dfs.ShareRepair},
-		"the last replica":       {12, auto, chunk(3, dfs.DefaultChunkSize, 1), 12, dfs.ShareAll},
+		"the last replica":       {12, auto, chunk(3, dfs.DefaultChunkSize, 1), 12, dfs.ShareUrgent},
 		"a lower setting":        {12, Limits{CopiesPerServer: 3}, repair, 3, dfs.ShareRepair},
 		"a higher setting":       {1, Limits{CopiesPerServer: 3}, repair, 3, dfs.ShareAll},
 		"moves":                  {12, auto, move, 12, dfs.ShareMove},

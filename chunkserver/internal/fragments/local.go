@@ -160,7 +160,7 @@ func (s *Service) ReadFragment(req *dfsv1.ReadFragmentRequest) (Piece, error) {
 		return Piece{}, dfserr.Errorf(dfserr.ErrInvalid, "read of %d bytes at %d of stripe %s", n, off, name.stripe)
 	}
 	if n > 0 {
-		return s.readLocal(name, off, n)
+		return s.readLocal(name, off, n, dfs.Share(req.GetShare()))
 	}
 	crcs, err := s.localCRCs(name)
 	crcs = crcs[min(int64(len(crcs)), off/dfs.BlockSize):]
@@ -168,15 +168,14 @@ func (s *Service) ReadFragment(req *dfsv1.ReadFragmentRequest) (Piece, error) {
 }
 
 // AwaitRead waits until a share of its disk allows the read of a frame from the local fragment of a
-// stripe. A read with dfs.ShareClient counts as a client's. It fails only if ctx ends.
+// stripe. It fails only if ctx ends.
 func (s *Service) AwaitRead(ctx context.Context, stripe dfs.ChunkID, share dfs.Share) error {
+	if share == dfs.ShareClient {
+		return nil
+	}
 	rep, err := s.cfg.Store.Replica(stripe)
 	if err != nil {
 		return nil // the read reports it
-	}
-	if share == dfs.ShareClient {
-		rep.NoteClient()
-		return nil
 	}
 	return rep.Spend(ctx, share, dfs.FrameSize)
 }
@@ -194,13 +193,17 @@ func (s *Service) localCRCs(name fragmentName) ([]uint32, error) {
 }
 
 // readLocal returns n bytes at off of a local fragment.
-func (s *Service) readLocal(name fragmentName, off, n int64) (Piece, error) {
+func (s *Service) readLocal(name fragmentName, off, n int64, share dfs.Share) (Piece, error) {
 	rep, err := s.cfg.Store.Replica(name.stripe)
 	if err != nil {
 		return Piece{}, err
 	}
+	read := rep.ReadAsOf
+	if share == dfs.ShareClient {
+		read = rep.ReadForClient
+	}
 	for range replaceTries {
-		res, err := rep.ReadAt(headerBytes+off, n)
+		res, err := read(0, headerBytes+off, n)
 		if err != nil {
 			return Piece{}, s.reportIfCorrupt(name.stripe, err)
 		}
