@@ -39,6 +39,10 @@ type PolicyReport struct {
 	// Blocked has some of them, if the client is an administrator or a monitor.
 	BlockedPolicies int64
 	Blocked         []PolicyStatus
+	// CodingBytes is the part of QueuedBytes that waits to be encoded or decoded. CodingRate is the
+	// speed of that work in the last minute, in bytes per second. Release 0.5.0 reports neither.
+	CodingBytes int64
+	CodingRate  float64
 }
 
 func classReportsOf(list []*dfsv1.ClassReport) (out []ClassReport) {
@@ -63,6 +67,6 @@ func policyReportOf(p *dfsv1.PolicyReport) PolicyReport {
 	return PolicyReport{
 		Policies: p.GetPolicies(), DoneBytes: p.GetDoneBytes(), NotIdleBytes: p.GetNotIdleBytes(), QueuedBytes: p.GetQueuedBytes(),
 		SkippedBytes: p.GetSkippedBytes(), BlockedBytes: p.GetBlockedBytes(), BlockedPolicies: p.GetBlockedPolicies(),
-		Blocked: policyStatusesOf(p.GetBlocked()),
+		Blocked: policyStatusesOf(p.GetBlocked()), CodingBytes: p.GetCodingBytes(), CodingRate: p.GetCodingRate(),
 	}
 }

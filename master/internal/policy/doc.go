@@ -9,5 +9,5 @@
 // # Locks and goroutines
 //
 // Start runs the walker, one worker that changes classes, and one for each conversion. The
-// mutexes of the walker, the queues, the workers and the setbacks are leaves.
+// mutexes of the walker, the queues, the workers, their rate and the setbacks are leaves.
 package policy

@@ -112,7 +112,7 @@ func statusOf(top []byte, info *dfsv1.PolicyInfo, c *counts, complete bool) *dfs
 
 // Report sums up the latest counts of all policies. It starts no pass.
 func (s *Service) Report(v *fsm.View) (*dfsv1.PolicyReport, error) {
-	report := &dfsv1.PolicyReport{}
+	report := &dfsv1.PolicyReport{CodingRate: s.walker.work.converted.perSecond(time.Now())}
 	if !s.FSM.MayHavePolicies() {
 		return report, nil
 	}
@@ -128,6 +128,7 @@ func (s *Service) Report(v *fsm.View) (*dfsv1.PolicyReport, error) {
 		report.DoneBytes += c.byReason[done].bytes
 		report.NotIdleBytes += bytes[dfsv1.PolicyReason_NOT_IDLE]
 		report.QueuedBytes += bytes[dfsv1.PolicyReason_QUEUED]
+		report.CodingBytes += c.byReason[encoding].bytes + c.byReason[decoding].bytes
 		report.SkippedBytes += bytes[dfsv1.PolicyReason_SKIPPED]
 		report.BlockedBytes += bytes[dfsv1.PolicyReason_BLOCKED]
 		if files[dfsv1.PolicyReason_BLOCKED] == 0 {

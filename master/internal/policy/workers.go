@@ -37,6 +37,7 @@ type workers struct {
 	kept     sync.Map // a keptChunk for the id of each chunk of snapshots, from its queuing to its new code
 
 	reclassing, converting *queue
+	converted              rate
 
 	mu       sync.Mutex
 	failures int       // guarded by mu; conversions that have failed in a row
@@ -128,13 +129,15 @@ func (w *workers) reclass(ctx context.Context, id dfs.ChunkID) {
 // convert encodes or decodes a chunk. One that changes its code is encoded right after its decode,
 // so that a tree never takes the space of replicas.
 func (w *workers) convert(ctx context.Context, id dfs.ChunkID) {
-	if w.convertOnce(ctx, id) == decode {
+	step, length := w.convertOnce(ctx, id)
+	if step == decode {
 		w.convertOnce(ctx, id)
 	}
+	w.converted.add(time.Now(), length)
 }
 
-// convertOnce returns the conversion that it has made, if any.
-func (w *workers) convertOnce(ctx context.Context, id dfs.ChunkID) action {
+// convertOnce returns the conversion that it has made, if any, and then the chunk's length.
+func (w *workers) convertOnce(ctx context.Context, id dfs.ChunkID) (action, int64) {
 	var j *judge
 	var c *subject
 	var step action
@@ -151,7 +154,7 @@ func (w *workers) convertOnce(ctx context.Context, id dfs.ChunkID) action {
 		end = w.storage.BeginConversion(cost)
 		return end != nil
 	}) {
-		return leave
+		return leave, 0
 	}
 	var err error
 	switch step {
@@ -162,15 +165,15 @@ func (w *workers) convertOnce(ctx context.Context, id dfs.ChunkID) action {
 	case decode:
 		err = w.storage.Decode(ctx, id, j.classToDecode(c))
 	default:
-		return leave
+		return leave, 0
 	}
 	end()
 	why := reasonOf(err)
 	w.setbacks.record(c, goalOf(j.Policy), why)
 	if ctx.Err() != nil || async.Sleep(ctx, w.pauseAfter(id, why, err)) != nil || err != nil {
-		return leave
+		return leave, 0
 	}
-	return step
+	return step, c.length()
 }
 
 // conversionOf returns what an encode or a decode of a chunk costs.

@@ -10,11 +10,12 @@
 package dfsv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1049,6 +1050,8 @@ type PolicyReport struct {
 	BlockedBytes    int64                  `protobuf:"varint,6,opt,name=blocked_bytes,json=blockedBytes,proto3" json:"blocked_bytes,omitempty"`
 	BlockedPolicies int64                  `protobuf:"varint,7,opt,name=blocked_policies,json=blockedPolicies,proto3" json:"blocked_policies,omitempty"` // those with a reason of the kind BLOCKED
 	Blocked         []*PolicyStatus        `protobuf:"bytes,8,rep,name=blocked,proto3" json:"blocked,omitempty"`                                         // some of them; only administrators and monitors get these
+	CodingBytes     int64                  `protobuf:"varint,9,opt,name=coding_bytes,json=codingBytes,proto3" json:"coding_bytes,omitempty"`             // the part of queued_bytes that waits to be encoded or decoded
+	CodingRate      float64                `protobuf:"fixed64,10,opt,name=coding_rate,json=codingRate,proto3" json:"coding_rate,omitempty"`              // in bytes of files per second, over the last minute
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1137,6 +1140,20 @@ func (x *PolicyReport) GetBlocked() []*PolicyStatus {
 		return x.Blocked
 	}
 	return nil
+}
+
+func (x *PolicyReport) GetCodingBytes() int64 {
+	if x != nil {
+		return x.CodingBytes
+	}
+	return 0
+}
+
+func (x *PolicyReport) GetCodingRate() float64 {
+	if x != nil {
+		return x.CodingRate
+	}
+	return 0
 }
 
 // ClassReport describes a class that has chunkservers, or to which chunks belong.
@@ -1437,7 +1454,7 @@ const file_dfs_v1_policy_proto_rawDesc = "" +
 	"\n" +
 	"\x06QUEUED\x10\x01\x12\v\n" +
 	"\aSKIPPED\x10\x02\x12\v\n" +
-	"\aBLOCKED\x10\x03\"\xb7\x02\n" +
+	"\aBLOCKED\x10\x03\"\xfb\x02\n" +
 	"\fPolicyReport\x12\x1a\n" +
 	"\bpolicies\x18\x01 \x01(\x03R\bpolicies\x12\x1d\n" +
 	"\n" +
@@ -1447,7 +1464,11 @@ const file_dfs_v1_policy_proto_rawDesc = "" +
 	"\rskipped_bytes\x18\x05 \x01(\x03R\fskippedBytes\x12#\n" +
 	"\rblocked_bytes\x18\x06 \x01(\x03R\fblockedBytes\x12)\n" +
 	"\x10blocked_policies\x18\a \x01(\x03R\x0fblockedPolicies\x12.\n" +
-	"\ablocked\x18\b \x03(\v2\x14.dfs.v1.PolicyStatusR\ablocked\"\xb4\x02\n" +
+	"\ablocked\x18\b \x03(\v2\x14.dfs.v1.PolicyStatusR\ablocked\x12!\n" +
+	"\fcoding_bytes\x18\t \x01(\x03R\vcodingBytes\x12\x1f\n" +
+	"\vcoding_rate\x18\n" +
+	" \x01(\x01R\n" +
+	"codingRate\"\xb4\x02\n" +
 	"\vClassReport\x12\x14\n" +
 	"\x05class\x18\x01 \x01(\tR\x05class\x12\x18\n" +
 	"\aservers\x18\x02 \x01(\x03R\aservers\x12!\n" +
@@ -1484,32 +1505,35 @@ func file_dfs_v1_policy_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_policy_proto_rawDescData
 }
 
-var file_dfs_v1_policy_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dfs_v1_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
-var file_dfs_v1_policy_proto_goTypes = []any{
-	(PolicyReason_Kind)(0),      // 0: dfs.v1.PolicyReason.Kind
-	(*StoragePolicy)(nil),       // 1: dfs.v1.StoragePolicy
-	(*PolicyMark)(nil),          // 2: dfs.v1.PolicyMark
-	(*PolicyCommand)(nil),       // 3: dfs.v1.PolicyCommand
-	(*ClassCommand)(nil),        // 4: dfs.v1.ClassCommand
-	(*PolicyInfo)(nil),          // 5: dfs.v1.PolicyInfo
-	(*SetPolicyRequest)(nil),    // 6: dfs.v1.SetPolicyRequest
-	(*SetPolicyReply)(nil),      // 7: dfs.v1.SetPolicyReply
-	(*GetPolicyRequest)(nil),    // 8: dfs.v1.GetPolicyRequest
-	(*GetPolicyReply)(nil),      // 9: dfs.v1.GetPolicyReply
-	(*ListPoliciesRequest)(nil), // 10: dfs.v1.ListPoliciesRequest
-	(*ListPoliciesReply)(nil),   // 11: dfs.v1.ListPoliciesReply
-	(*PolicyStatusRequest)(nil), // 12: dfs.v1.PolicyStatusRequest
-	(*PolicyStatusReply)(nil),   // 13: dfs.v1.PolicyStatusReply
-	(*PolicyStatus)(nil),        // 14: dfs.v1.PolicyStatus
-	(*PolicyReason)(nil),        // 15: dfs.v1.PolicyReason
-	(*PolicyReport)(nil),        // 16: dfs.v1.PolicyReport
-	(*ClassReport)(nil),         // 17: dfs.v1.ClassReport
-	(*CodingReport)(nil),        // 18: dfs.v1.CodingReport
-	(*Caller)(nil),              // 19: dfs.v1.Caller
-	(*Ref)(nil),                 // 20: dfs.v1.Ref
-	(*Margin)(nil),              // 21: dfs.v1.Margin
-}
+var (
+	file_dfs_v1_policy_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+	file_dfs_v1_policy_proto_msgTypes  = make([]protoimpl.MessageInfo, 18)
+	file_dfs_v1_policy_proto_goTypes   = []any{
+		PolicyReason_Kind(0),        // 0: dfs.v1.PolicyReason.Kind
+		(*StoragePolicy)(nil),       // 1: dfs.v1.StoragePolicy
+		(*PolicyMark)(nil),          // 2: dfs.v1.PolicyMark
+		(*PolicyCommand)(nil),       // 3: dfs.v1.PolicyCommand
+		(*ClassCommand)(nil),        // 4: dfs.v1.ClassCommand
+		(*PolicyInfo)(nil),          // 5: dfs.v1.PolicyInfo
+		(*SetPolicyRequest)(nil),    // 6: dfs.v1.SetPolicyRequest
+		(*SetPolicyReply)(nil),      // 7: dfs.v1.SetPolicyReply
+		(*GetPolicyRequest)(nil),    // 8: dfs.v1.GetPolicyRequest
+		(*GetPolicyReply)(nil),      // 9: dfs.v1.GetPolicyReply
+		(*ListPoliciesRequest)(nil), // 10: dfs.v1.ListPoliciesRequest
+		(*ListPoliciesReply)(nil),   // 11: dfs.v1.ListPoliciesReply
+		(*PolicyStatusRequest)(nil), // 12: dfs.v1.PolicyStatusRequest
+		(*PolicyStatusReply)(nil),   // 13: dfs.v1.PolicyStatusReply
+		(*PolicyStatus)(nil),        // 14: dfs.v1.PolicyStatus
+		(*PolicyReason)(nil),        // 15: dfs.v1.PolicyReason
+		(*PolicyReport)(nil),        // 16: dfs.v1.PolicyReport
+		(*ClassReport)(nil),         // 17: dfs.v1.ClassReport
+		(*CodingReport)(nil),        // 18: dfs.v1.CodingReport
+		(*Caller)(nil),              // 19: dfs.v1.Caller
+		(*Ref)(nil),                 // 20: dfs.v1.Ref
+		(*Margin)(nil),              // 21: dfs.v1.Margin
+	}
+)
+
 var file_dfs_v1_policy_proto_depIdxs = []int32{
 	1,  // 0: dfs.v1.PolicyCommand.policy:type_name -> dfs.v1.StoragePolicy
 	1,  // 1: dfs.v1.PolicyInfo.policy:type_name -> dfs.v1.StoragePolicy

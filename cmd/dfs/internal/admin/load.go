@@ -44,6 +44,13 @@ func reportLoad(sh *shell.Shell, r *client.ClusterReport) {
 		}
 		sh.Printf("Left to copy: %s%s\n", wording.Size(left), end)
 	}
+	if p := r.Policies; p.CodingBytes > 0 {
+		end := ""
+		if seconds := math.Ceil(float64(p.CodingBytes) / p.CodingRate); seconds < math.MaxInt32 { // a rate of 0 gives infinity
+			end = fmt.Sprintf(", in about %v", time.Duration(seconds)*time.Second)
+		}
+		sh.Printf("Left to code: %s at %s%s\n", wording.Size(p.CodingBytes), wording.Rate(p.CodingRate), end)
+	}
 	if g, ok := r.Growth(); ok && g.FullIn > 0 {
 		sh.Printf("Growth: %s a day, full in %s\n", wording.Size(g.PerDay), wording.Count(int64(math.Ceil(g.FullIn.Hours()/24)), "day"))
 	}

@@ -60,7 +60,7 @@ func codingJSON(c client.CodingReport) map[string]any {
 }
 
 func policiesJSON(p client.PolicyReport) map[string]any {
-	out := map[string]any{"count": p.Policies, "blocked": p.BlockedPolicies}
+	out := map[string]any{"count": p.Policies, "blocked": p.BlockedPolicies, "coding_bytes": p.CodingBytes, "coding_bytes_per_second": p.CodingRate}
 	for _, s := range health.PolicyStates(p) {
 		out[s.Name+"_bytes"] = s.Bytes
 	}
