@@ -34,6 +34,9 @@ type Config struct {
 	// MinCodedBytes, if not 0, replaces 1 MiB as the least length of a chunk that is erasure-coded.
 	// Tests use it.
 	MinCodedBytes int64
+	// FullCopyBytes, if not 0, replaces 16 MiB as the size from which a copy takes a whole slot.
+	// Tests use it.
+	FullCopyBytes int64
 	// Listen is the address ("host:port"; port 0 picks one) that clients and chunkservers dial.
 	Listen string
 	// RaftListen is the address that other masters dial. [Listen's host and the previous port; at

@@ -186,7 +186,7 @@ func (m *Master) replicasConfig(t *term.Term, values settings.Values, admissions
 			LeaderOverlap: time.Nanosecond,
 		},
 		ClusterID: t.Cluster, Addr: t.Addr, Pool: m.pool, Log: t.Log, InitialSettings: values, WriteLease: c.WriteLease,
-		HeartbeatInterval: c.HeartbeatInterval, PartialScans: c.PartialScans, MinCodedBytes: c.MinCodedBytes,
+		HeartbeatInterval: c.HeartbeatInterval, PartialScans: c.PartialScans, MinCodedBytes: c.MinCodedBytes, FullCopyBytes: c.FullCopyBytes,
 		Device: vfs.Device(c.Dir), MinFreeBytes: m.space.RequiredFree(), Admissions: admissions,
 		Masters: t.MasterAddrs, Permits: permits, CheckCaller: pki.CheckServerIdentity,
 		Superseded: m.superseded, WrongCluster: m.mistaken, Repaired: &m.counters.repaired, ClockOf: m.group.ChunkserverClock,

@@ -20,11 +20,12 @@ import (
 )
 
 // These tests run background work on hard disks that take virtual time. Their chunks are small, to
-// keep them cheap. TestCopiesGrowWithTheDisks in package repair covers the slots of full ones.
+// keep them cheap.
 
 // hardDisks describes four chunkservers, with files of one chunk each.
 type hardDisks struct {
 	perServer, chunks, chunkSize, slowdown int
+	fullCopy                               int64 // as master.Config.FullCopyBytes
 	empty                                  []int // the servers that have no chunks
 }
 
@@ -38,7 +39,7 @@ func (h hardDisks) run(t *testing.T, scenario func(w *codedCluster, disks []*vfs
 	}
 	withCodedCluster(t, Config{
 		Chunkservers: 4,
-		Master:       func(c *master.Config) { c.MinCodedBytes = simMinCoded },
+		Master:       func(c *master.Config) { c.MinCodedBytes, c.FullCopyBytes = simMinCoded, h.fullCopy },
 		Chunkserver: func(i int, c *chunkserver.Config) {
 			c.Disks, c.ScrubInterval, c.Reserve = nil, -1, dfs.MiB
 			for j, d := range disks[i*h.perServer:][:h.perServer] {
@@ -56,7 +57,7 @@ func (h hardDisks) run(t *testing.T, scenario func(w *codedCluster, disks []*vfs
 		w.cl.starts(w.ctx, t, h.empty...)
 		time.Sleep(time.Minute) // the leases end
 		for _, d := range disks {
-			d.TakeTime(h.slowdown, ".readRange", ".verifyAll", "(*builder).sync", "(*disk).probe")
+			d.TakeTime(h.slowdown, "(*logFile).readRange", "(*logFile).verifyAll", "(*builder).sync", "(*disk).probe")
 		}
 		time.Sleep(35 * time.Second) // the probes notice
 		scenario(w, disks)
@@ -79,7 +80,7 @@ func TestBackgroundWorkGrowsWithTheDisks(t *testing.T) {
 	const chunks, size = 320, 64 * dfs.KiB
 	took := map[string][]time.Duration{}
 	for _, disks := range []int{2, 12} {
-		hardDisks{perServer: disks, chunks: chunks, chunkSize: size, slowdown: 10, empty: []int{3}}.run(t, func(w *codedCluster, all []*vfstest.HardDisk) {
+		hardDisks{perServer: disks, chunks: chunks, chunkSize: size, fullCopy: size, slowdown: 10, empty: []int{3}}.run(t, func(w *codedCluster, all []*vfstest.HardDisk) {
 			resize := func(capacity int) {
 				for _, d := range all {
 					d.FS.(*vfstest.Mem).SetCapacity(int64(capacity))
@@ -100,6 +101,11 @@ func TestBackgroundWorkGrowsWithTheDisks(t *testing.T) {
 			time.Sleep(time.Minute)
 			w.must(w.c.Admin().SetPolicy(w.ctx, "/d", client.Policy{Code: client.Code{Data: 2, Parity: 1}, LessRedundancy: true}))
 			measure("coding", "DescribeStripe", "DeleteReplicas", 3*chunks/2) // a few for each chunk
+			report, err := w.c.Admin().ClusterReport(w.ctx)
+			w.must(err)
+			if p := report.Policies; p.CodingBytes <= 0 || p.CodingRate <= 0 {
+				t.Errorf("the report has %d bytes left to code, at %v a second", p.CodingBytes, p.CodingRate)
+			}
 		})
 	}
 	for work, d := range took {

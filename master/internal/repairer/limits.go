@@ -1,6 +1,7 @@
 package repairer
 
 import (
+	"cmp"
 	"time"
 
 	"dfs/internal/dfs"
@@ -33,7 +34,9 @@ func (r *Repairer) updateLimits() {
 }
 
 func (r *Repairer) limitsLocked() repair.Limits {
-	return limits(r.Settings(), r.placer.Len(), r.budgets)
+	l := limits(r.Settings(), r.placer.Len(), r.budgets)
+	l.CopyUnit = cmp.Or(r.FullCopyBytes, l.CopyUnit)
+	return l
 }
 
 // limits derives the repair planner's limits from the settings.

@@ -42,6 +42,7 @@ type Config struct {
 	InitialSettings   settings.Values // Env.Settings has the current ones
 	PartialScans      bool            // treat the cluster as large, and never prefer a full scan for its cost
 	MinCodedBytes     int64           // the least length of a chunk that is coded; 0: the default
+	FullCopyBytes     int64           // the size from which a copy takes a whole slot; 0: the default
 	// Admissions returns the list that tells chunkservers which certificates are valid. It returns
 	// another pointer whenever the list has changed.
 	Admissions func() *[]*dfsv1.Admission
