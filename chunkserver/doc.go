@@ -64,7 +64,7 @@
 //	  chunkTable.mu
 //	    chunk.mu
 //	      downstreams.mu, downstream.mu, writeStream.mu, forwardStream.mu, memory.mu,
-//	      serving.mu, members.mu, heartbeatState.mu, recentLookups.mu (none inside another)
+//	      serving.mu, members.mu, heartbeatState.mu, recentLookups.mu, readSlots.mu (none inside another)
 //
 // No goroutine waits for a disk or sends a message while it holds a mutex.
 //

@@ -88,8 +88,13 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	for {
 		// Later frames start at block boundaries, so that the stored checksums can be reused.
 		n := min(end-off, dfs.FrameSize-off%dfs.BlockSize)
+		release, err := s.readSlots.acquire(stream.Context(), from, n)
+		if err != nil {
+			return err
+		}
 		f, err := c.readFrame(stream.Context(), want, off, n, false)
 		if err != nil {
+			release()
 			return err
 		}
 		got := f.Len()
@@ -98,7 +103,9 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 		frame := rpc.Frame{Header: header, Data: f.Data}
 		if last := len(f.Data) - 1; got > backlogReply {
 			buf, written := f.Data[last], s.backlog.add(from)
-			frame.Data[last] = rpc.Lend(buf.ReadOnlyData(), func() { buf.Free(); written() })
+			frame.Data[last] = rpc.Lend(buf.ReadOnlyData(), func() { buf.Free(); written(); release() })
+		} else {
+			release()
 		}
 		err = stream.SendMsg(&frame)
 		frame.Free()
