@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"dfs/internal/dfs"
 	"dfs/internal/vfs"
@@ -14,9 +15,13 @@ import (
 // (docs/design/storage.md). These are only hints, and no result depends on them.
 
 const (
-	// aheadWindow is the most that the store reads ahead at a time. It takes a hard disk five times
-	// as long as a seek.
+	// aheadWindow is the most that the store usually reads ahead at a time. It takes a hard disk
+	// five times as long as a seek.
 	aheadWindow = 8 * dfs.MiB
+	// wideWindow replaces aheadWindow after a window whose bytes lay in scatteredWindow or more
+	// places of the log. A database adds such a place with each checkpoint.
+	wideWindow      = 32 * dfs.MiB
+	scatteredWindow = 3
 	// aheadGap is the longest gap that a hard disk reads across faster than it seeks.
 	aheadGap = dfs.MiB
 	// gapsPerByte bounds the bytes of such gaps, for each byte of a window.
@@ -43,6 +48,8 @@ type readRun struct {
 // scanDetector finds the scans among the reads of a log. The reads of one scan may arrive out of
 // order, and between those of others. It is safe for concurrent use.
 type scanDetector struct {
+	scattered atomic.Bool // the last window was scattered
+
 	mu   sync.Mutex
 	runs [8]readRun // guarded by mu; the latest first
 }
@@ -60,7 +67,8 @@ func (d *scanDetector) note(asOf dfs.Index, off, n int64, early bool) dfs.Range 
 		run.end, run.ahead = after.end, max(run.ahead, after.ahead)
 	}
 	var next dfs.Range
-	if window := run.window(n); window > 0 && (run.ahead < run.end || early && run.ahead < run.end+window/4) {
+	window := min(run.window(n), windowLimit(d.scattered.Load()))
+	if window > 0 && (run.ahead < run.end || early && run.ahead < run.end+window/4) {
 		next = dfs.Range{Off: max(run.ahead, run.end-n), Len: window}
 		run.ahead = next.End()
 	}
@@ -80,15 +88,23 @@ func (d *scanDetector) takeLocked(matches func(readRun) bool) (run readRun, ok b
 	return run, true
 }
 
-// window returns how much to read ahead for a run whose last read had n bytes.
+// windowLimit returns the most to read ahead, given whether the previous window was scattered.
+func windowLimit(scattered bool) int64 {
+	if scattered {
+		return wideWindow
+	}
+	return aheadWindow
+}
+
+// window returns how much read-ahead a run justifies whose last read had n bytes.
 func (r *readRun) window(n int64) int64 {
 	switch length := r.end - r.off; {
 	case length < minScan:
 		return 0
 	case r.off < minScan: // the scan of a file enters each chunk here, or behind a fragment's header
-		return min(aheadWindow, 8*length)
+		return 8 * length
 	case length >= 4*n:
-		return min(aheadWindow, length)
+		return length
 	}
 	return 0
 }
@@ -109,21 +125,22 @@ func (o *openLog) readAhead(asOf dfs.Index, off, n int64, early bool) {
 		return
 	}
 	if at, err := o.locate(asOf, next.Off, next.Len, nil); err == nil { // the read reports errors
-		at.log.request(at.extents, next, aheadGap)
+		o.scans.scattered.Store(at.log.request(at.extents, next, aheadGap))
 		o.releaseLog(at.log)
 	}
 }
 
 // request starts to read a range of the chunk from its extents, in the order of the log, and across
-// gaps of up to maxGap bytes.
-func (l *logFile) request(extents []extent, want dfs.Range, maxGap int64) {
+// gaps of up to maxGap bytes. It reports whether the range is scattered over the log.
+func (l *logFile) request(extents []extent, want dfs.Range, maxGap int64) (scattered bool) {
 	parts := make([]dfs.Range, len(extents))
 	for i, e := range extents {
 		from, to := e.pieceStart(max(e.off, want.Off)), e.pieceEnd(min(e.end, want.End()))
 		parts[i] = dfs.Range{Off: e.logPos(from), Len: to - from}
 	}
 	slices.SortFunc(parts, func(a, b dfs.Range) int { return cmp.Compare(a.Off, b.Off) })
-	for spare := gapsPerByte * want.Len; len(parts) > 0; {
+	places := 0
+	for spare := gapsPerByte * want.Len; len(parts) > 0; places++ {
 		from, to := parts[0].Off, parts[0].Off
 		for ; len(parts) > 0 && parts[0].Off-to <= min(maxGap, spare); parts = parts[1:] {
 			spare -= max(0, parts[0].Off-to)
@@ -131,6 +148,7 @@ func (l *logFile) request(extents []extent, want dfs.Range, maxGap int64) {
 		}
 		vfs.ReadAhead(l.f, from, to-from)
 	}
+	return places >= scatteredWindow
 }
 
 // requestIndex starts to read what the opening of a log needs, and all data of a small one.
