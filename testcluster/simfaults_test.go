@@ -61,6 +61,9 @@ func (s *sim) count(kind string) {
 // startFaults injects faults until stop, in goroutines of wg.
 func (s *sim) startFaults(ctx context.Context, wg *sync.WaitGroup, stop <-chan struct{}) {
 	wg.Go(func() { s.faults(ctx, stop) })
+	if s.config.hardDisks {
+		s.hardDisks.start(s, wg, stop)
+	}
 	if s.masters != nil {
 		wg.Go(func() { s.masters.faults(ctx, stop) })
 	}

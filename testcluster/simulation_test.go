@@ -72,6 +72,7 @@ type sim struct {
 	keys      keys
 	quotas    quotas
 	clocks    simClocks
+	hardDisks simHardDisks
 	snapshots simSnapshots
 	policies  *simPolicies // nil: there are none
 	masters   *simMasters  // nil: there is one
@@ -148,6 +149,9 @@ func simulate(t *testing.T, seed uint64, config simConfig) {
 	}
 	s.calm.Store(true)
 	s.invariants = watchInvariants(t, &cfg)
+	if config.hardDisks {
+		s.hardDisks.configure(&cfg)
+	}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		s.t, s.cl = t, cl
 		s.invariants.reportTo(t)

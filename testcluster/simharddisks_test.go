@@ -1,0 +1,44 @@
+package testcluster
+
+import (
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"dfs/chunkserver"
+	"dfs/internal/vfs/vfstest"
+)
+
+// simHardDisks makes the chunkservers' disks take virtual time. Writes, faults and changes of
+// configuration then arrive in the middle of reads, copies, compactions and conversions. Syncs
+// occupy a disk, but their callers hold mutexes, and so cannot wait for it.
+type simHardDisks struct {
+	mu    sync.Mutex
+	disks []*vfstest.HardDisk // guarded by mu; those of earlier processes too
+}
+
+// configure must follow watchInvariants, whose decorator would drop the requests to read ahead.
+func (h *simHardDisks) configure(cfg *Config) {
+	configure := cfg.Chunkserver
+	cfg.Chunkserver = func(i int, c *chunkserver.Config) {
+		configure(i, c)
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		for n := range c.Disks {
+			d := vfstest.NewHardDisk(c.Disks[n].FS)
+			d.TakeTime(1, ".readRange", "(*disk).probe")
+			c.Disks[n].FS, h.disks = d, append(h.disks, d)
+		}
+	}
+}
+
+// start empties the page caches now and then, until stop.
+func (h *simHardDisks) start(s *sim, wg *sync.WaitGroup, stop <-chan struct{}) {
+	s.repeat(wg, stop, 12700, 10*time.Second, func(*rand.Rand) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		for _, d := range h.disks {
+			d.Cold(func() {})
+		}
+	})
+}
