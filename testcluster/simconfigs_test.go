@@ -46,6 +46,12 @@ var simRuns = []namedRun[simConfig]{
 	{"inline guard", 3057, simConfig{
 		layout: layout{servers: 7}, threeMasters: true, partialScans: true, idleChunks: true, inlineGuard: true, snapshots: true, policies: true,
 	}},
+	{"late copy", 79179, simConfig{
+		layout: layout{servers: 5}, threeMasters: true, certificates: true, partialScans: true, idleChunks: true, lanes: true, snapshots: true, policies: true,
+	}},
+	{"killed writers", 79099, simConfig{
+		layout: layout{servers: 7}, threeMasters: true, certificates: true, idleChunks: true, lanes: true, snapshots: true, policies: true,
+	}},
 	{"partial scans", 540021, simConfig{
 		layout: layout{servers: 7}, threeMasters: true, partialScans: true, idleChunks: true, snapshots: true, policies: true,
 	}},
