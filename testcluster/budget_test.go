@@ -116,29 +116,50 @@ func TestBackgroundWorkGrowsWithTheDisks(t *testing.T) {
 	}
 }
 
+// openOnDisk opens those of the first n files that have a replica on a server's disk, with a client
+// that prefers that server.
+func (w *codedCluster) openOnDisk(server int, d *vfstest.HardDisk, n int) (c *client.Client, files []*client.File) {
+	c, err := client.Dial(w.ctx, client.Config{
+		Masters: w.cl.Masters(), Network: w.cl.network(ClientHost(240)), Caller: &client.Caller{},
+		NearServer: w.cl.servers[server].ID(), NoLocalReads: true,
+	})
+	w.must(err)
+	for i := range n {
+		f, err := c.OpenFile(w.ctx, fmt.Sprint("/d/", i), os.O_RDONLY, 0)
+		w.must(err)
+		chunks, err := f.Locate(w.ctx, 0, 1)
+		w.must(err)
+		if _, err := d.Stat(logFile(chunks[0].Chunk)); err == nil {
+			files = append(files, f)
+		}
+	}
+	return c, files
+}
+
+// Each disk has readers of its own, which keep it busy. Readers of all files would gather at one
+// disk and leave others idle, by an amount that depends on the client's random choice of replicas.
 func TestClientsKeepHalfDuringRepair(t *testing.T) {
-	const chunks, readers = 96, 20
-	hardDisks{perServer: 2, chunks: chunks, chunkSize: dfs.MiB, slowdown: 1}.run(t, func(w *codedCluster, _ []*vfstest.HardDisk) {
+	const chunks, perServer, disks, readersPerDisk = 96, 2, 6, 4
+	hardDisks{perServer: perServer, chunks: chunks, chunkSize: dfs.MiB, slowdown: 1}.run(t, func(w *codedCluster, all []*vfstest.HardDisk) {
 		w.cl.kills(w.ctx, t, 0)
 		time.Sleep(codedDeadAfter / 2)
-		var files []*client.File
-		for i := range chunks {
-			f, err := w.c.OpenFile(w.ctx, fmt.Sprint("/d/", i), os.O_RDONLY, 0)
-			w.must(err)
-			defer f.Close()
-			files = append(files, f)
+		var byDisk [][]*client.File
+		for i := perServer; i < len(all); i++ {
+			c, files := w.openOnDisk(i/perServer, all[i], chunks)
+			defer c.Close()
+			byDisk = append(byDisk, files)
 		}
 		var reads atomic.Int64
 		var stop atomic.Bool
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		defer stop.Store(true)
-		for i := range uint64(readers) {
+		for i := range uint64(disks * readersPerDisk) {
 			wg.Go(func() {
-				rng, block := rand.New(rand.NewPCG(i, 0)), make([]byte, dfs.BlockSize)
+				files, rng, block := byDisk[i%disks], rand.New(rand.NewPCG(i, 0)), make([]byte, dfs.BlockSize)
 				for ; !stop.Load(); time.Sleep(time.Millisecond) {
 					began := time.Now()
-					if _, err := files[rng.IntN(chunks)].ReadAt(block, rng.Int64N(dfs.MiB/dfs.BlockSize)*dfs.BlockSize); err != nil {
+					if _, err := files[rng.IntN(len(files))].ReadAt(block, rng.Int64N(dfs.MiB/dfs.BlockSize)*dfs.BlockSize); err != nil {
 						t.Error(err)
 						return
 					}
@@ -159,7 +180,7 @@ func TestClientsKeepHalfDuringRepair(t *testing.T) {
 		if t.Logf("clients keep %.2f of %.0f reads per second for %v", kept, before, took); !(kept >= 0.5) {
 			t.Error("want at least half")
 		}
-		const diskTimePerCopy, disks = 44 * time.Millisecond, 6 // two transfers and four seeks
+		const diskTimePerCopy = 44 * time.Millisecond // two transfers and four seeks
 		share := float64(chunks/2*diskTimePerCopy) / float64(disks*took)
 		if t.Logf("repair has %.2f of the disks' time", share); share < 0.25 {
 			t.Error("want at least a quarter")
