@@ -489,24 +489,24 @@ func TestFailEveryOperation(t *testing.T) {
 	suite.Long(t)
 	numbers := operations(t)
 	t.Logf("%d disk operations", len(numbers))
-	for name, fault := range faultKinds {
+	for name := range faultKinds {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const step = 3 // each kind begins elsewhere, so that nearly every operation fails in some way
 			for j := len(name) % step; j < len(numbers); j += step {
 				i := numbers[j]
-				failOne(t, i, name, fault)
+				failOne(t, (*workload).run, i, name)
 			}
 		})
 	}
 }
 
-func failOne(t *testing.T, i int, name string, fault vfstest.Fault) {
+func failOne(t *testing.T, run func(*workload), i int, name string) {
 	t.Helper()
 	fsys := formattedDisk(t)
 	w, in := newWorkload(t, fsys)
-	in.FailNth(i, fault)
-	w.run()
+	in.FailNth(i, faultKinds[name])
+	run(w)
 	if in.Fired() == 0 {
 		t.Fatalf("operation %d: the fault did not fire", i)
 	}
