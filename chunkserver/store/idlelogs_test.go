@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
 )
 
@@ -79,5 +80,35 @@ func TestIndexingTouchesOneDisk(t *testing.T) {
 	}
 	if a.open != nil || b.open == nil {
 		t.Errorf("the log on %s is open: %v; the one on %s: %v", a.Disk(), a.open != nil, b.Disk(), b.open != nil)
+	}
+}
+
+// A call may acquire a log while the store syncs it in order to close it.
+func TestLogStaysOpenForALateUser(t *testing.T) {
+	s := openStore(t, formatted(t, vfstest.NewMem()), testOptions())
+	r := streamed(t, s, testChunk, 1000, 1000)
+	victims := s.takeUnused([]*Replica{r})
+	o, err := r.acquire()
+	s.closeVictims(victims)
+	must(t, err)
+	defer r.release()
+	if err := o.checkIntact(); err != nil || len(s.open) != 1 {
+		t.Errorf("%d logs are listed as open, and the user gets: %v", len(s.open), err)
+	}
+}
+
+// A failed disk may not return a log's index again, and must not be written.
+func TestFailedDiskGetsNoHousekeeping(t *testing.T) {
+	in := vfstest.NewInject(formatted(t, vfstest.NewMem()))
+	s := openStore(t, in, testOptions())
+	r := streamed(t, s, testChunk, 1000, 1000)
+	_ = r.disk.markFailed("write", vfs.ErrIO)
+	in.Record()
+	for range idleChecks + 1 {
+		s.IndexIdle("/disk")
+	}
+	must(t, s.SaveScrubPosition("/disk", ScrubPosition{After: testChunk}))
+	if written := in.LogText(); written != "" || r.open == nil {
+		t.Errorf("the log is open: %v; the disk has got: %q", r.open != nil, written)
 	}
 }

@@ -6,10 +6,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
 )
@@ -124,5 +126,31 @@ func TestLimitedScansWaitForTheirWindows(t *testing.T) {
 		if next := d.note(0, off, dfs.MiB, false); (next == dfs.Range{Off: off, Len: aheadWindow}) != (off%aheadWindow == 0) {
 			t.Errorf("the read at %d requests %v", off, next)
 		}
+	}
+}
+
+func TestReplicaGoesWhileAReadWaits(t *testing.T) {
+	for want, end := range map[error]func(*Store) error{
+		dfserr.ErrNotExist: func(s *Store) error { return s.Delete(testChunk, 1) },
+		dfserr.ErrClosed:   (*Store).Close,
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			in := vfstest.NewInject(formatted(t, vfstest.NewMem()))
+			s := openStore(t, in, testOptions())
+			r, q := streamed(t, s, testChunk, 1, 1), &s.disks[0].budget.reads
+			must(t, r.Spend(t.Context(), dfs.ShareRepair, 1))
+			q.limit = 1
+			leave, _ := q.enter(1)
+			read := make(chan error, 1)
+			go func() { _, err := r.ReadForClient(0, 0, 1); read <- err }()
+			synctest.Wait()
+			must(t, end(s))
+			in.Record()
+			leave()
+			wantErr(t, <-read, want)
+			if len(in.Log()) > 0 || r.users != 0 || q.depth != 0 {
+				t.Errorf("the read has left %d users and the depth %d, after %v", r.users, q.depth, in.Log())
+			}
+		})
 	}
 }
