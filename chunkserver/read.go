@@ -82,13 +82,17 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 		return err
 	}
 	defer s.chunks.release(c)
+	flow, err := c.flowOf(stream.Context(), from, want, req.GetLength())
+	if err != nil {
+		return err
+	}
 	who, isClient := meter.Caller(stream.Context())
 	header := new(dfsv1.ReadHeader)
 	off, end := req.GetOffset(), req.GetOffset()+req.GetLength()
 	for {
 		// Later frames start at block boundaries, so that the stored checksums can be reused.
 		n := min(end-off, dfs.FrameSize-off%dfs.BlockSize)
-		release, err := s.readSlots.acquire(stream.Context(), from, n)
+		release, err := s.readSlots.acquire(stream.Context(), flow, n)
 		if err != nil {
 			return err
 		}

@@ -22,7 +22,7 @@ func TestReadSlots(t *testing.T) {
 		take := func(host string, n int64, wait time.Duration) (release func()) {
 			t.Helper()
 			began := time.Now()
-			release, err := s.acquire(t.Context(), source{host: host}, n)
+			release, err := s.acquire(t.Context(), flow{source: source{host: host}}, n)
 			if took := time.Since(began); err != nil || took != wait {
 				t.Fatalf("%s has waited for %v, want %v: %v", host, took, wait, err)
 			}
@@ -38,7 +38,7 @@ func TestReadSlots(t *testing.T) {
 		take("new", largeRead, 0)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := s.acquire(ctx, source{host: "new"}, dfs.FrameSize); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := s.acquire(ctx, flow{source: source{host: "new"}}, dfs.FrameSize); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("a second read without a free slot: %v", err)
 		}
 		time.AfterFunc(time.Second, first)
@@ -49,8 +49,8 @@ func TestReadSlots(t *testing.T) {
 		late()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.used != 0 || len(s.conns) != 0 {
-			t.Errorf("%d slots of %d connections remain", s.used, len(s.conns))
+		if s.used != 0 || len(s.flows) != 0 {
+			t.Errorf("%d slots of %d flows remain", s.used, len(s.flows))
 		}
 	})
 }

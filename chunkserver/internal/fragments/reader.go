@@ -62,6 +62,15 @@ func (s *Service) newReader(st *stripe, servers []*dfsv1.ServerAddr) (r *Reader,
 // Member reports whether the configuration lists this server.
 func (r *Reader) Member() bool { return r.own >= 0 }
 
+// Disk returns the name of the disk with this server's fragment, or "" if it has none.
+func (r *Reader) Disk() string {
+	rep, err := r.s.cfg.Store.Replica(r.id)
+	if err != nil {
+		return ""
+	}
+	return rep.Disk()
+}
+
 // HasState reports whether the stripe has the chunk as it is in a snapshot, or in the present if
 // asOf is 0.
 func (r *Reader) HasState(asOf dfs.Index) bool {
