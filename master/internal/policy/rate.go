@@ -5,18 +5,25 @@ import (
 	"time"
 )
 
-// rateSeconds is the time over which a rate is averaged.
-const rateSeconds = 60
+// A rate is averaged over rateSeconds. Work that has begun since then counts from its first bytes,
+// but for at least minRateSeconds.
+const rateSeconds, minRateSeconds = 60, 10
 
 // rate measures bytes per second. The zero value is ready, and it is safe for concurrent use.
 type rate struct {
 	mu      sync.Mutex
 	seconds [rateSeconds]struct{ unix, bytes int64 } // guarded by mu; a ring
+
+	first, last int64 // guarded by mu; the Unix times of the bytes since the last long pause
 }
 
 func (r *rate) add(now time.Time, bytes int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if now.Unix()-r.last >= rateSeconds {
+		r.first = now.Unix()
+	}
+	r.last = now.Unix()
 	s := &r.seconds[uint64(now.Unix())%rateSeconds]
 	if s.unix != now.Unix() {
 		s.unix, s.bytes = now.Unix(), 0
@@ -33,5 +40,5 @@ func (r *rate) perSecond(now time.Time) float64 {
 			bytes += s.bytes
 		}
 	}
-	return float64(bytes) / rateSeconds
+	return float64(bytes) / float64(min(rateSeconds, max(minRateSeconds, now.Unix()-r.first+1)))
 }

@@ -16,3 +16,14 @@ func TestRateCoversTheLastMinute(t *testing.T) {
 		}
 	}
 }
+
+func TestRateOfWorkThatHasJustBegun(t *testing.T) {
+	var r rate
+	r.add(time.Unix(100, 0), 999) // earlier work
+	for i := range int64(20) {
+		r.add(time.Unix(1000+i, 0), 5)
+	}
+	if got := r.perSecond(time.Unix(1019, 0)); got != 5 {
+		t.Errorf("got %v, want 5", got)
+	}
+}
