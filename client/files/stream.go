@@ -115,6 +115,7 @@ func (s *Stream) Reap(ctx context.Context, all bool) (lost bool, err error) {
 		err := s.f.change(ctx, func(ctx context.Context) error { return s.f.follow(ctx, fr.frame, fr.data.ReadOnlyData()) })
 		fr.data.Free()
 		if err != nil {
+			s.f.gaveUp() // change may have failed before it called follow
 			return true, err
 		}
 	}
