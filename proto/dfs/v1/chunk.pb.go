@@ -12,12 +12,11 @@
 package dfsv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -4218,70 +4217,67 @@ func file_dfs_v1_chunk_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_chunk_proto_rawDescData
 }
 
-var (
-	file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-	file_dfs_v1_chunk_proto_msgTypes  = make([]protoimpl.MessageInfo, 51)
-	file_dfs_v1_chunk_proto_goTypes   = []any{
-		MutationKind(0),                    // 0: dfs.v1.MutationKind
-		RelayStep(0),                       // 1: dfs.v1.RelayStep
-		(*WriteHeader)(nil),                // 2: dfs.v1.WriteHeader
-		(*WriteFrame)(nil),                 // 3: dfs.v1.WriteFrame
-		(*WriteAck)(nil),                   // 4: dfs.v1.WriteAck
-		(*ForwardHeader)(nil),              // 5: dfs.v1.ForwardHeader
-		(*ForwardFrame)(nil),               // 6: dfs.v1.ForwardFrame
-		(*ForwardAck)(nil),                 // 7: dfs.v1.ForwardAck
-		(*ReadRequest)(nil),                // 8: dfs.v1.ReadRequest
-		(*ReadHeader)(nil),                 // 9: dfs.v1.ReadHeader
-		(*ReadFrame)(nil),                  // 10: dfs.v1.ReadFrame
-		(*ReadPlanRequest)(nil),            // 11: dfs.v1.ReadPlanRequest
-		(*PlannedExtent)(nil),              // 12: dfs.v1.PlannedExtent
-		(*ReadPlanReply)(nil),              // 13: dfs.v1.ReadPlanReply
-		(*DigestRequest)(nil),              // 14: dfs.v1.DigestRequest
-		(*DigestReply)(nil),                // 15: dfs.v1.DigestReply
-		(*SyncRequest)(nil),                // 16: dfs.v1.SyncRequest
-		(*SyncReply)(nil),                  // 17: dfs.v1.SyncReply
-		(*ChunkStatRequest)(nil),           // 18: dfs.v1.ChunkStatRequest
-		(*ChunkStatReply)(nil),             // 19: dfs.v1.ChunkStatReply
-		(*StatReplicasRequest)(nil),        // 20: dfs.v1.StatReplicasRequest
-		(*StatReplicasReply)(nil),          // 21: dfs.v1.StatReplicasReply
-		(*MeasureReplicaRequest)(nil),      // 22: dfs.v1.MeasureReplicaRequest
-		(*MeasureReplicaReply)(nil),        // 23: dfs.v1.MeasureReplicaReply
-		(*Epoch)(nil),                      // 24: dfs.v1.Epoch
-		(*PrepareRequest)(nil),             // 25: dfs.v1.PrepareRequest
-		(*PrepareReply)(nil),               // 26: dfs.v1.PrepareReply
-		(*CatchUpRequest)(nil),             // 27: dfs.v1.CatchUpRequest
-		(*CatchUpReply)(nil),               // 28: dfs.v1.CatchUpReply
-		(*FetchLogRequest)(nil),            // 29: dfs.v1.FetchLogRequest
-		(*LogHeader)(nil),                  // 30: dfs.v1.LogHeader
-		(*LogFrame)(nil),                   // 31: dfs.v1.LogFrame
-		(*CommittedRequest)(nil),           // 32: dfs.v1.CommittedRequest
-		(*CommittedReply)(nil),             // 33: dfs.v1.CommittedReply
-		(*ActivateRequest)(nil),            // 34: dfs.v1.ActivateRequest
-		(*ActivateReply)(nil),              // 35: dfs.v1.ActivateReply
-		(*CopyReplicaRequest)(nil),         // 36: dfs.v1.CopyReplicaRequest
-		(*CopyReplicaReply)(nil),           // 37: dfs.v1.CopyReplicaReply
-		(*DeleteReplicasRequest)(nil),      // 38: dfs.v1.DeleteReplicasRequest
-		(*DeleteReplicasReply)(nil),        // 39: dfs.v1.DeleteReplicasReply
-		(*ProbeRequest)(nil),               // 40: dfs.v1.ProbeRequest
-		(*ProbeReply)(nil),                 // 41: dfs.v1.ProbeReply
-		(*DescribeStripeRequest)(nil),      // 42: dfs.v1.DescribeStripeRequest
-		(*ComputeFragmentRequest)(nil),     // 43: dfs.v1.ComputeFragmentRequest
-		(*ReadFragmentRequest)(nil),        // 44: dfs.v1.ReadFragmentRequest
-		(*BuildFragmentRequest)(nil),       // 45: dfs.v1.BuildFragmentRequest
-		(*BuildFragmentReply)(nil),         // 46: dfs.v1.BuildFragmentReply
-		(*DecodeChunkRequest)(nil),         // 47: dfs.v1.DecodeChunkRequest
-		(*DecodeChunkReply)(nil),           // 48: dfs.v1.DecodeChunkReply
-		(*RenewReplicaRequest)(nil),        // 49: dfs.v1.RenewReplicaRequest
-		(*RenewReplicaReply)(nil),          // 50: dfs.v1.RenewReplicaReply
-		(*MeasureReplicaReply_Pin)(nil),    // 51: dfs.v1.MeasureReplicaReply.Pin
-		(*DeleteReplicasRequest_Item)(nil), // 52: dfs.v1.DeleteReplicasRequest.Item
-		(*ChunkConfig)(nil),                // 53: dfs.v1.ChunkConfig
-		(*ReplicaState)(nil),               // 54: dfs.v1.ReplicaState
-		(*Stripe)(nil),                     // 55: dfs.v1.Stripe
-		(*ServerAddr)(nil),                 // 56: dfs.v1.ServerAddr
-	}
-)
-
+var file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_dfs_v1_chunk_proto_goTypes = []any{
+	(MutationKind)(0),                  // 0: dfs.v1.MutationKind
+	(RelayStep)(0),                     // 1: dfs.v1.RelayStep
+	(*WriteHeader)(nil),                // 2: dfs.v1.WriteHeader
+	(*WriteFrame)(nil),                 // 3: dfs.v1.WriteFrame
+	(*WriteAck)(nil),                   // 4: dfs.v1.WriteAck
+	(*ForwardHeader)(nil),              // 5: dfs.v1.ForwardHeader
+	(*ForwardFrame)(nil),               // 6: dfs.v1.ForwardFrame
+	(*ForwardAck)(nil),                 // 7: dfs.v1.ForwardAck
+	(*ReadRequest)(nil),                // 8: dfs.v1.ReadRequest
+	(*ReadHeader)(nil),                 // 9: dfs.v1.ReadHeader
+	(*ReadFrame)(nil),                  // 10: dfs.v1.ReadFrame
+	(*ReadPlanRequest)(nil),            // 11: dfs.v1.ReadPlanRequest
+	(*PlannedExtent)(nil),              // 12: dfs.v1.PlannedExtent
+	(*ReadPlanReply)(nil),              // 13: dfs.v1.ReadPlanReply
+	(*DigestRequest)(nil),              // 14: dfs.v1.DigestRequest
+	(*DigestReply)(nil),                // 15: dfs.v1.DigestReply
+	(*SyncRequest)(nil),                // 16: dfs.v1.SyncRequest
+	(*SyncReply)(nil),                  // 17: dfs.v1.SyncReply
+	(*ChunkStatRequest)(nil),           // 18: dfs.v1.ChunkStatRequest
+	(*ChunkStatReply)(nil),             // 19: dfs.v1.ChunkStatReply
+	(*StatReplicasRequest)(nil),        // 20: dfs.v1.StatReplicasRequest
+	(*StatReplicasReply)(nil),          // 21: dfs.v1.StatReplicasReply
+	(*MeasureReplicaRequest)(nil),      // 22: dfs.v1.MeasureReplicaRequest
+	(*MeasureReplicaReply)(nil),        // 23: dfs.v1.MeasureReplicaReply
+	(*Epoch)(nil),                      // 24: dfs.v1.Epoch
+	(*PrepareRequest)(nil),             // 25: dfs.v1.PrepareRequest
+	(*PrepareReply)(nil),               // 26: dfs.v1.PrepareReply
+	(*CatchUpRequest)(nil),             // 27: dfs.v1.CatchUpRequest
+	(*CatchUpReply)(nil),               // 28: dfs.v1.CatchUpReply
+	(*FetchLogRequest)(nil),            // 29: dfs.v1.FetchLogRequest
+	(*LogHeader)(nil),                  // 30: dfs.v1.LogHeader
+	(*LogFrame)(nil),                   // 31: dfs.v1.LogFrame
+	(*CommittedRequest)(nil),           // 32: dfs.v1.CommittedRequest
+	(*CommittedReply)(nil),             // 33: dfs.v1.CommittedReply
+	(*ActivateRequest)(nil),            // 34: dfs.v1.ActivateRequest
+	(*ActivateReply)(nil),              // 35: dfs.v1.ActivateReply
+	(*CopyReplicaRequest)(nil),         // 36: dfs.v1.CopyReplicaRequest
+	(*CopyReplicaReply)(nil),           // 37: dfs.v1.CopyReplicaReply
+	(*DeleteReplicasRequest)(nil),      // 38: dfs.v1.DeleteReplicasRequest
+	(*DeleteReplicasReply)(nil),        // 39: dfs.v1.DeleteReplicasReply
+	(*ProbeRequest)(nil),               // 40: dfs.v1.ProbeRequest
+	(*ProbeReply)(nil),                 // 41: dfs.v1.ProbeReply
+	(*DescribeStripeRequest)(nil),      // 42: dfs.v1.DescribeStripeRequest
+	(*ComputeFragmentRequest)(nil),     // 43: dfs.v1.ComputeFragmentRequest
+	(*ReadFragmentRequest)(nil),        // 44: dfs.v1.ReadFragmentRequest
+	(*BuildFragmentRequest)(nil),       // 45: dfs.v1.BuildFragmentRequest
+	(*BuildFragmentReply)(nil),         // 46: dfs.v1.BuildFragmentReply
+	(*DecodeChunkRequest)(nil),         // 47: dfs.v1.DecodeChunkRequest
+	(*DecodeChunkReply)(nil),           // 48: dfs.v1.DecodeChunkReply
+	(*RenewReplicaRequest)(nil),        // 49: dfs.v1.RenewReplicaRequest
+	(*RenewReplicaReply)(nil),          // 50: dfs.v1.RenewReplicaReply
+	(*MeasureReplicaReply_Pin)(nil),    // 51: dfs.v1.MeasureReplicaReply.Pin
+	(*DeleteReplicasRequest_Item)(nil), // 52: dfs.v1.DeleteReplicasRequest.Item
+	(*ChunkConfig)(nil),                // 53: dfs.v1.ChunkConfig
+	(*ReplicaState)(nil),               // 54: dfs.v1.ReplicaState
+	(*Stripe)(nil),                     // 55: dfs.v1.Stripe
+	(*ServerAddr)(nil),                 // 56: dfs.v1.ServerAddr
+}
 var file_dfs_v1_chunk_proto_depIdxs = []int32{
 	0,  // 0: dfs.v1.WriteHeader.kind:type_name -> dfs.v1.MutationKind
 	2,  // 1: dfs.v1.WriteHeader.each:type_name -> dfs.v1.WriteHeader

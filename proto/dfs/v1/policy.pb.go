@@ -10,12 +10,11 @@
 package dfsv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1505,35 +1504,32 @@ func file_dfs_v1_policy_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_policy_proto_rawDescData
 }
 
-var (
-	file_dfs_v1_policy_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-	file_dfs_v1_policy_proto_msgTypes  = make([]protoimpl.MessageInfo, 18)
-	file_dfs_v1_policy_proto_goTypes   = []any{
-		PolicyReason_Kind(0),        // 0: dfs.v1.PolicyReason.Kind
-		(*StoragePolicy)(nil),       // 1: dfs.v1.StoragePolicy
-		(*PolicyMark)(nil),          // 2: dfs.v1.PolicyMark
-		(*PolicyCommand)(nil),       // 3: dfs.v1.PolicyCommand
-		(*ClassCommand)(nil),        // 4: dfs.v1.ClassCommand
-		(*PolicyInfo)(nil),          // 5: dfs.v1.PolicyInfo
-		(*SetPolicyRequest)(nil),    // 6: dfs.v1.SetPolicyRequest
-		(*SetPolicyReply)(nil),      // 7: dfs.v1.SetPolicyReply
-		(*GetPolicyRequest)(nil),    // 8: dfs.v1.GetPolicyRequest
-		(*GetPolicyReply)(nil),      // 9: dfs.v1.GetPolicyReply
-		(*ListPoliciesRequest)(nil), // 10: dfs.v1.ListPoliciesRequest
-		(*ListPoliciesReply)(nil),   // 11: dfs.v1.ListPoliciesReply
-		(*PolicyStatusRequest)(nil), // 12: dfs.v1.PolicyStatusRequest
-		(*PolicyStatusReply)(nil),   // 13: dfs.v1.PolicyStatusReply
-		(*PolicyStatus)(nil),        // 14: dfs.v1.PolicyStatus
-		(*PolicyReason)(nil),        // 15: dfs.v1.PolicyReason
-		(*PolicyReport)(nil),        // 16: dfs.v1.PolicyReport
-		(*ClassReport)(nil),         // 17: dfs.v1.ClassReport
-		(*CodingReport)(nil),        // 18: dfs.v1.CodingReport
-		(*Caller)(nil),              // 19: dfs.v1.Caller
-		(*Ref)(nil),                 // 20: dfs.v1.Ref
-		(*Margin)(nil),              // 21: dfs.v1.Margin
-	}
-)
-
+var file_dfs_v1_policy_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_dfs_v1_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_dfs_v1_policy_proto_goTypes = []any{
+	(PolicyReason_Kind)(0),      // 0: dfs.v1.PolicyReason.Kind
+	(*StoragePolicy)(nil),       // 1: dfs.v1.StoragePolicy
+	(*PolicyMark)(nil),          // 2: dfs.v1.PolicyMark
+	(*PolicyCommand)(nil),       // 3: dfs.v1.PolicyCommand
+	(*ClassCommand)(nil),        // 4: dfs.v1.ClassCommand
+	(*PolicyInfo)(nil),          // 5: dfs.v1.PolicyInfo
+	(*SetPolicyRequest)(nil),    // 6: dfs.v1.SetPolicyRequest
+	(*SetPolicyReply)(nil),      // 7: dfs.v1.SetPolicyReply
+	(*GetPolicyRequest)(nil),    // 8: dfs.v1.GetPolicyRequest
+	(*GetPolicyReply)(nil),      // 9: dfs.v1.GetPolicyReply
+	(*ListPoliciesRequest)(nil), // 10: dfs.v1.ListPoliciesRequest
+	(*ListPoliciesReply)(nil),   // 11: dfs.v1.ListPoliciesReply
+	(*PolicyStatusRequest)(nil), // 12: dfs.v1.PolicyStatusRequest
+	(*PolicyStatusReply)(nil),   // 13: dfs.v1.PolicyStatusReply
+	(*PolicyStatus)(nil),        // 14: dfs.v1.PolicyStatus
+	(*PolicyReason)(nil),        // 15: dfs.v1.PolicyReason
+	(*PolicyReport)(nil),        // 16: dfs.v1.PolicyReport
+	(*ClassReport)(nil),         // 17: dfs.v1.ClassReport
+	(*CodingReport)(nil),        // 18: dfs.v1.CodingReport
+	(*Caller)(nil),              // 19: dfs.v1.Caller
+	(*Ref)(nil),                 // 20: dfs.v1.Ref
+	(*Margin)(nil),              // 21: dfs.v1.Margin
+}
 var file_dfs_v1_policy_proto_depIdxs = []int32{
 	1,  // 0: dfs.v1.PolicyCommand.policy:type_name -> dfs.v1.StoragePolicy
 	1,  // 1: dfs.v1.PolicyInfo.policy:type_name -> dfs.v1.StoragePolicy
