@@ -33,6 +33,7 @@ const (
 	TakesSlot   Slot = iota
 	LongPoll         // never: it only waits
 	GatewayPoll      // not if it comes from a gateway, which makes it periodically even when idle
+	MasterPoll       // never: followers make it periodically
 )
 
 // Needs says what a request needs from a client that may only read.

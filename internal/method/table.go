@@ -189,7 +189,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Cluster_ReportListing_FullMethodName: {roles: chunkservers},
 		dfsv1.Cluster_AcquireLease_FullMethodName:  {roles: chunkservers},
 		dfsv1.Cluster_ReplicaCopied_FullMethodName: {roles: chunkservers},
-		dfsv1.Cluster_Announce_FullMethodName:      {roles: masters},
+		dfsv1.Cluster_Announce_FullMethodName:      {roles: masters, slot: MasterPoll},
 
 		dfsv1.Chunk_Write_FullMethodName:           {roles: clients},
 		dfsv1.Chunk_ReadPlan_FullMethodName:        {roles: clients},

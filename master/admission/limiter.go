@@ -53,8 +53,8 @@ func (l *Limiter) Acquire(ctx context.Context, name string) (over func(), err er
 }
 
 // needsSlot reports whether a call is subject to admission control. Exempt are peers without an
-// identity, chunkservers (clients wait for them) and long polls. So are the periodic calls of an
-// idle gateway, which would otherwise keep any member from getting burstSlots.
+// identity, chunkservers (clients wait for them) and long polls. So are the periodic calls of
+// followers and idle gateways, which would otherwise keep any member from getting burstSlots.
 func needsSlot(v *auth.Peer, name string) bool {
 	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver {
 		return false

@@ -108,3 +108,11 @@ func TestIdleGatewayTakesNoSlot(t *testing.T) {
 		}
 	}
 }
+
+// A follower announces itself every few seconds. If that counted as a call of another member, the
+// only client would hardly ever get burstSlots.
+func TestAnnouncementTakesNoSlot(t *testing.T) {
+	if needsSlot(&auth.Peer{Identity: auth.Identity{Role: auth.Master}}, dfsv1.Cluster_Announce_FullMethodName) {
+		t.Error("an announcement takes a slot")
+	}
+}
