@@ -112,7 +112,8 @@ func (c *chunk) prepare(cfg *chunkConfig, req *dfsv1.PrepareRequest) (*dfsv1.Pre
 		for _, e := range end.epochs {
 			reply.Epochs = append(reply.Epochs, &dfsv1.Epoch{Version: uint64(e.version), FirstSeq: uint64(e.first)})
 		}
-		reply.Ready = req.GetSettled() && req.GetLastSeq() == uint64(end.last) && req.GetLastVersion() == uint64(end.lastVersion())
+		// A torn log asks for CatchUp even if it lacks nothing, because that clears its mark.
+		reply.Ready = !rep.Torn() && req.GetSettled() && req.GetLastSeq() == uint64(end.last) && req.GetLastVersion() == uint64(end.lastVersion())
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -2,7 +2,9 @@ package chunkserver
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"os"
 	"runtime/debug"
 	"testing"
 	"time"
@@ -182,4 +184,31 @@ func TestReadAfterFooterReturns(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A torn tail need not have had a mutation. An activation must clear the mark all the same, or the
+// leader would never accept that replica as the last one.
+func TestActivationClearsTornMark(t *testing.T) {
+	p := powered{}
+	inBubble(t, 3, p.tune, func(w *world) {
+		w.master.configure(testChunk, nil, w.nodes...)
+		nd, want := w.nodes[2], text(1, 5000)
+		w.retry(0, want, 1, 1)
+		time.Sleep(8 * idleInterval) // the logs get their footers
+		w.kill(nd)
+		f, err := p[nd.host].OpenFile(fmt.Sprintf("chunks/%02x/%016x", testChunk&0xff, testChunk), os.O_RDWR, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = f.WriteAt([]byte("torn"), 10_000)
+		if err := errors.Join(err, f.Close()); err != nil {
+			t.Fatal(err)
+		}
+		w.boot(nd)
+		time.Sleep(testInterval + time.Second)
+		w.mustRead(w.nodes[0], w.master.configure(testChunk, nil, w.nodes...).GetVersion(), 0, want)
+		if rep, err := nd.srv().store().Replica(testChunk); err != nil || rep.Torn() {
+			t.Errorf("the replica still counts as torn, or is missing: %v", err)
+		}
+	})
 }

@@ -87,6 +87,7 @@ var lifeRuns = []namedRun[lifeConfig]{
 	{"no policies", 21, lifeConfig{partialScans: true, earlySnapshot: true}},
 	{"classes", 3013, lifeConfig{ssds: 2, earlySnapshot: true, policies: true}},
 	{"late snapshots", 3028, lifeConfig{policies: true}},
+	{"torn mark", 82015, lifeConfig{earlySnapshot: true, policies: true}},
 }
 
 // drawLifeConfig returns the configuration for a seed that has no row.

@@ -86,3 +86,22 @@ func TestTornUntilCaughtUp(t *testing.T) {
 		r.SetCaughtUp(1)
 	}
 }
+
+// An encode deletes a torn replica, and a decode creates a whole one.
+func TestNewReplicaInheritsNoTornMark(t *testing.T) {
+	fsys := formatted(t, vfstest.NewMem())
+	s := openStore(t, fsys, testOptions())
+	r, err := s.Create(testChunk, 1)
+	must(t, err)
+	r.markTorn(r.onDisk())
+	must(t, s.Delete(testChunk, 1))
+	_, err = s.Create(testChunk, 2)
+	must(t, err)
+	must(t, s.Close())
+	s = openStore(t, fsys, testOptions())
+	s.RecallTorn()
+	r, err = s.Replica(testChunk)
+	if must(t, err); r.Torn() {
+		t.Error("after a restart, the new replica counts as torn")
+	}
+}
