@@ -1,7 +1,6 @@
 package store
 
 import (
-	"io"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -33,11 +32,5 @@ func TestHardDiskCheckpoints(t *testing.T) {
 	}
 	withinBudget(t, "MiB for the first 2", int(d.Cold(scan(2*dfs.MiB)).Bytes/dfs.MiB), 16)
 	withinBudget(t, "disk time of a scan", d.Cold(scan(size)).DiskTime(size), 2.5)
-	withinBudget(t, "disk time of a copy", d.Cold(func() {
-		lr, err := r.LogReader(0, true)
-		must(t, err)
-		defer lr.Close()
-		_, err = io.Copy(io.Discard, lr)
-		must(t, err)
-	}).DiskTime(size), 2.5)
+	withinBudget(t, "disk time of a copy", d.Cold(func() { readWholeCopy(t, r) }).DiskTime(size), 2.5)
 }

@@ -64,13 +64,7 @@ func TestHardDiskOverwritten(t *testing.T) {
 	withinBudget(t, "disk time of a scan", scan(0, dfs.MiB, 0), 2.5)
 	withinBudget(t, "disk time of a scan in small reads", scan(0, 128*dfs.KiB, 0), 4)
 	withinBudget(t, "disk time of a scan out of order", scan(0, dfs.MiB, 1), 3)
-	withinBudget(t, "disk time of a copy", d.Cold(func() {
-		lr, err := r.LogReader(0, true)
-		must(t, err)
-		defer lr.Close()
-		_, err = io.Copy(io.Discard, lr)
-		must(t, err)
-	}).DiskTime(size), 2.5)
+	withinBudget(t, "disk time of a copy", d.Cold(func() { readWholeCopy(t, r) }).DiskTime(size), 2.5)
 	withinBudget(t, "disk time of a local scan", d.Cold(func() {
 		clear(r.open.scans.runs[:])
 		buf := make([]byte, dfs.MiB)
@@ -160,4 +154,14 @@ func TestHardDiskScrub(t *testing.T) {
 	if paced/dfs.MiB != mebibytes {
 		t.Errorf("%d bytes were paced", paced)
 	}
+}
+
+// readWholeCopy reads what a whole copy of the replica would send.
+func readWholeCopy(t *testing.T, r *Replica) {
+	t.Helper()
+	lr, err := r.LogReader(0, true)
+	must(t, err)
+	defer lr.Close()
+	_, err = io.Copy(io.Discard, lr)
+	must(t, err)
 }
