@@ -37,10 +37,12 @@ func (s *Stream) End() { s.f.streams.Add(-1) }
 func (s *Stream) Abandon() (some bool) {
 	for _, fr := range s.sent {
 		_, _ = fr.p.Wait(canceled) // a canceled wait abandons the mutation
-		s.f.gaveUp()
 		fr.data.Free()
 	}
 	some, s.sent, s.bytes = len(s.sent) > 0, nil, 0
+	if some {
+		s.f.gaveUp()
+	}
 	return some
 }
 
