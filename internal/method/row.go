@@ -31,9 +31,8 @@ type Slot int
 // The rules for slots.
 const (
 	TakesSlot   Slot = iota
-	LongPoll         // never: it only waits
+	NoSlot           // never: it only waits, or followers make it periodically
 	GatewayPoll      // not if it comes from a gateway, which makes it periodically even when idle
-	MasterPoll       // never: followers make it periodically
 )
 
 // Needs says what a request needs from a client that may only read.

@@ -41,7 +41,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Master_GetXattr_FullMethodName:  {roles: clients, needs: reads, audit: logs(auditGetXattr)},
 		dfsv1.Master_ListXattr_FullMethodName: {roles: clients, needs: reads, audit: atRef("listxattr")},
 		dfsv1.Master_Summary_FullMethodName:   {roles: clients, needs: reads, audit: atRef("summary")},
-		dfsv1.Master_Watch_FullMethodName:     {roles: clients, needs: reads, slot: LongPoll},
+		dfsv1.Master_Watch_FullMethodName:     {roles: clients, needs: reads, slot: NoSlot},
 
 		// Changing the namespace.
 		dfsv1.Master_Create_FullMethodName: {
@@ -109,7 +109,7 @@ var table = sync.OnceValue(func() map[string]*row {
 			inodes:   walks(func(r *dfsv1.LockRequest, fn InodeFunc) { fn(r.Inode, &r.Permit) }),
 		},
 		dfsv1.Master_AwaitLock_FullMethodName: {
-			roles: clients, slot: LongPoll, openFile: toUse,
+			roles: clients, slot: NoSlot, openFile: toUse,
 			needs:  of(func(r *dfsv1.AwaitLockRequest) Needs { return lockNeeds(r.GetLock(), r.GetLeave()) }),
 			locks:  of(func(r *dfsv1.AwaitLockRequest) bool { return !r.GetLeave() }),
 			inodes: walks(func(r *dfsv1.AwaitLockRequest, fn InodeFunc) { fn(r.Inode, &r.Permit) }),
@@ -189,7 +189,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Cluster_ReportListing_FullMethodName: {roles: chunkservers},
 		dfsv1.Cluster_AcquireLease_FullMethodName:  {roles: chunkservers},
 		dfsv1.Cluster_ReplicaCopied_FullMethodName: {roles: chunkservers},
-		dfsv1.Cluster_Announce_FullMethodName:      {roles: masters, slot: MasterPoll},
+		dfsv1.Cluster_Announce_FullMethodName:      {roles: masters, slot: NoSlot},
 
 		dfsv1.Chunk_Write_FullMethodName:           {roles: clients},
 		dfsv1.Chunk_ReadPlan_FullMethodName:        {roles: clients},
