@@ -18,8 +18,8 @@ import (
 )
 
 // The calling goroutine sends a frame itself if it has at most inlineSend bytes and at most
-// inlineOutstanding mutations are in flight. That much fits into gRPC's 64 KiB buffer per stream,
-// so the send cannot block.
+// inlineOutstanding such mutations are in flight. That much fits into gRPC's 64 KiB buffer per
+// stream, so the send cannot block.
 const (
 	inlineSend        = 12 * dfs.KiB
 	inlineOutstanding = 3
@@ -45,6 +45,7 @@ type downstream struct {
 
 	// outstanding counts the queued or sent mutations that are neither acknowledged nor abandoned.
 	outstanding atomic.Int64
+	mayBeFull   atomic.Bool // large or abandoned mutations may be in flight
 	batching    atomic.Bool // the successor accepts batched frames
 	gotAck      atomic.Bool // an acknowledgement has arrived since the last check
 	quietChecks int         // consecutive checks with outstanding mutations and no ack; owned by watchSuccessors
@@ -125,10 +126,20 @@ func (d *downstream) join(c *chunk) error {
 
 // leave unregisters a chunk, which abandons unacked outstanding mutations.
 func (d *downstream) leave(c *chunk, unacked int64) {
-	d.outstanding.Add(-unacked)
+	if unacked > 0 {
+		d.mayBeFull.Store(true)
+		d.outstanding.Add(-unacked)
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.users, c)
+}
+
+// acked records that the successor has acknowledged n mutations.
+func (d *downstream) acked(n int64) {
+	if d.outstanding.Add(-n) == 0 {
+		d.mayBeFull.Store(false)
+	}
 }
 
 // push queues a frame and takes over one reference to its payload. Calls for one chunk must come in
@@ -136,6 +147,9 @@ func (d *downstream) leave(c *chunk, unacked int64) {
 func (d *downstream) push(w *work) {
 	if w.link.GetKind() != dfsv1.MutationKind_MUTATION_UNSPECIFIED {
 		d.outstanding.Add(1)
+	}
+	if w.frame.Len() > inlineSend {
+		d.mayBeFull.Store(true)
 	}
 	d.mu.Lock()
 	if d.closed != nil {
@@ -150,7 +164,7 @@ func (d *downstream) push(w *work) {
 // flush sends the queued frames: inline if that cannot block, otherwise on the stream's goroutine.
 // w is the frame that the caller pushed.
 func (d *downstream) flush(w *work) {
-	inline := w.frame.Len() <= inlineSend && d.outstanding.Load() <= inlineOutstanding
+	inline := w.frame.Len() <= inlineSend && d.outstanding.Load() <= inlineOutstanding && !d.mayBeFull.Load()
 	if inline {
 		d.mu.Lock()
 		if d.stream != nil && !d.sending && len(d.queue) == 1 && len(d.relays) == 0 && d.closed == nil {

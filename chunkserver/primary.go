@@ -342,7 +342,7 @@ func (c *chunk) downAcked(d *downstream, ack *dfsv1.ForwardAck) {
 	if seq <= l.acked || seq > l.sent {
 		return
 	}
-	d.outstanding.Add(-int64(seq - l.acked))
+	d.acked(int64(seq - l.acked))
 	l.acked = seq
 	if seq < l.sent {
 		l.progressAt = time.Now()

@@ -74,7 +74,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	from := sourceOf(stream.Context())
 	if limit := req.GetDeclineAt(); limit > 0 {
 		n := s.backlog.waiting(from)
-		if s.verdicts.slow(s.ID(), "") {
+		if s.verdicts.slowLink(s.ID()) {
 			n = dfs.SlowLinkBacklog
 		}
 		if n >= limit {

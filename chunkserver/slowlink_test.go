@@ -75,3 +75,23 @@ func TestLengthBehindSlowLink(t *testing.T) {
 		})
 	}
 }
+
+// A primary waited behind a large frame before it wrote a small one, and then blamed its own disk.
+func TestSmallWriteBehindLargeFrame(t *testing.T) {
+	inBubble(t, 2, nil, func(w *world) {
+		w.master.configure(testChunk, nil, w.nodes...)
+		w.retry(0, text(1, 1000), 9, 1)
+		w.net.SetRate(w.nodes[1].host, dfs.FrameSize/60)
+		wr := w.writer(w.nodes[0])
+		for i, data := range [][]byte{text(2, dfs.FrameSize), text(3, 1000)} {
+			wr.send(writeHeader(testChunk, 100, 0, data, 9, uint64(2+i)), data)
+			time.Sleep(time.Second)
+		}
+		c := w.nodes[0].srv().chunks.find(testChunk)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.localSeq != 3 {
+			w.t.Errorf("the primary has written %d of 3 mutations", c.localSeq)
+		}
+	})
+}
