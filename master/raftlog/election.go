@@ -18,7 +18,9 @@ func (n *Node) electionLoop() {
 			committed, elections = now, 0
 		}
 		conf := n.raft.ReloadableConfig()
-		conf.ElectionTimeout = n.cfg.Heartbeat << min(max(0, elections-1), maxElectionDoublings)
-		_ = n.raft.ReloadConfig(conf) // any timeout of at least Heartbeat is valid
+		if timeout := n.cfg.Heartbeat << min(max(0, elections-1), maxElectionDoublings); timeout != conf.ElectionTimeout {
+			conf.ElectionTimeout = timeout
+			_ = n.raft.ReloadConfig(conf) // any timeout of at least Heartbeat is valid
+		}
 	}
 }
