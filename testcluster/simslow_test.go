@@ -17,7 +17,7 @@ import (
 
 const (
 	// simLongFault is long enough for a verdict, and for the work that follows it.
-	simLongFault = 45 * time.Second
+	simLongFault = 55 * time.Second
 	// simRatedLinks is how many chunkservers have a link with a rate. A verdict needs one peer for
 	// comparison, and each rate costs a timer for each packet.
 	simRatedLinks = 2
