@@ -121,6 +121,9 @@ type Source interface {
 	// Report reports that a replica of configuration l is unusable. Afterwards Locate returns the
 	// configuration to use next, which may be the same.
 	Report(ctx context.Context, l Location, f Failure) error
+	// ReportWait reports that a writer has long been waiting for the primary of l, which has not
+	// failed. It returns the current configuration, without permits.
+	ReportWait(ctx context.Context, l Location) (Location, error)
 }
 
 // Config is what an IO needs. Pool and Source are required.

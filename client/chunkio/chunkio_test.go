@@ -59,6 +59,10 @@ func (s *source) Locate(_ context.Context, l chunkio.Location, _ bool) (chunkio.
 	return location(k), nil
 }
 
+func (s *source) ReportWait(_ context.Context, l chunkio.Location) (chunkio.Location, error) {
+	return location(s.b.Config(uint64(l.Chunk))), nil
+}
+
 func (s *source) Report(ctx context.Context, l chunkio.Location, f chunkio.Failure) error {
 	cc, err := s.b.pool.Get(fake.MasterAddr)
 	if err != nil {

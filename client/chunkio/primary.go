@@ -104,13 +104,13 @@ func (x *IO) callPrimary(
 	return call(actx, dfsv1.NewChunkClient(cc), l)
 }
 
-// monitorPrimary calls end once the leader has replaced a primary that stopped responding.
+// monitorPrimary calls end once the leader has replaced a primary that has stopped or is slow.
 func (x *IO) monitorPrimary(ctx context.Context, l Location, primary dfs.ServerID, end func()) {
 	look := primaryMonitor{x: x}
 	tick := time.NewTicker(dfs.AskAfter)
 	defer tick.Stop()
-	for {
-		if look.replaced(ctx, l, primary) {
+	for ticks := 1; ; ticks++ {
+		if look.replaced(ctx, l, primary) || ticks%int(reportWaitAfter/dfs.AskAfter) == 0 && x.hasOtherPrimary(ctx, l) {
 			end()
 			return
 		}

@@ -102,3 +102,16 @@ func TestWriterOutlivesSlowPrimary(t *testing.T) {
 		}
 	})
 }
+
+func TestWriterLearnsOfNewPrimaryWhileItWaits(t *testing.T) {
+	run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
+		w, old, data := b.x.NewWriter(b.loc()), b.Primary(b.chunk), random(1000)
+		old.OnWrite = func(ctx context.Context, _ *dfsv1.WriteHeader) error { return async.Sleep(ctx, time.Hour) }
+		time.AfterFunc(12*time.Second, func() { b.Reconfigure(b.chunk, b.Servers[(slices.Index(b.Servers, old)+1)%3]) })
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		if _, err := w.Do(ctx, write(0, data)); err != nil || !bytes.Equal(b.Bytes(b.chunk), data) {
+			t.Errorf("the write has failed, or left wrong bytes: %v", err)
+		}
+	})
+}

@@ -69,7 +69,8 @@ type stream struct {
 	dead      bool                    // guarded by mu: accepts no more attempts
 	batching  bool                    // guarded by mu: the server accepts frames with several mutations
 	call      dfsv1.Chunk_WriteClient // guarded by mu: nil until the call is open
-	bytes     int                     // guarded by mu: payload in out
+	bytes     int                     // guarded by mu: payload in out and in withdrawn
+	withdrawn map[uint64]int          // guarded by mu: sizes of abandoned attempts that are in flight, by tag
 }
 
 // peer is a chunkserver at an address, and the kind of stream to it.
@@ -99,7 +100,10 @@ func (x *IO) send(to peer, s *sending) *stream {
 	if st := x.streams[to]; st != nil && st.put(s) {
 		return st
 	}
-	st := &stream{x: x, to: to, wake: make(chan struct{}, 1), out: map[uint64]*sending{}, usedAt: time.Now(), ackAt: time.Now()}
+	st := &stream{
+		x: x, to: to, wake: make(chan struct{}, 1), out: map[uint64]*sending{}, withdrawn: map[uint64]int{},
+		usedAt: time.Now(), ackAt: time.Now(),
+	}
 	st.ctx, st.cancel = context.WithCancelCause(x.ctx)
 	x.streams[to] = st
 	st.put(s)
@@ -246,6 +250,9 @@ func (st *stream) takeLocked(tag uint64) *sending {
 	if s != nil {
 		delete(st.out, tag)
 		st.bytes -= s.size
+	} else {
+		st.bytes -= st.withdrawn[tag]
+		delete(st.withdrawn, tag)
 	}
 	return s
 }
@@ -296,6 +303,7 @@ func (st *stream) serve() error {
 	defer wg.Wait()
 	defer st.cancel(nil)
 	wg.Go(st.watch)
+	wg.Go(st.followPrimaries)
 	call, err := dfsv1.NewChunkClient(cc).Write(st.ctx)
 	if err != nil {
 		return err

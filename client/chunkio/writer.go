@@ -451,7 +451,7 @@ func (w *Writer) recover() {
 		w.mu.Lock()
 		if err == nil && next.Version >= w.loc.Version { // the same version may come with new permits
 			w.loc = next
-			w.leaveFormerPrimaryLocked()
+			w.leaveFormerPrimaryLocked(next)
 		}
 		var st *stream // all go to the same primary
 		var held []*Pending

@@ -184,6 +184,15 @@ func (s source) Locate(ctx context.Context, l chunkio.Location, write bool) (chu
 	return chunkio.Location{}, dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", l.Chunk)
 }
 
+// ReportWait implements chunkio.Source. The request has no version, so that the leader drops no
+// replica for it.
+func (s source) ReportWait(ctx context.Context, l chunkio.Location) (chunkio.Location, error) {
+	primary := l.Replicas[0].Server
+	req := &dfsv1.ReportFailureRequest{Chunk: uint64(l.Chunk), Server: uint64(primary), Permit: l.Permit(primary)}
+	reply, err := masters.Ask(ctx, s.t.Masters, masters.Committed, dfsv1.MasterClient.ReportFailure, req)
+	return locationOf(reply.GetConfig()), err
+}
+
 // Report implements chunkio.Source.
 func (s source) Report(ctx context.Context, l chunkio.Location, f chunkio.Failure) error {
 	req := &dfsv1.ReportFailureRequest{

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -73,15 +74,13 @@ func (l *openLogs) syncedAppends(*client.Client, int) func(int) error {
 }
 
 func TestNewFilesLeaveSlowLink(t *testing.T) {
-	// A chunk moves only after its first frame has arrived. On the slowest link a file therefore
-	// stands for one frame, which takes 8 s.
-	for _, tc := range []struct{ servers, culprits, slowdown, size int }{{5, 1, 10, thinFile}, {5, 1, 100, thinFile / 4}, {7, 2, 10, thinFile}} {
+	for _, tc := range []struct{ servers, culprits, slowdown int }{{5, 1, 10}, {5, 1, 100}, {7, 2, 10}} {
 		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
 			run(t, hardware{servers: tc.servers, linkRate: thinLink}, func(c *cluster) {
 				idle := c.writeFiles("/idle", 5, randomBytes(thinFile))
 				before := c.layout(idle...)
 				var culprits []string
-				l := c.start(2, c.newFiles(tc.size))
+				l := c.start(2, c.newFiles(thinFile))
 				l.keeps(0.6, func() {
 					for i := range tc.culprits {
 						c.slowLink(i, int64(tc.slowdown))
@@ -96,6 +95,23 @@ func TestNewFilesLeaveSlowLink(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The first frame of each file would take over two minutes to reach the slow server.
+func TestNewChunksLeaveBeforeTheirFirstFrame(t *testing.T) {
+	run(t, hardware{linkRate: thinLink}, func(c *cluster) {
+		time.Sleep(30 * time.Second)
+		c.slowLink(0, 100)
+		began := time.Now()
+		var writers sync.WaitGroup
+		for i := range 6 {
+			writers.Go(func() { c.writeFiles(fmt.Sprint("/d", i), 1, randomBytes(dfs.MiB)) })
+		}
+		writers.Wait()
+		if took := time.Since(began); took > 90*time.Second {
+			t.Errorf("the writes took %v", took)
+		}
+	})
 }
 
 func TestOpenLogsLeaveSlowParts(t *testing.T) {

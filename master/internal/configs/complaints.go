@@ -73,7 +73,8 @@ func (c *complaints) forget(chunk dfs.ChunkID) {
 
 // ReportFailure handles a complaint about a replica and returns the chunk's resulting
 // configuration. It only returns the configuration if the request names no server, or comes from a
-// chunkserver that is not a member. reader means that the caller may only read the chunk.
+// chunkserver that is not a member. reader means that the caller may only read the chunk. A
+// request without a version accuses no server, and says that its client is waiting.
 func (co *Coordinator) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureRequest, reader bool) (*dfsv1.ReportFailureReply, error) {
 	// The caller must be able to rely on a reply that shows no change.
 	if _, err := co.Meta.ReadBarrier(ctx); err != nil {
@@ -90,6 +91,9 @@ func (co *Coordinator) ReportFailure(ctx context.Context, r *dfsv1.ReportFailure
 	}
 	if r.GetServer() == 0 || reporter != 0 && !co.Records.HasReplica(id, reporter) {
 		return co.failureReply(id, reporter)
+	}
+	if r.GetVersion() == 0 && reporter == 0 && !reader {
+		co.recordWait(id)
 	}
 	reason := r.GetReason()[:min(len(r.GetReason()), maxReasonBytes)]
 	if r.GetCorrupt() {
@@ -113,6 +117,20 @@ func (co *Coordinator) ReportFailure(ctx context.Context, r *dfsv1.ReportFailure
 		return nil, err
 	}
 	return co.failureReply(id, reporter)
+}
+
+// recordWait has a chunk for which a writer waits leave the avoided servers. They cannot list it
+// themselves until a mutation has reached them.
+func (co *Coordinator) recordWait(id dfs.ChunkID) {
+	r, err := co.Records.Chunk(id)
+	if err != nil || !r.Replicated() {
+		return
+	}
+	for _, member := range r.Replicas {
+		if s, _ := co.Fleet.Lookup(member); s.Avoided {
+			co.repairs.RecordSlow(member, []dfs.ChunkID{id})
+		}
+	}
 }
 
 // lookupReply is failureReply with the configurations of further chunks.

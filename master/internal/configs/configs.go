@@ -45,6 +45,8 @@ type Repairs interface {
 	Wake()
 	// RecordStray reports that a server has fenced a replica that left its configuration.
 	RecordStray(id dfs.ChunkID, stray repair.Stray)
+	// RecordSlow reports that writers wait for replicas on a slow server.
+	RecordSlow(server dfs.ServerID, ids []dfs.ChunkID)
 	// VerifyReplica reports that somebody takes a replica for corrupt.
 	VerifyReplica(id dfs.ChunkID, server dfs.ServerID, reason string)
 	// GrowsWithout reports whether writes to a chunk can continue without a member that is full.

@@ -50,6 +50,7 @@ func (p *parts) Changed(id dfs.ChunkID)                         { p.note("Change
 func (p *parts) Observe(id dfs.ChunkID)                         { p.note("Observe", id) }
 func (p *parts) Wake()                                          { p.note("Wake", true) }
 func (p *parts) RecordStray(_ dfs.ChunkID, s repair.Stray)      { p.note("RecordStray", s) }
+func (p *parts) RecordSlow(s dfs.ServerID, _ []dfs.ChunkID)     { p.note("RecordSlow", s) }
 func (p *parts) Dropped(_ dfs.ChunkID, ids servers)             { p.note("Dropped", ids) }
 func (p *parts) ClearCompared(_ dfs.ChunkID, c []fleet.Process) { p.note("ClearCompared", c) }
 
