@@ -117,6 +117,9 @@ func (i Inodes) Inherit(ctx context.Context, from Inheritance) (map[uint64]Inher
 		f.Err = cmp.Or(f.File.open.Failure(), lost)
 		inherited[key] = f
 	}
+	if c.cfg.State != nil {
+		c.keepDialing(h.state)
+	}
 	h.files, h.open, h.written, h.done = nil, nil, nil, true
 	return inherited, nil
 }

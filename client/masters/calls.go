@@ -1,6 +1,7 @@
 package masters
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,18 @@ func NewBackoff() rpc.Backoff {
 func (m *Conn) saveMasters(addrs []string) {
 	if err := m.cfg.Member.Learn(addrs); err != nil {
 		m.cfg.Logger.Debug("cannot save the master addresses", "error", err)
+	}
+}
+
+// Addrs returns all addresses at which the client looks for a master.
+func (m *Conn) Addrs() []string { return m.leader.Addrs() }
+
+// Recall adds the result of Addrs in an earlier process, which has used a cluster. It must precede
+// the first call. A client with a certificate has these addresses in its login.
+func (m *Conn) Recall(cluster dfs.ClusterID, addrs []string) {
+	if m.cfg.Member == nil {
+		m.recalled = dfs.ServerID(cluster)
+		m.leader.Learn(addrs)
 	}
 }
 
@@ -138,7 +151,7 @@ func (m *Conn) ownCluster() dfs.ServerID {
 	if m.cfg.Member != nil {
 		return 0
 	}
-	return dfs.ServerID(m.cluster.Load())
+	return cmp.Or(dfs.ServerID(m.cluster.Load()), m.recalled)
 }
 
 // callConn wraps a connection. It attaches permits to requests, translates the numbers of

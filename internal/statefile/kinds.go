@@ -32,4 +32,7 @@ var (
 	Locked        = Kind{Number: 22, Values: 2} // inode: the latest loss of its locks, whether it has locks
 	LostChanges   = Kind{Number: 23, Values: 1} // directory: the code of its unreported loss
 	LostFiles     = Kind{Number: 24, Values: 1} // closed file: the code of its unreported loss
+
+	Dialing     = Kind{Number: 30, Values: 510} // the masters and the login, as a string of bytes
+	DialingCopy = Kind{Number: 31, Values: 510} // the same, written afterwards
 )
