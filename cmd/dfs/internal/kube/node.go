@@ -73,7 +73,7 @@ func (n *node) login(ctx context.Context) (*join.Membership, error) {
 	// A new login would displace that of the running mount, which would then refuse the takeover.
 	if root := n.serving(); root != "" && root != string(s.Data[pathKey]) {
 		return nil, fmt.Errorf("node %s still serves volumes from %s, but the driver now uses %s. Give the controller a token for %[2]s again, "+
-			"or stop the node's pods that have volumes, and then delete its old mount pod", n.name, root, s.Data[pathKey])
+			"or stop the node's pods that have volumes, and then delete its plug-in pod", n.name, root, s.Data[pathKey])
 	}
 	m, err := join.Join(ctx, nil, n.masters, token, auth.SuffixOf(n.name))
 	if refused(err) {
