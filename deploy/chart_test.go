@@ -71,6 +71,12 @@ func TestValues(t *testing.T) {
 		{args: good, lacks: "parameters:"}, // a mode would open the copy of a closed volume
 		{args: good, has: "kind: StorageClass", lacks: "VolumeSnapshotClass"},
 		{args: good, has: "csi-resizer", lacks: "csi-snapshotter"},
+		{args: good, has: "add --set snapshots.enabled=true"},
+		{args: good, has: "maxSurge: 1"},                            // a pod of 0.5.0 may be running
+		{args: good + "--set=mount.surge=null", has: "maxSurge: 1"}, // as with --reuse-values
+		{args: good + "--set=mount.surge=false", has: "maxSurge: 0"},
+		{args: good + "--set=mount.surge=1", fails: true, has: "mount.surge must be"},
+		{args: good, has: "dnsPolicy: ClusterFirstWithHostNet", lacks: "dnsPolicy: Default"},
 		{args: good + snapshots, has: "kind: VolumeSnapshotClass"},
 		{args: good + snapshots + " --set=snapshots.enabled=false", lacks: "csi-snapshotter"},
 	} {

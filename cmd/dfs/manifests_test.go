@@ -38,7 +38,7 @@ func TestManifestsCommandLines(t *testing.T) {
 		found = append(found, c.CommandPath())
 	}
 	slices.Sort(found)
-	if want := []string{"dfs csi controller", "dfs csi mount", "dfs csi node", "dfs csi ready"}; !slices.Equal(found, want) {
+	if want := []string{"dfs csi controller", "dfs csi mount", "dfs csi node", "dfs csi ready", "dfs csi spare"}; !slices.Equal(found, want) {
 		t.Errorf("the manifests run %q, want %q", found, want)
 	}
 }

@@ -60,7 +60,7 @@ func daemonCommands(env *cli.Env) []*cobra.Command {
 // csiCommand returns `dfs csi`: the driver, with the logins and commands that the Helm chart needs.
 func csiCommand(env *cli.Env) *cobra.Command {
 	c := csi.Command(env, kube.NewCredentials(env))
-	c.AddCommand(kube.MountCommand(env), kube.ReadyCommand())
+	c.AddCommand(kube.MountCommand(env), kube.SpareCommand(env), kube.ReadyCommand())
 	return c
 }
 

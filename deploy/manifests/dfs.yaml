@@ -119,7 +119,6 @@ spec:
       app.kubernetes.io/name: dfs
       app.kubernetes.io/instance: dfs
       app.kubernetes.io/component: mount
-  # The new pod starts beside the old one, and takes its mount over.
   updateStrategy:
     type: RollingUpdate
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
@@ -136,29 +135,35 @@ spec:
       nodeSelector: {"kubernetes.io/os":"linux"}
       tolerations: [{"operator":"Exists"}]
       securityContext: {runAsUser: 0, runAsGroup: 0}
-      serviceAccountName: dfs-mount
       hostPID: true
       hostNetwork: true
-      dnsPolicy: Default
-      terminationGracePeriodSeconds: 60
+      dnsPolicy: ClusterFirstWithHostNet
+      # A stopped pod serves the mount until the other one takes over, which a failed upgrade can delay for days.
+      terminationGracePeriodSeconds: 604800
+      serviceAccountName: dfs-mount
       containers:
         - name: mount
           image: "localhost/dfs:0.5.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
+          env:
+            - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: XDG_CONFIG_HOME, value: /var/lib/dfs-csi/csi.dfs/config}
+          securityContext: {privileged: true, readOnlyRootFilesystem: true}
+          volumeMounts:
+            - {name: host, mountPath: /var/lib/dfs-csi/csi.dfs, mountPropagation: Bidirectional}
+            - {name: run, mountPath: /run/dfs}
           args:
             - csi
             - mount
             - "--masters=MASTERS"
             - --node-id=$(NODE)
             - --node-secret=dfs-node-token
+            - --linger=15s
             - --options=nosuid,nodev
             - /var/lib/dfs-csi/csi.dfs/mounts/dfs
-          env:
-            - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
-            - {name: XDG_CONFIG_HOME, value: /var/lib/dfs-csi/csi.dfs/config}
-          # Do not add other probes. A liveness probe would kill the mount, and Kubernetes stops an old pod that is
-          # not ready without waiting for the takeover. This probe never gives up, for the first reason.
+          # Do not add other probes. In an outage of the masters, a liveness probe would stop the mount, and a readiness
+          # probe would let an upgrade replace the pods of all nodes at once. This probe never gives up, for the first reason.
           startupProbe:
             exec:
               command:
@@ -171,10 +176,6 @@ spec:
             failureThreshold: 1000000000
           resources:
             requests: {"cpu":"100m","memory":"256Mi"}
-          securityContext: {privileged: true, readOnlyRootFilesystem: true}
-          volumeMounts:
-            - {name: host, mountPath: /var/lib/dfs-csi/csi.dfs, mountPropagation: Bidirectional}
-            - {name: run, mountPath: /run/dfs}
       volumes:
         - {name: host, hostPath: {path: /var/lib/dfs-csi/csi.dfs, type: DirectoryOrCreate}}
         - {name: run, emptyDir: {medium: Memory}}
@@ -201,6 +202,8 @@ spec:
         app.kubernetes.io/name: dfs
         app.kubernetes.io/instance: dfs
         app.kubernetes.io/component: node
+      annotations:
+        kubectl.kubernetes.io/default-container: plugin
     spec:
       priorityClassName: system-node-critical
       enableServiceLinks: false
@@ -208,8 +211,32 @@ spec:
       nodeSelector: {"kubernetes.io/os":"linux"}
       tolerations: [{"operator":"Exists"}]
       securityContext: {runAsUser: 0, runAsGroup: 0}
+      hostPID: true
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      # A stopped pod serves the mount until the other one takes over, which a failed upgrade can delay for days.
+      terminationGracePeriodSeconds: 604800
       automountServiceAccountToken: false
       containers:
+        # This container serves the mount while the node has no mount pod that does.
+        - name: spare
+          image: "localhost/dfs:0.5.0"
+          imagePullPolicy: IfNotPresent
+          terminationMessagePolicy: FallbackToLogsOnError
+          env:
+            - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: XDG_CONFIG_HOME, value: /var/lib/dfs-csi/csi.dfs/config}
+          securityContext: {privileged: true, readOnlyRootFilesystem: true}
+          volumeMounts:
+            - {name: host, mountPath: /var/lib/dfs-csi/csi.dfs, mountPropagation: Bidirectional}
+            - {name: run, mountPath: /run/dfs}
+          args:
+            - csi
+            - spare
+            - --linger=15s
+            - /var/lib/dfs-csi/csi.dfs/mounts/dfs
+          resources:
+            requests: {cpu: 5m, memory: 20Mi}
         - name: plugin
           image: "localhost/dfs:0.5.0"
           imagePullPolicy: IfNotPresent
@@ -232,6 +259,7 @@ spec:
       volumes:
         - {name: kubelet, hostPath: {path: /var/lib/kubelet, type: Directory}}
         - {name: host, hostPath: {path: /var/lib/dfs-csi/csi.dfs, type: DirectoryOrCreate}}
+        - {name: run, emptyDir: {medium: Memory}}
 ---
 # Source: dfs/templates/controller.yaml
 apiVersion: apps/v1
@@ -245,6 +273,10 @@ metadata:
     app.kubernetes.io/component: controller
 spec:
   replicas: 1
+  # A second pod could evict another from a full node.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   selector:
     matchLabels:
       app.kubernetes.io/name: dfs

@@ -62,7 +62,7 @@ func (a Address) dial(ctx context.Context, runDir string) (*link, error) {
 	return newLink(unixConn), nil
 }
 
-// request is a kindRestart or kindTakeOver from a caller that may make it.
+// request is a kindRestart, kindTakeOver or kindSpare from a caller that may make it.
 type request struct {
 	*link
 	kind kind
@@ -158,13 +158,13 @@ func (c *control) forward(l *link, uid int) error {
 	case <-c.closed:
 	}
 	switch {
-	case m.Kind != kindRestart && m.Kind != kindTakeOver:
+	case m.Kind != kindRestart && m.Kind != kindTakeOver && m.Kind != kindSpare:
 		return fmt.Errorf("the mount's guard does not know the request %q; unmount and mount again to upgrade it", m.Kind)
 	case subtle.ConstantTimeCompare([]byte(m.Guard.Key), []byte(c.address.Key)) != 1:
 		return refusal("permission denied: the request lacks the key from the mount's status")
-	case m.Kind == kindTakeOver && uid != c.address.UID:
+	case m.Kind != kindRestart && uid != c.address.UID:
 		return fmt.Errorf("permission denied: only the user who runs the mount (uid %d) may take it over", c.address.UID)
-	case c.busy.Swap(true):
+	case m.Kind != kindSpare && c.busy.Swap(true):
 		return errors.New("another restart or takeover of this mount is in progress; try again when it has finished")
 	}
 	select {

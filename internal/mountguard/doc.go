@@ -4,7 +4,8 @@
 // worker runs, those requests wait in the kernel. The package knows neither FUSE nor the cluster.
 //
 // [Run] is the guard, [Worker] is the worker's side, and [Restart] and [Config.TakeOver] address a
-// running guard from outside.
+// running guard from outside. A guard may have a spare, which becomes the guard when that is
+// stopped or killed.
 //
 // At most one worker uses the connection and the state file at a time. The guard waits for a
 // worker's exit before it starts the next, and each worker also holds a lock on the state file,

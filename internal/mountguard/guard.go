@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -47,9 +46,11 @@ type Config struct {
 	WorkerArgs []string
 	// Stderr is the workers' standard error.
 	Stderr io.Writer
-	// Idle makes Run wait for the end of its context after another guard has taken the mount over,
-	// because a service manager would start a process again that exits.
-	Idle   bool
+	// Idle, if set, runs after another guard has taken the mount over, and supplies Run's result.
+	Idle func() error
+	// Leave is set for a guard that may have a spare, or is one. Once it is closed, a guard asks its
+	// spare to take over, and serves until then. A spare that is still waiting returns.
+	Leave  <-chan struct{}
 	Logger hclog.Logger
 
 	after func(time.Duration) <-chan time.Time // replaces time.After in tests
@@ -66,11 +67,12 @@ type guard struct {
 	state    int        // the state file's descriptor; -1 until then
 	binary   *binary    // of the last worker that has served
 	worker   *process   // nil after the mount was handed over
+	spare    *link      // nil if the guard has none
 
+	leaving  bool            // cfg.Leave is closed
 	stopping bool            // the context has ended
 	aborted  <-chan struct{} // the result of conn.Abort; nil before that call
-	unserved int             // consecutive workers that have died before they served
-	crashes  []time.Time     // the recent exits of workers that nothing has killed
+	delayed  time.Duration   // the sum of the delays since a worker has last proved healthy
 }
 
 // Run mounts, or takes a mount over, and guards it until it has ended. It unmounts when ctx ends.
@@ -91,16 +93,19 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	if g.control, err = listen(cfg.RunDir, cfg.Logger); err != nil {
 		return err
 	}
-	if cfg.TakeOver != nil {
-		err = g.takeOver(ctx, cfg.TakeOver)
-	} else {
+	switch t := cfg.TakeOver; {
+	case t == nil:
 		g.worker, err = g.spawn(g.binary, First)
+	case t.Spare:
+		err = g.standBy(ctx, t)
+	default:
+		err = g.takeOver(ctx, t)
 	}
 	if err == nil {
 		err = g.loop(ctx)
 	}
-	if g.control.close(); err == nil && g.worker == nil && cfg.Idle {
-		<-ctx.Done()
+	if g.control.close(); err == nil && g.worker == nil && cfg.Idle != nil {
+		return cfg.Idle()
 	}
 	return err
 }
@@ -114,34 +119,51 @@ func (g *guard) release() {
 		g.abort()
 		<-g.aborted
 	}
+	g.closeState()
+	g.binary.file.Close()
+}
+
+func (g *guard) closeState() {
 	if g.state >= 0 {
 		unix.Close(g.state)
+		g.state = -1
 	}
-	g.binary.file.Close()
 }
 
 // abort decides that the current worker is the last.
 func (g *guard) abort() {
 	if g.conn != nil && g.aborted == nil {
+		g.dismissSpare()
 		g.aborted = g.conn.Abort()
 	}
 }
 
 // loop runs until the mount has ended or belongs to another guard.
 func (g *guard) loop(ctx context.Context) error {
-	for stop := ctx.Done(); g.worker != nil; {
+	for stop, leave := ctx.Done(), g.cfg.Leave; g.worker != nil; {
+		var spareGone <-chan message // A spare sends nothing.
+		if g.spare != nil {
+			spareGone = g.spare.received
+		}
 		select {
+		case <-spareGone:
+			g.dismissSpare()
+		case <-leave:
+			leave, g.leaving = nil, true
+			g.callSpare()
 		case <-stop:
 			stop, g.stopping = nil, true
 			g.worker.send(message{Kind: kindStop})
 		case r := <-g.control.requests:
-			if err := g.answer(ctx, r); err != nil {
+			if r.kind == kindSpare {
+				g.acceptSpare(r.link)
+			} else if err := g.answer(ctx, r); err != nil {
 				return err
 			}
 		case m, ok := <-g.worker.received:
 			if ok {
 				g.heard(m)
-			} else if ended, err := g.workerExited(); ended {
+			} else if ended, err := g.workerExited(ctx); ended {
 				return err
 			}
 		}
@@ -178,7 +200,7 @@ func (g *guard) heard(m message) {
 
 // served records that a worker has sent kindServing.
 func (g *guard) served(w *process, m message) {
-	w.serving, g.unserved = true, 0
+	w.servingAt = time.Now()
 	if w.binary != g.binary {
 		g.binary.file.Close()
 		g.binary = w.binary
@@ -200,15 +222,18 @@ func (g *guard) start(w *process) {
 	w.send(message{Kind: kindStart, fds: []int{g.conn.Device()}})
 }
 
-// The guard gives up after maxDeaths consecutive workers have died before they served, or after as
-// many have crashed within crashWindow.
+// A worker has proved healthy if it has served for healthyAfter, or until a SIGKILL. The guard
+// replaces such a worker at once. It waits longer and longer before it replaces others, because a
+// lack of memory or descriptors may pass, and gives up when it has waited for recoveryTimeout.
 const (
-	maxDeaths   = 5
-	crashWindow = time.Minute
+	healthyAfter    = 10 * time.Second
+	firstDelay      = 50 * time.Millisecond
+	maxDelay        = 4 * time.Second
+	recoveryTimeout = 2 * time.Minute
 )
 
 // workerExited replaces a worker that has died. ended means that the mount is over instead.
-func (g *guard) workerExited() (ended bool, err error) {
+func (g *guard) workerExited(ctx context.Context) (ended bool, err error) {
 	w := g.worker
 	<-w.exited
 	w.discard()
@@ -223,29 +248,35 @@ func (g *guard) workerExited() (ended bool, err error) {
 	default:
 		return true, nil
 	}
-	now := time.Now()
-	g.crashes = slices.DeleteFunc(g.crashes, func(at time.Time) bool { return now.Sub(at) > crashWindow })
-	if !w.killed() {
-		g.crashes = append(g.crashes, now)
+	healthy := !w.servingAt.IsZero() && (w.killed() || time.Since(w.servingAt) >= healthyAfter)
+	if !healthy {
+		err = errors.New(cmp.Or(w.failure, w.cmd.ProcessState.String()))
 	}
-	if !w.serving {
-		g.unserved++
-	}
-	if g.unserved >= maxDeaths || len(g.crashes) >= maxDeaths {
-		return true, fmt.Errorf("the mount has ended, because %d workers died in a short time (the last: %s); mount it again",
-			maxDeaths, cmp.Or(w.failure, w.cmd.ProcessState.String()))
-	}
-	err = g.recover()
+	err = g.recover(ctx, err)
 	return err != nil, err
 }
 
-// recover starts the binary that has served last, in place of a worker that has exited.
-func (g *guard) recover() error {
-	w, err := g.spawn(g.binary, Recovery)
-	if err != nil {
-		return fmt.Errorf("the mount has ended, because its worker cannot be replaced: %w; mount it again", err)
+// recover starts the binary that has served last, in place of a worker that has exited. failed is
+// that worker's error, or nil if it was healthy.
+func (g *guard) recover(ctx context.Context, failed error) error {
+	if failed == nil {
+		g.delayed = 0
 	}
-	g.worker = w
-	g.start(w)
-	return nil
+	for {
+		if failed != nil {
+			if g.delayed >= recoveryTimeout || ctx.Err() != nil {
+				return fmt.Errorf("the mount has ended, because its workers keep failing (the last: %w); mount it again", failed)
+			}
+			delay := min(g.delayed+firstDelay, maxDelay)
+			g.delayed += delay
+			select {
+			case <-g.cfg.after(delay):
+			case <-ctx.Done(): // One more worker gets the chance to unmount.
+			}
+		}
+		if g.worker, failed = g.spawn(g.binary, Recovery); failed == nil {
+			g.start(g.worker)
+			return nil
+		}
+	}
 }

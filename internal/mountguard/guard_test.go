@@ -30,7 +30,7 @@ func TestUnmount(t *testing.T) {
 // Each worker gets the same device, and no number of kills makes the guard give up.
 func TestRecoveryAfterKills(t *testing.T) {
 	g, w := mounted(t, Config{})
-	for i := range 2 * maxDeaths {
+	for i := range 10 {
 		w.kill()
 		w = g.next(Recovery)
 		w.order("await")
@@ -52,23 +52,18 @@ func TestDeathAtEachStepOfRecovery(t *testing.T) {
 	g.stops(g.restarts(g.recovers()))
 }
 
-func TestGivesUpAfterCrashes(t *testing.T) {
+// The guard gave up after five workers, which a shortage of one second used up.
+func TestGivesUpLate(t *testing.T) {
+	const delays = 36 // add up to recoveryTimeout
 	g, w := mounted(t, Config{})
-	for range maxDeaths - 1 {
-		w.order("crash")
-		w = g.recovers()
-	}
 	w.order("crash")
-	wantError(t, g.ends("aborted"), "5 workers died", "exit status 2", "mount it again")
-}
-
-func TestGivesUpIfNoWorkerServes(t *testing.T) {
-	g, w := mounted(t, Config{})
-	w.kill()
-	for range maxDeaths {
+	g.recovers().kill() // After a healthy worker the count begins again.
+	for range delays - 1 {
 		g.next(Recovery).kill()
 	}
-	wantError(t, g.ends("aborted"), "5 workers died", "mount it again")
+	g.recovers().order("crash")
+	g.recovers().order("crash")
+	wantError(t, g.ends("aborted"), "keep failing", "exit status 2", "mount it again")
 }
 
 // A worker that finds a possible loss ends the mount, and the guard reports its reason.

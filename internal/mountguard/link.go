@@ -17,7 +17,7 @@ type kind string
 
 // From the guard to a worker.
 const (
-	kindHello  kind = "hello"  // Role, Settings, Guard; the socket for jobs, and except for First the state file
+	kindHello  kind = "hello"  // Role, Settings, Guard, Paired; the socket for jobs, and except for First the state file
 	kindStart  kind = "start"  // the connection; the previous worker has exited
 	kindPause  kind = "pause"  // Pause; asks for kindPaused or kindFailed
 	kindResume kind = "resume" // calls a pause off
@@ -43,6 +43,13 @@ const (
 	kindOffer    kind = "offer" // Settings; the state file
 )
 
+// Between a spare and its guard. The guard answers kindSpare with kindFailed, or with a kindOffer
+// that also has the connection. If the link then ends without kindEnding, the guard has died.
+const (
+	kindSpare   kind = "spare"   // Guard
+	kindLeaving kind = "leaving" // asks the spare for a takeover
+)
+
 // message is one packet on a link, as JSON.
 type message struct {
 	Kind     kind            `json:"kind"`
@@ -51,6 +58,7 @@ type message struct {
 	Settings json.RawMessage `json:"settings,omitempty"`
 	Guard    Address         `json:"guard,omitzero"`
 	Worker   Serving         `json:"worker,omitzero"`
+	Paired   bool            `json:"paired,omitempty"` // the guard may have a spare
 	// Pause numbers a worker's pauses from 1, because the answer to one that was called off may
 	// arrive during the next.
 	Pause int `json:"pause,omitempty"`

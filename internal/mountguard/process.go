@@ -63,9 +63,9 @@ type process struct {
 	jobs   *os.File      // the guard's end of the socket for jobs; nil once the Connection has it
 	exited chan struct{} // closed when cmd.ProcessState is set
 
-	serving bool   // it has sent kindServing
-	pauses  int    // the Pause of the last kindPause
-	failure string // the Text of its last kindFailed that answered no pause
+	servingAt time.Time // when it sent kindServing; zero until then
+	pauses    int       // the Pause of the last kindPause
+	failure   string    // the Text of its last kindFailed that answered no pause
 }
 
 // spawn starts a worker, and sends it kindHello.
@@ -106,7 +106,7 @@ func (g *guard) spawn(b *binary, role Role) (*process, error) {
 		_ = cmd.Wait()         // ProcessState has the result.
 		_ = l.conn.CloseRead() // A child of the worker may still have the other end.
 	}()
-	hello := message{Kind: kindHello, Role: role, Settings: g.settings, Guard: g.control.address, fds: []int{int(theirJobs.Fd())}}
+	hello := message{Kind: kindHello, Role: role, Settings: g.settings, Guard: g.control.address, Paired: g.cfg.Leave != nil, fds: []int{int(theirJobs.Fd())}}
 	if role != First {
 		hello.fds = append(hello.fds, g.state)
 	}

@@ -57,6 +57,9 @@ func (g *guard) answer(ctx context.Context, r request) (err error) {
 	defer r.close()
 	reply := message{Kind: kindServing}
 	failed := g.awaitServing()
+	if errors.Is(failed, errConnecting) { // Its successor may have better addresses.
+		failed = nil
+	}
 	switch {
 	case failed != nil:
 	case r.kind == kindTakeOver:
@@ -65,7 +68,7 @@ func (g *guard) answer(ctx context.Context, r request) (err error) {
 		reply.Worker, failed = g.restart(ctx, r.link)
 	}
 	if failed != nil && g.worker == nil {
-		if err = g.recover(); err == nil {
+		if err = g.recover(ctx, nil); err == nil {
 			err = g.awaitServing()
 		}
 		if err == nil {
@@ -83,9 +86,11 @@ func (g *guard) answer(ctx context.Context, r request) (err error) {
 	return err
 }
 
+var errConnecting = errors.New("the mount's worker has not reached its cluster yet")
+
 // awaitServing gives a worker that is just starting some seconds to serve.
 func (g *guard) awaitServing() error {
-	for late := g.cfg.after(answerTimeout); !g.worker.serving && g.aborted == nil; {
+	for late := g.cfg.after(answerTimeout); g.worker.servingAt.IsZero() && g.aborted == nil && !g.stopping; {
 		select {
 		case m, ok := <-g.worker.received:
 			if !ok {
@@ -93,7 +98,7 @@ func (g *guard) awaitServing() error {
 			}
 			g.heard(m)
 		case <-late:
-			return errors.New("the mount's worker has not reached its cluster yet")
+			return errConnecting
 		}
 	}
 	if g.stopping || g.aborted != nil {

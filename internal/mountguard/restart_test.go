@@ -127,14 +127,22 @@ func TestNewWorkerDoesNotServe(t *testing.T) {
 	g.stops(g.restarts(old))
 }
 
+// A worker that could not reach its masters could not be replaced either.
 func TestRestartDuringRecovery(t *testing.T) {
 	g, w := mounted(t, Config{})
 	w.kill()
 	w = g.next(Recovery)
 	result := g.restart(t.Context())
 	g.expire()
-	wantError(t, receive(t, result), "has not reached its cluster")
-	g.stops(w)
+	next := g.next(Standby)
+	next.order("await")
+	w.expect("pausing")
+	next.follow(w)
+	next.serve()
+	if err := receive(t, result); err != nil {
+		t.Error(err)
+	}
+	g.stops(next)
 }
 
 func TestTwoRestartsAtOnce(t *testing.T) {

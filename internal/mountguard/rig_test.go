@@ -176,7 +176,12 @@ func startGuard(t *testing.T, cfg Config) *testGuard {
 		return pipeConnection{device, g.ended}, err
 	}
 	cfg.Ready = func(notice string) { g.ready <- notice }
-	cfg.after = func(time.Duration) <-chan time.Time { return g.timeout }
+	cfg.after = func(d time.Duration) <-chan time.Time {
+		if d <= maxDelay { // between two workers
+			return time.After(0)
+		}
+		return g.timeout
+	}
 	ctx, stop := context.WithCancel(t.Context())
 	g.stop = stop
 	go func() { g.result <- Run(ctx, cfg) }()

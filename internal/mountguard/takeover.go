@@ -15,25 +15,37 @@ type TakeOver struct {
 	// Settings returns the settings of the new workers, given those of the old. Its error refuses
 	// the takeover.
 	Settings func(old []byte) ([]byte, error)
+	// Spare makes the new guard wait until the old one leaves or dies. Run returns nil if the old
+	// one dismisses it first. Both must be in one PID namespace.
+	Spare bool
+}
+
+// ask sends a request to the old guard, and returns its offer. The caller closes the link.
+func (g *guard) ask(ctx context.Context, from Address, request kind) (*link, message, error) {
+	// The other guard chooses the settings, so it must not have fewer rights than this one.
+	if from.UID != os.Geteuid() {
+		return nil, message{}, refusal("permission denied: only the user who runs the mount (uid %d) may take it over", from.UID)
+	}
+	old, err := from.dial(ctx, g.cfg.RunDir)
+	if err != nil {
+		return nil, message{}, err
+	}
+	old.send(message{Kind: request, Guard: from})
+	offer, err := old.await(ctx, kindOffer, g.cfg.after(2*answerTimeout))
+	if err != nil {
+		old.close()
+	}
+	return old, offer, guardError(err)
 }
 
 // takeOver is the new guard's side of a takeover. The old guard keeps the connection until the new
 // worker serves, and starts its own binary again if this side goes away before that.
 func (g *guard) takeOver(ctx context.Context, t *TakeOver) error {
-	// The other guard chooses the settings, so it must not have fewer rights than this one.
-	if t.From.UID != os.Geteuid() {
-		return refusal("permission denied: only the user who runs the mount (uid %d) may take it over", t.From.UID)
-	}
-	old, err := t.From.dial(ctx, g.cfg.RunDir)
+	old, offer, err := g.ask(ctx, t.From, kindTakeOver)
 	if err != nil {
 		return err
 	}
 	defer old.close()
-	old.send(message{Kind: kindTakeOver, Guard: t.From})
-	offer, err := old.await(ctx, kindOffer, g.cfg.after(2*answerTimeout))
-	if err != nil {
-		return guardError(err)
-	}
 	var next *process
 	if g.state, err = onlyDescriptor(offer); err == nil {
 		g.settings, err = t.Settings(offer.Settings)
@@ -109,6 +121,7 @@ func (g *guard) handOver(ctx context.Context, heir *link) error {
 		return err
 	}
 	heir.send(message{Kind: kindStart, fds: []int{g.conn.Device()}})
+	g.dismissSpare() // It would compete with the new guard if this one died now.
 	// A worker of the new guard that has locked the state file may be serving already, so the wait
 	// for that has no limit. Without such a worker, the new guard is stopped or stuck.
 	for err = errLate; errors.Is(err, errLate); {
@@ -124,8 +137,7 @@ func (g *guard) handOver(ctx context.Context, heir *link) error {
 	}
 	g.cfg.Logger.Info("another process has taken the mount over")
 	g.aborted = g.conn.Leave()
-	unix.Close(g.state)
-	g.state = -1
+	g.closeState()
 	return nil
 }
 

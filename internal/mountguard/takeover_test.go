@@ -41,7 +41,8 @@ func TestTakeOver(t *testing.T) {
 
 // A guard under a service manager stays after a takeover, and its end leaves the mount alone.
 func TestIdleAfterTakeOver(t *testing.T) {
-	g, old := mounted(t, Config{Idle: true})
+	idle := make(chan error)
+	g, old := mounted(t, Config{Idle: func() error { return <-idle }})
 	heir, next := untilHandover(g, old)
 	next.serve()
 	if got := receive(t, g.ended); got != "left" {
@@ -51,7 +52,7 @@ func TestIdleAfterTakeOver(t *testing.T) {
 	if len(g.result) > 0 {
 		t.Error("the old guard has not stayed")
 	}
-	g.stop()
+	close(idle)
 	if err := receive(t, g.result); err != nil {
 		t.Error(err)
 	}

@@ -76,7 +76,7 @@ func RunWorker(ctx context.Context, serve func(context.Context, *Worker) error) 
 	if err = w.open(hello.fds); err == nil {
 		ctx, w.stop = context.WithCancelCause(ctx)
 		defer w.stop(nil)
-		go w.obey(ctx)
+		go w.obey(ctx, hello.Paired)
 		err = serve(ctx, w)
 	}
 	if err != nil {
@@ -116,7 +116,7 @@ func (w *Worker) lockState() error {
 }
 
 // obey carries out the guard's orders until the guard has gone.
-func (w *Worker) obey(ctx context.Context) {
+func (w *Worker) obey(ctx context.Context, paired bool) {
 	endPause := func() {}
 	for m := range w.link.received {
 		switch m.Kind {
@@ -133,6 +133,13 @@ func (w *Worker) obey(ctx context.Context) {
 			w.stop(nil)
 		}
 		m.discard()
+	}
+	select {
+	case <-w.link.closed: // RunWorker is returning.
+	default:
+		if paired { // Closing the files would end the mount, which the spare can recover as it is.
+			_ = unix.Kill(os.Getpid(), unix.SIGKILL) // It cannot fail.
+		}
 	}
 	close(w.orphaned)
 	w.stop(ErrOrphaned)
@@ -152,7 +159,9 @@ func (w *Worker) beginPause(ctx context.Context, number int) (end func()) {
 		bounded, cancel := context.WithTimeout(calledOff, PauseTimeout)
 		defer cancel()
 		resume, err := func() {}, errEnding
-		if pause := w.pause.Load(); pause != nil && ctx.Err() == nil {
+		if pause := w.pause.Load(); pause == nil {
+			err = errors.New("the mount's worker is still starting; try again")
+		} else if ctx.Err() == nil {
 			resume, err = (*pause)(bounded)
 		}
 		switch {

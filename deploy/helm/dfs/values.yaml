@@ -33,6 +33,7 @@ storageClass:
 
 snapshots:
   # With auto, the chart supports snapshots if the cluster has the CRDs of snapshot.storage.k8s.io.
+  # 'helm template' cannot see them, and needs true.
   enabled: auto
   className: dfs
   deletionPolicy: Delete
@@ -54,6 +55,9 @@ mount:
   options: []
   # The mount has no memory limit, because exceeding one would kill it together with the process that restarts it.
   requests: {cpu: 100m, memory: 256Mi}
+  # Whether an upgrade starts a node's new mount pod beside the old one, which can evict a pod from a full node. Only
+  # mount pods of release 0.5.0 need that. With auto, Helm looks for them, and 'helm template' assumes that they exist.
+  surge: auto
 
 sidecars:
   provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0

@@ -24,8 +24,11 @@ type Mount struct {
 
 // MountTable lists the mounts of this process. Of two on one directory, the later one is usually on
 // top; Parent tells for sure.
-func MountTable() (all []Mount, err error) {
-	text, err := os.ReadFile("/proc/self/mountinfo")
+func MountTable() ([]Mount, error) { return MountTableOf("/proc/self") }
+
+// MountTableOf is MountTable for the process with a directory in /proc.
+func MountTableOf(process string) (all []Mount, err error) {
+	text, err := os.ReadFile(process + "/mountinfo")
 	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`, `\043`, "#").Replace
 	for line := range strings.Lines(string(text)) {
 		mount, system, _ := strings.Cut(line, " - ")

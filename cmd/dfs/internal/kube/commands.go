@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -28,20 +28,27 @@ const loginTimeout = 90 * time.Second
 // MountCommand returns `dfs csi mount`.
 func MountCommand(env *cli.Env) *cobra.Command {
 	n := &node{secrets: secretsOf(env)}
-	var options []string
+	m := mount.NewArgs()
+	var linger time.Duration
 	c := &cobra.Command{
 		Use: "mount DIR", Short: "Log a Kubernetes node in, and run its mount", Args: cobra.ExactArgs(1),
-		Long: `Log this node in with the token that the controller keeps in a Secret, unless the node already has a valid login. Then mount the directory of that login on DIR, with 'dfs mount --take-over'. The Helm chart runs this command in the mount pod of each node.`,
+		Long: `Log this node in with the token that the controller keeps in a Secret, unless the node already has a valid login. Then mount the directory of that login on DIR, as 'dfs mount --take-over' does. The Helm chart runs this command in the mount pod of each node.
+After SIGTERM, the command serves until 'dfs csi spare' or another mount pod has taken the mount over, or until no container uses it.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n.loginDir, n.log = env.LoginDir(), hclog.New(&hclog.LoggerOptions{Name: "login", Output: env.Err})
 			n.serving = func() string { return servedAt(filepath.Clean(args[0])) }
-			m, err := n.awaitLogin(cmd.Context())
+			login, err := n.awaitLogin(cmd.Context())
 			if err != nil {
 				return err
 			}
-			return becomeMount(mount.MountSource(n.masters, m.Holder.Users().Path), args[0], options)
+			if err := makeMountPoint(args[0]); err != nil {
+				return err
+			}
+			m.SetSource(mount.MountSource(n.masters, login.Holder.Users().Path))
+			return runGuard(cmd.Context(), env, m, args[0], linger)
 		},
 	}
+	addLingerFlag(c, &linger)
 	c.Flags().Func("masters", "`addresses` of the masters, separated by commas", func(list string) (err error) {
 		n.masters, err = cli.ParseMasters(list)
 		return err
@@ -49,8 +56,7 @@ func MountCommand(env *cli.Env) *cobra.Command {
 	c.Flags().StringVar(&n.name, "node-id", "", "name of this node in Kubernetes")
 	c.Flags().StringVar(&n.secret, "node-secret", "", "Kubernetes Secret that holds the token for the nodes")
 	c.Flags().FuncP("options", "o", "mount `options`, separated by commas", func(list string) error {
-		options = append(options, list)
-		return checkOptions(list)
+		return cmp.Or(checkOptions(list), m.SetOptions(list))
 	})
 	for _, name := range []string{"masters", "node-id", "node-secret"} {
 		_ = c.MarkFlagRequired(name) // it fails only for an unknown flag
@@ -87,8 +93,7 @@ func (n *node) awaitLogin(ctx context.Context) (*join.Membership, error) {
 	}
 }
 
-// becomeMount replaces this process with the mount, which must be the container's main process.
-func becomeMount(source, dir string, options []string) error {
+func makeMountPoint(dir string) error {
 	// A private parent keeps the host's other users out of the volumes.
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
@@ -97,22 +102,32 @@ func becomeMount(source, dir string, options []string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	self, err := os.Executable()
-	if err != nil {
-		return err
+	return nil
+}
+
+// SpareCommand returns `dfs csi spare`.
+func SpareCommand(env *cli.Env) *cobra.Command {
+	var linger time.Duration
+	c := &cobra.Command{
+		Use: "spare DIR", Short: "Serve a node's mount while it has no mount pod", Args: cobra.ExactArgs(1),
+		Long: `Hold the connection of the mount that 'dfs csi mount' runs on DIR. When that command is stopped or killed, serve the mount with the same options and login until the next one takes it over. The Helm chart runs this command in the plug-in's pod.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runGuard(cmd.Context(), env, mount.NewArgs(), args[0], linger)
+		},
 	}
-	args := []string{self, "mount", "--take-over"}
-	for _, list := range options {
-		args = append(args, "-o", list)
-	}
-	return syscall.Exec(self, append(args, "--", source, dir), os.Environ())
+	addLingerFlag(c, &linger)
+	return c
+}
+
+func addLingerFlag(c *cobra.Command, linger *time.Duration) {
+	c.Flags().DurationVar(linger, "linger", 0, "after SIGTERM, how long to wait for a takeover while no container uses the mount")
 }
 
 // ReadyCommand returns `dfs csi ready`.
 func ReadyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "ready DIR", Short: "Check that this container serves the mount on a directory", Args: cobra.ExactArgs(1),
-		Long: `Exit with status 0 only if the mount on DIR is serving, and its process runs in this container. The Helm chart uses this command as the startup probe of a mount pod, so that an upgrade stops the old pod only after the new one has taken the mount over.`,
+		Long: `Exit with status 0 only if the mount on DIR is serving, and its process runs in this container. The Helm chart uses this command as the startup probe of a mount pod, so that an upgrade goes on only after the new pod has taken the mount over.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			self, err := os.Executable()
 			if err != nil {
@@ -145,7 +160,7 @@ func servedHere(status []byte) error {
 		return err
 	}
 	if own != guards {
-		return errors.New("the previous pod still serves the mount; if that lasts, this container's log says why")
+		return errors.New("another pod still serves the mount; if that lasts, this container's log says why")
 	}
 	return nil
 }

@@ -51,6 +51,11 @@ func (m *Args) Attach(ctx context.Context, where cli.Target) (*ActiveMount, erro
 		if c, root, err = m.connect(ctx, where, bgDialTimeout); err != nil && dfserr.ClassOf(err) != dfserr.Backoff {
 			return nil, err
 		}
+	case m.spare:
+		// The old guard must be able to stop, because its replacement may bring new addresses or a login.
+		if c, root, err = m.connect(ctx, where, MountDialTimeout); err != nil && dfserr.ClassOf(err) != dfserr.Backoff && !errors.Is(err, dfserr.ErrNoAccess) {
+			return nil, err
+		}
 	default:
 		if c, root, err = m.connect(ctx, where, MountDialTimeout); err != nil {
 			return nil, err
@@ -94,9 +99,13 @@ func (m *Args) role() mountguard.Role {
 
 // connect dials the cluster and resolves the directory to mount.
 func (m *Args) connect(ctx context.Context, where cli.Target, timeout time.Duration) (*client.Client, dfs.InodeID, error) {
+	var state *client.StateFile
+	if w := m.Opts.Worker; w != nil {
+		state = w.State
+	}
 	c, err := client.Dial(ctx, client.Config{
-		CacheNames: true,
-		Masters:    where.Masters, Logger: m.Opts.Logger, Caller: &client.Caller{}, DialTimeout: timeout, OpTimeout: mountOpTimeout,
+		CacheNames: true, State: state,
+		Masters: where.Masters, Logger: m.Opts.Logger, Caller: &client.Caller{}, DialTimeout: timeout, OpTimeout: mountOpTimeout,
 		AckTimeout: mountAckTimeout, NoLocalReads: m.allSockets, Rack: m.rack, SyncNames: m.syncNames || m.Opts.Sync || m.Opts.Export,
 		AsyncClose: m.Opts.AsyncClose, DataConns: daemon.DataConns(), Readahead: int64(m.Opts.MaxReadahead),
 	})
@@ -174,7 +183,7 @@ func (m *Args) begin(ctx context.Context, a *ActiveMount, c *client.Client, root
 	switch {
 	case m.Opts.Worker == nil:
 		a.mount.Begin(ctx, fusefs.SDK(c), root)
-	case m.role() == mountguard.Standby:
+	case m.role() == mountguard.Standby && a.dialErr == nil:
 		if err := resume(); err != nil {
 			a.begun <- err
 			return

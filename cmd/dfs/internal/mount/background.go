@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/syslog"
 	"os"
 	"os/exec"
 	"strconv"
@@ -90,23 +89,4 @@ func (m *Args) serveDaemon(ctx context.Context, env *cli.Env) error {
 		fmt.Fprint(tell, cli.Sentence(err))
 	}
 	return err
-}
-
-// backgroundLog opens the log of a background mount, for the rest of the process's life.
-func backgroundLog(file string) (io.Writer, error) {
-	if file == "" {
-		return systemLog(), nil
-	}
-	return os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
-}
-
-// systemLog returns syslog, where a background mount logs if it has no log file: after umount(8)
-// has returned, the mount has no other way to report anything. Without syslog the messages are
-// discarded.
-func systemLog() io.Writer {
-	w, err := syslog.New(syslog.LOG_DAEMON|syslog.LOG_WARNING, "dfs-mount")
-	if err != nil {
-		return io.Discard
-	}
-	return w
 }

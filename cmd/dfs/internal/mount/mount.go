@@ -161,7 +161,7 @@ func (m *Args) guard(ctx context.Context, env *cli.Env, logTo io.Writer, ready f
 		return err
 	}
 	dir = followLinks(dir)
-	if log, err := filepath.Abs(m.logFile); err == nil && m.logFile != "" && m.Background && strings.HasPrefix(log, dir+"/") {
+	if log, ok := logTo.(*logFile); ok && strings.HasPrefix(log.path, dir+"/") {
 		return errors.New("the log file is below the mount point; write it to another file system")
 	}
 	log, err := m.logger(logTo)
@@ -170,14 +170,19 @@ func (m *Args) guard(ctx context.Context, env *cli.Env, logTo io.Writer, ready f
 	}
 	served := false
 	cfg := mountguard.Config{
-		Hold: fusefs.HoldConnection, RunDir: env.RunDir, WorkerArgs: []string{dir}, Stderr: logTo, Idle: !m.Background, Logger: log,
+		Hold: fusefs.HoldConnection, RunDir: env.RunDir, WorkerArgs: []string{dir}, Stderr: logTo, Leave: m.leave, Logger: log,
 		Ready: func(notice string) {
 			served = true
 			ready(notice)
 		},
 	}
+	if m.Background {
+		defer logHangups(log)()
+	} else if m.leave == nil {
+		cfg.Idle = func() error { return idle(ctx, dir) }
+	}
 	if old != nil {
-		cfg.TakeOver = &mountguard.TakeOver{From: old.Guard, Settings: func(was []byte) ([]byte, error) {
+		cfg.TakeOver = &mountguard.TakeOver{From: old.Guard, Spare: m.spare, Settings: func(was []byte) ([]byte, error) {
 			s, err := m.succeed(env, dir, was)
 			if resettable, ok := log.(hclog.OutputResettable); ok && err == nil && m.Background && m.logFile == "" { // it may have inherited a log file
 				var to io.Writer

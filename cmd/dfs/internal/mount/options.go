@@ -68,6 +68,9 @@ type Args struct {
 	takeOver bool     // --take-over
 	version  string   // of this program, in a worker
 	sourced  bool     // the command line has a source
+
+	leave <-chan struct{} // as in mountguard.Config; set by RunPaired
+	spare bool            // the guard starts as a spare
 }
 
 // NewArgs returns the defaults of a mount.

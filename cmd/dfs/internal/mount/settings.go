@@ -23,6 +23,7 @@ type settings struct {
 
 	Background bool   `json:"background,omitempty"` // the log goes to LogFile or syslog
 	LogFile    string `json:"log_file,omitempty"`
+	Spare      bool   `json:"spare,omitempty"` // the guard has started as a spare
 }
 
 // settings returns those of the command line. dir is the absolute mount point.
@@ -34,7 +35,7 @@ func (m *Args) settings(env *cli.Env, dir string) (settings, error) {
 
 // placed adds to settings what depends on this guard's process.
 func (m *Args) placed(s settings, dir string) settings {
-	s.Dir, s.Background, s.LogFile = dir, m.Background, cmp.Or(m.logFile, s.LogFile)
+	s.Dir, s.Background, s.Spare, s.LogFile = dir, m.Background, m.spare, cmp.Or(m.logFile, s.LogFile)
 	if abs, err := filepath.Abs(s.LogFile); s.LogFile != "" && err == nil {
 		s.LogFile = abs
 	}
@@ -59,7 +60,7 @@ func decodeSettings(encoded []byte) (s settings, _ *Args, _ error) {
 // args is the inverse of Args.settings.
 func (s *settings) args() (*Args, error) {
 	m := NewArgs()
-	m.sloppy = s.Sloppy
+	m.sloppy, m.spare = s.Sloppy, s.Spare
 	for _, list := range s.Options {
 		if err := m.SetOptions(list); err != nil {
 			return nil, err

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"os/signal"
 
 	"github.com/zeebo/xxh3"
 	"golang.org/x/sys/unix"
@@ -13,6 +13,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/daemon"
+	"dfs/fusefs"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/mountguard"
@@ -29,6 +30,7 @@ func work(ctx context.Context, env *cli.Env, w *mountguard.Worker) (err error) {
 	}
 	logTo := env.Err
 	if m.Background {
+		signal.Ignore(unix.SIGHUP)
 		if logTo, err = backgroundLog(m.logFile); err != nil && w.Role == mountguard.Recovery {
 			logTo = env.Err
 		} else if err != nil {
@@ -89,15 +91,17 @@ func work(ctx context.Context, env *cli.Env, w *mountguard.Worker) (err error) {
 // checkOutside fails if this process needs the mount on dir for its binary or its log. After a
 // crash, the guard and the next worker would then wait for themselves.
 func checkOutside(dir string, logTo io.Writer) error {
-	var mount, binary, log unix.Stat_t
-	var system unix.Statfs_t
-	if unix.Stat(dir, &mount) != nil || unix.Statfs(dir, &system) != nil || system.Type != unix.FUSE_SUPER_MAGIC {
+	// These calls send no request, which would block for good if the old worker died meanwhile.
+	var mount unix.Statx_t
+	if _, fstype, _ := fusefs.MountedOn(dir); fstype != "fuse.dfs" || unix.Statx(unix.AT_FDCWD, dir, unix.AT_STATX_DONT_SYNC, 0, &mount) != nil {
 		return nil
 	}
-	if unix.Stat("/proc/self/exe", &binary) == nil && binary.Dev == mount.Dev {
+	var binary, log unix.Stat_t
+	device := unix.Mkdev(mount.Dev_major, mount.Dev_minor)
+	if unix.Stat("/proc/self/exe", &binary) == nil && binary.Dev == device {
 		return errors.New("the binary is on the mount itself; copy it to another file system")
 	}
-	if file, ok := logTo.(*os.File); ok && unix.Fstat(int(file.Fd()), &log) == nil && log.Dev == mount.Dev {
+	if file, ok := logTo.(interface{ Fd() uintptr }); ok && unix.Fstat(int(file.Fd()), &log) == nil && log.Dev == device {
 		return errors.New("the log is on the mount itself; write it to another file system")
 	}
 	return nil
@@ -106,7 +110,7 @@ func checkOutside(dir string, logTo io.Writer) error {
 // awaitBegin waits until a successor has taken its mount over. serving is false if the mount is
 // ending instead. After an error the worker must exit without touching the mount.
 func (a *ActiveMount) awaitBegin(ctx context.Context, w *mountguard.Worker) (serving bool, err error) {
-	if w.Role == mountguard.First {
+	if w.Role == mountguard.First || a.dialErr != nil {
 		return true, nil
 	}
 	select {

@@ -43,6 +43,41 @@ imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
 nodeSelector: {{ toJson (merge (dict "kubernetes.io/os" "linux") .Values.node.nodeSelector) }}
 tolerations: {{ toJson .Values.node.tolerations }}
 securityContext: {runAsUser: 0, runAsGroup: 0}
+hostPID: true
+hostNetwork: true
+dnsPolicy: ClusterFirstWithHostNet
+# A stopped pod serves the mount until the other one takes over, which a failed upgrade can delay for days.
+terminationGracePeriodSeconds: 604800
+{{- end }}
+
+{{/* What both containers have that can serve the mount. */}}
+{{- define "dfs.guard" -}}
+{{ include "dfs.container" . }}
+env:
+  - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+  - {name: XDG_CONFIG_HOME, value: {{ include "dfs.hostDir" . }}/config}
+securityContext: {privileged: true, readOnlyRootFilesystem: true}
+volumeMounts:
+  - {name: host, mountPath: {{ include "dfs.hostDir" . }}, mountPropagation: Bidirectional}
+  - {name: run, mountPath: /run/dfs}
+{{- end }}
+
+{{/*
+Not empty if a new mount pod must start beside the old one. A pod of release 0.5.0 needs that, because it unmounts when it
+is stopped. 'helm template' cannot look for such pods, and lookup then returns an empty map instead of a list.
+*/}}
+{{- define "dfs.surge" -}}
+{{- $surge := toString (dig "surge" "auto" .Values.mount) }}
+{{- if not (has $surge (list "auto" "true" "false")) }}
+{{- fail "mount.surge must be auto, true or false" }}
+{{- else if eq $surge "true" }}yes
+{{- else if eq $surge "auto" }}
+{{- $pods := lookup "v1" "Pod" .Release.Namespace "" }}
+{{- if not $pods }}yes{{ end }}
+{{- range $pods.items }}
+{{- if and (eq (dig "generateName" "" .metadata) (printf "%s-mount-" $.Release.Name)) (not (contains "--linger" (toJson .spec.containers))) }}yes{{ end }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "dfs.unprivileged" -}}

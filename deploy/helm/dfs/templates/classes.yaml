@@ -1,3 +1,6 @@
+{{- if and (not (include "dfs.snapshots" .)) (eq (toString .Values.snapshots.enabled) "auto") -}}
+# Snapshots are off, because Helm has not seen their CRDs. With 'helm template', add --set snapshots.enabled=true.
+{{ end -}}
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:

@@ -12,6 +12,10 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   replicas: 1
+  # A second pod could evict another from a full node.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   selector:
     matchLabels: {{- $labels | nindent 6 }}
   template:

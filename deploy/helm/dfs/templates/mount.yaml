@@ -12,39 +12,36 @@ metadata:
 spec:
   selector:
     matchLabels: {{- $labels | nindent 6 }}
-  # The new pod starts beside the old one, and takes its mount over.
   updateStrategy:
     type: RollingUpdate
+    {{- if include "dfs.surge" . }}
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+    {{- else }}
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
+    {{- end }}
   template:
     metadata:
       labels: {{- $labels | nindent 8 }}
     spec:
       {{- include "dfs.nodePod" . | nindent 6 }}
       serviceAccountName: {{ .Release.Name }}-mount
-      hostPID: true
-      hostNetwork: true
-      dnsPolicy: Default
-      terminationGracePeriodSeconds: 60
       containers:
         - name: mount
-          {{- include "dfs.container" . | nindent 10 }}
+          {{- include "dfs.guard" . | nindent 10 }}
           args:
             - csi
             - mount
             - {{ printf "--masters=%s" (include "dfs.masters" .) | quote }}
             - --node-id=$(NODE)
             - --node-secret={{ .Release.Name }}-node-token
+            - --linger=15s
             - --options=nosuid,nodev
             {{- if $options }}
             - {{ printf "--options=%s" $options | quote }}
             {{- end }}
             - {{ include "dfs.mountDir" . }}
-          env:
-            - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
-            - {name: XDG_CONFIG_HOME, value: {{ include "dfs.hostDir" . }}/config}
-          # Do not add other probes. A liveness probe would kill the mount, and Kubernetes stops an old pod that is
-          # not ready without waiting for the takeover. This probe never gives up, for the first reason.
+          # Do not add other probes. In an outage of the masters, a liveness probe would stop the mount, and a readiness
+          # probe would let an upgrade replace the pods of all nodes at once. This probe never gives up, for the first reason.
           startupProbe:
             exec:
               command:
@@ -57,10 +54,6 @@ spec:
             failureThreshold: 1000000000
           resources:
             requests: {{ toJson .Values.mount.requests }}
-          securityContext: {privileged: true, readOnlyRootFilesystem: true}
-          volumeMounts:
-            - {name: host, mountPath: {{ include "dfs.hostDir" . }}, mountPropagation: Bidirectional}
-            - {name: run, mountPath: /run/dfs}
       volumes:
         - {name: host, hostPath: {path: {{ include "dfs.hostDir" . }}, type: DirectoryOrCreate}}
         - {name: run, emptyDir: {medium: Memory}}

@@ -12,10 +12,22 @@ spec:
   template:
     metadata:
       labels: {{- $labels | nindent 8 }}
+      annotations:
+        kubectl.kubernetes.io/default-container: plugin
     spec:
       {{- include "dfs.nodePod" . | nindent 6 }}
       automountServiceAccountToken: false
       containers:
+        # This container serves the mount while the node has no mount pod that does.
+        - name: spare
+          {{- include "dfs.guard" . | nindent 10 }}
+          args:
+            - csi
+            - spare
+            - --linger=15s
+            - {{ include "dfs.mountDir" . }}
+          resources:
+            requests: {cpu: 5m, memory: 20Mi}
         - name: plugin
           {{- include "dfs.container" . | nindent 10 }}
           args:
@@ -36,3 +48,4 @@ spec:
       volumes:
         - {name: kubelet, hostPath: {path: {{ $kubelet }}, type: Directory}}
         - {name: host, hostPath: {path: {{ include "dfs.hostDir" . }}, type: DirectoryOrCreate}}
+        - {name: run, emptyDir: {medium: Memory}}
