@@ -2,7 +2,8 @@
 # others are independent of each other. $ROUNDS (10) is the number of upgrades and of kills.
 set -eEuo pipefail
 . "$REPO/tools/kubernetes/functions.sh"
-all=(guide lifecycle upgrades plugin_kills worker_kills lost_mount expelled many_volumes cpu uninstall)
+all=(guide lifecycle upgrades plugin_kills worker_kills pod_losses stalled_upgrades full_node replaced_secrets lost_mount expelled
+  many_volumes cpu old_release uninstall)
 rounds=${ROUNDS:-10} chart=$REPO/deploy/helm/dfs mount=/var/lib/dfs-csi/csi.dfs/mounts/dfs
 [ $# -gt 0 ] || set -- "${all[@]}"
 
@@ -66,6 +67,11 @@ restarts() { kubectl get pod "$1" -o 'jsonpath={.status.containerStatuses[0].res
 mount_pid() { dfs mount --status --json $mount | sed -n "s/.*\"$1_pid\": *\([0-9]*\).*/\1/p"; }
 cpu_ticks() { awk '{print $14 + $15}' "$1/stat"; }
 plugin_pid() { pgrep -f '^/usr/bin/dfs csi node '; }
+spare_pid() { pgrep -f '^/usr/bin/dfs csi spare '; }
+mount_pod_pid() { pgrep -f '^/usr/bin/dfs csi mount '; }
+delete_pods() { kubectl delete pod -n dfs --timeout 5m -l "app.kubernetes.io/component in ($1)" "${@:2}"; }
+# paired succeeds if the mount pod serves, and the spare has the connection too.
+paired() { same "$(mount_pid guard)" "$(mount_pod_pid)" && prints /dev/fuse ls -l "/proc/$(spare_pid)/fd"; }
 # replaced succeeds if the command that follows $1 prints another process id than that.
 replaced() { local now && now=$("${@:2}") && [ -n "$now" ] && [ "$now" != "$1" ]; }
 token() { dfs admin token client k8s --root --path /k8s --provisioner | grep -o 'dfs1-client-[a-z0-9]*'; }
@@ -84,7 +90,10 @@ settled() {
 upgrade() {
   helm upgrade dfs "$chart" -n dfs --reuse-values "$@"
   settled
+  retry paired
 }
+
+install_chart() { helm install dfs "$@" -n dfs --create-namespace --set 'masters={10.0.0.1,10.0.0.2,10.0.0.3}'; }
 
 # A pod that runs one of these scripts prints nothing but errors, and "done" with its number of rounds after /data/stop
 # has appeared. Both keep a file and their working directory open throughout.
@@ -119,7 +128,7 @@ step_install() {
   dfs mkdir /k8s
   expired=$(dfs admin token client k8s --root --path /k8s --provisioner --for 1s | grep -o 'dfs1-client-[a-z0-9]*')
   sleep 2
-  helm install dfs "$chart" -n dfs --create-namespace --set 'masters={10.0.0.1,10.0.0.2,10.0.0.3}' --set "token=$expired"
+  install_chart "$chart" --set "token=$expired"
   claim first 1Gi | kubectl create -f -
   retry prints 'token expired.*helm upgrade' kubectl describe pvc first
   upgrade --set "token=$(token)"
@@ -192,14 +201,7 @@ step_upgrades() {
     upgrade --set "image=localhost/dfs:${tags[n % 2]}"
     replaced "$guard" mount_pid guard
   done
-  # A pod that cannot take the mount over must not become ready, or Kubernetes would stop the old one.
-  guard=$(mount_pid guard)
-  helm upgrade dfs "$chart" -n dfs --reuse-values --set 'mount.options={ro}'
-  retry prints CrashLoopBackOff kubectl get pods -n dfs
-  helm rollback dfs -n dfs
-  settled
-  same "$(mount_pid guard)" "$guard"
-  finish writer "$rounds upgrades of the chart, a refused one and its rollback"
+  finish writer "$rounds upgrades of the chart"
 }
 
 step_plugin_kills() {
@@ -218,7 +220,7 @@ step_worker_kills() {
   with_volume reader "$reader"
   retry inside reader 'test -e /data/reading'
   for ((n = 1; n <= rounds; n++)); do
-    ((n == 1)) || sleep 15 # The guard gives up after five deaths in a minute.
+    retry inside reader 'ls /data' # A request that outlives three workers fails.
     pid=$(mount_pid worker)
     kill -KILL "$pid"
     retry replaced "$pid" mount_pid worker
@@ -226,23 +228,90 @@ step_worker_kills() {
   finish reader "$rounds kills of the mount's worker"
 }
 
-# The mount's container is killed, and then its pod is deleted. Each time the user's container fails, and must restart.
+# Each pod is deleted and killed, and then both are deleted in either order.
+step_pod_losses() {
+  local how
+  with_volume reader "$reader"
+  retry inside reader 'test -e /data/reading'
+  retry paired
+  for how in mount node forced killed guard spare mount_first node_first; do
+    case $how in
+      mount | node) delete_pods $how ;;
+      forced) delete_pods mount --force --grace-period 0 ;;
+      killed) kill -KILL "$(mount_pid worker)" "$(mount_pid guard)" ;;
+      guard) kill -KILL "$(mount_pid guard)" ;;
+      spare) kill -KILL "$(spare_pid)" "$(plugin_pid)" ;;
+      mount_first) delete_pods mount --wait=false && delete_pods node ;;
+      node_first) delete_pods node --wait=false && delete_pods mount ;;
+    esac
+    settled
+    retry paired
+  done
+  finish reader "8 deletions and kills of the node's pods"
+}
+
+# The kubelet restarts while an upgrade cannot finish. The volumes must work throughout, and not only after the rollback.
+step_stalled_upgrades() {
+  local values pid
+  with_volume writer "$writer"
+  for values in 'mount.options={ro}' 'mount.surge=true,mount.options={ro}' image=localhost/dfs:missing,imagePullPolicy=Never; do
+    helm upgrade dfs "$chart" -n dfs --reuse-values --set "$values"
+    retry prints '^dfs-\(mount\|node\).*\(CrashLoopBackOff\|ErrImageNeverPull\)' kubectl get pods -n dfs
+    pid=$(pgrep -x kubelet)
+    kill "$pid"
+    retry test ! -e "/proc/$pid"
+    start_kubelet
+    retry inside writer true
+    sleep 20 # longer than --linger
+    inside writer 'timeout 20 touch /data/stalled'
+    helm rollback dfs -n dfs
+    settled
+    retry paired
+  done
+  finish writer "3 stalled upgrades with restarts of the kubelet, and their rollbacks"
+}
+
+# A pod requests all the CPU that is left, and must outlast an upgrade of both DaemonSets.
+step_full_node() {
+  local free
+  free=$(($(nproc) * 1000 - $(kubectl describe node kube | awk '$1 == "cpu" {print $2 + 0}')))
+  kubectl run filler --image localhost/busybox:1 --override-type strategic --overrides "{\"spec\": {\"terminationGracePeriodSeconds\": 0,
+    \"containers\": [{\"name\": \"filler\", \"resources\": {\"requests\": {\"cpu\": \"${free}m\"}}}]}}"
+  await --for condition=Ready pod/filler
+  upgrade --set 'mount.options={noatime}'
+  upgrade --set-json 'mount.options=[]' --set imagePullPolicy=Never
+  upgrade --set imagePullPolicy=IfNotPresent
+  same "$(kubectl get events --field-selector reason=Preempted -o name)" ""
+  same "$(restarts filler)" 0
+  remove filler
+}
+
+# Replacing the chart's objects empties both Secrets, and the token is used up.
+step_replaced_secrets() {
+  local secret
+  upgrade --force-replace --server-side=false
+  delete_pods mount
+  settled
+  for secret in login node-token; do
+    retry prints . kubectl get secret -n dfs dfs-$secret -o 'jsonpath={.data}'
+  done
+  delete_pods controller
+  upgrade --server-side=true --force-conflicts
+  with_volume user
+  remove user
+}
+
+# Both guards are killed at once. The user's container fails, and must restart.
 step_lost_mount() {
-  local how before worker
+  local pids
   with_volume user 'while ls /data >/dev/null; do sleep 1; done; exit 1'
   inside user 'echo kept >/data/file'
-  for how in killed deleted; do
-    before=$(restarts user) worker=$(mount_pid worker)
-    if [ $how = killed ]; then
-      kill -KILL "$(mount_pid guard)" "$worker"
-    else
-      kubectl delete pod -n dfs -l app.kubernetes.io/component=mount
-      kill -KILL "$worker" || true # With cgroups, runc would have killed all processes of the container.
-    fi
-    retry replaced "$before" restarts user
-    retry prints kept inside user 'cat /data/file'
-    settled
-  done
+  retry paired
+  pids="$(spare_pid) $(mount_pid worker) $(mount_pid guard)"
+  kill -KILL $pids
+  retry replaced 0 restarts user
+  retry prints kept inside user 'cat /data/file'
+  settled
   remove user
 }
 
@@ -321,11 +390,51 @@ step_cpu() {
   remove bench
 }
 
-step_uninstall() {
+uninstalled() {
+  await -n dfs --for delete pod --all
+  same "$(findmnt -rn -t fuse.dfs -o TARGET | grep -x $mount || true)" ""
+}
+
+# The chart and the binary of release 0.5.0 are upgraded, rolled back, and upgraded twice more.
+step_old_release() {
+  local old=$CLUSTER/data/old root=$TMPDIR/root
+  surges() { same "$(kubectl get -n dfs daemonset/dfs-mount -o 'jsonpath={..maxSurge}')" "$1"; }
+  install -D "$old/dfs" "$root/usr/bin/dfs"
+  ln -s usr/bin "$root/bin"
+  { ldd "$old/dfs" | grep -o '/[^ ]*' || true; } | xargs -r cp -L --parents -t "$root"
+  load_image localhost/dfs:old "$root" '"Entrypoint": ["/usr/bin/dfs"]'
   retry no_volumes
   retry mounts 1 # The kubelet unpublishes a volume some seconds after its pod was deleted.
   helm uninstall dfs -n dfs
-  await -n dfs --for delete pod --all
+  uninstalled
+  install_chart "$old/deploy/helm/dfs" --set "token=$(token),image=localhost/dfs:old"
+  settled
+  with_volume writer "$writer"
+  upgrade --set image=localhost/dfs:0.5.0
+  helm rollback dfs -n dfs
+  settled
+  upgrade --set image=localhost/dfs:next
+  surges 1
+  upgrade --set image=localhost/dfs:0.5.0
+  surges 0
+  finish writer "upgrades from release 0.5.0, and a rollback to it"
+}
+
+# The mount serves a forgotten pod until that stops. A later installation removes its volume.
+step_uninstall() {
+  with_volume user
+  helm uninstall dfs -n dfs
+  sleep 20 # longer than --linger
+  inside user 'timeout 20 touch /data/file'
+  kubectl delete pod user
+  uninstalled
+  install_chart "$chart" --set "token=$(token)"
+  settled
+  remove user
+  retry no_volumes
+  retry mounts 1
+  helm uninstall dfs -n dfs
+  uninstalled
   mounts 0
 }
 
