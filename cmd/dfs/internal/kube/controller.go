@@ -131,6 +131,9 @@ func (k *Credentials) tryLogin(ctx context.Context) (*join.Membership, error) {
 		return nil, err
 	}
 	stored, err := k.install(s.Data[loginKey])
+	if stored == nil && err == nil {
+		stored, err = k.refill(ctx, s)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -213,11 +216,27 @@ func (k *Credentials) storeRenewed(ctx context.Context, s *secret, stored *join.
 	if err != nil || !supersedes(own, stored) {
 		return stored, err
 	}
-	text, err := os.ReadFile(own.Path())
-	if err != nil {
-		return nil, err
+	return own, k.store(ctx, s, own)
+}
+
+// refill writes the directory's login to a Secret that has lost it, as when an upgrade has replaced
+// the object. It returns nil if there is no such login, or the masters refuse it.
+func (k *Credentials) refill(ctx context.Context, s *secret) (*join.Membership, error) {
+	own, _ := join.Find(ctx, nil, k.cluster.loginDir, k.cluster.masters) // a damaged login is replaced
+	if own == nil || refused(k.cluster.accepts(ctx)) {
+		return nil, nil
 	}
-	return own, k.secrets.set(ctx, s, map[string][]byte{loginKey: text})
+	k.log.Warn("the Secret has lost the controller's login; storing it again", "secret", k.loginSecret)
+	return own, k.store(ctx, s, own)
+}
+
+// store copies a login from its file to the Secret.
+func (k *Credentials) store(ctx context.Context, s *secret, m *join.Membership) error {
+	text, err := os.ReadFile(m.Path())
+	if err != nil {
+		return err
+	}
+	return k.secrets.set(ctx, s, map[string][]byte{loginKey: text})
 }
 
 // useToken logs in, and stores the login. A login that replaces an earlier one must be for the same

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
@@ -47,15 +48,13 @@ func (n *node) login(ctx context.Context) (*join.Membership, error) {
 
 	s, err := n.secrets.get(ctx, n.secret)
 	if err != nil { // after a reboot, the mount may start before the API server is reachable
-		if m, _ := join.Find(ctx, nil, n.loginDir, n.masters); m != nil && n.accepts(ctx) == nil {
-			n.log.Warn("using the node's login without comparing it with the token", "error", err)
-			return m, nil
-		}
-		return nil, err
+		return n.loginWithoutToken(ctx, time.Time{}, err)
 	}
 	token, err := auth.ParseToken(string(s.Data[tokenKey]))
 	if err != nil {
-		return nil, fmt.Errorf("the Secret %s has no token for the nodes. %s", n.secret, controllerAdvice)
+		// Either an upgrade has emptied the Secret, or the installation is new. In the second case the
+		// login is older than the Secret, and may be for another directory.
+		return n.loginWithoutToken(ctx, s.Metadata.Created, fmt.Errorf("the Secret %s has no token for the nodes. %s", n.secret, controllerAdvice))
 	}
 	// An earlier installation may have left a login for another cluster or directory.
 	if i := slices.IndexFunc(kept, func(m *join.Membership) bool {
@@ -63,6 +62,7 @@ func (n *node) login(ctx context.Context) (*join.Membership, error) {
 	}); i >= 0 {
 		err := n.accepts(ctx)
 		if err == nil {
+			_ = kept[i].Prefer() // only loginWithoutToken needs the file's new time
 			return kept[i], nil
 		}
 		if !refused(err) {
@@ -84,6 +84,20 @@ func (n *node) login(ctx context.Context) (*join.Membership, error) {
 	}
 	n.log.Info("logged in", "member", m.Holder.Identity().String())
 	return m, m.Save(join.FileIn(n.loginDir, m))
+}
+
+// loginWithoutToken returns the node's login if the masters accept it, and it was saved or has
+// matched a token after the given time. Otherwise it returns cause.
+func (n *node) loginWithoutToken(ctx context.Context, after time.Time, cause error) (*join.Membership, error) {
+	m, _ := join.Find(ctx, nil, n.loginDir, n.masters)
+	if m == nil {
+		return nil, cause
+	}
+	if info, err := os.Stat(m.Path()); err != nil || info.ModTime().Before(after) || n.accepts(ctx) != nil {
+		return nil, cause
+	}
+	n.log.Warn("using the node's login without comparing it with the token", "error", cause)
+	return m, nil
 }
 
 // servedAt returns the directory of the cluster that is mounted on dir, or "" if there is no mount

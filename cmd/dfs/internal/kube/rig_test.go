@@ -118,7 +118,7 @@ func (a *fakeAPI) empty() {
 	a.secrets = map[string]*secret{}
 	for _, name := range []string{"login", "nodes"} {
 		s := &secret{Data: map[string][]byte{}}
-		s.Metadata.Name, s.Metadata.Version = name, "1"
+		s.Metadata.Name, s.Metadata.Version, s.Metadata.Created = name, "1", time.Now()
 		a.secrets[name] = s
 	}
 }

@@ -51,8 +51,9 @@ func secretsOf(env *cli.Env) secrets {
 // secret has the fields of a Secret that this package uses.
 type secret struct {
 	Metadata struct {
-		Name    string `json:"name"`
-		Version string `json:"resourceVersion"`
+		Name    string    `json:"name"`
+		Version string    `json:"resourceVersion"`
+		Created time.Time `json:"creationTimestamp,omitzero"`
 	} `json:"metadata"`
 	Data map[string][]byte `json:"data"`
 }
