@@ -281,6 +281,11 @@ func (s *Service) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, er
 			return auth.Token{}, err
 		}
 	}
+	if o.Provisioner {
+		if err := s.checkProvisionerName(ctx, name); err != nil {
+			return auth.Token{}, err
+		}
+	}
 	token := auth.NewToken(role, s.authority.CA.KeyHash(), s.Now().Add(life))
 	hash := token.SecretHash()
 	record := &dfsv1.TokenRecord{
