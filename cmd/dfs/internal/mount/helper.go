@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/fusefs"
 	"dfs/internal/mountguard"
@@ -44,11 +46,30 @@ func AsMountHelper(env *cli.Env, args []string, interruptible func(context.Conte
 		if err != nil || m == nil {
 			return fail(err)
 		}
+		if env.Getenv(readyVariable) == "" && m.isMounted(env) {
+			return cli.ExitDone, true
+		}
 		ctx, stop := interruptible(context.Background())
 		defer stop()
 		return fail(m.run(ctx, env))
 	}
 	return 0, false
+}
+
+// isMounted reports whether the directory has a live mount of the same source, which is read-only
+// if that was requested. 'mount -a' skips a line of fstab only if the mount table spells its source
+// in the same way.
+func (m *Args) isMounted(env *cli.Env) bool {
+	source, fstype, _ := fusefs.MountedOn(followLinks(m.Dir))
+	if fstype != "fuse.dfs" {
+		return false
+	}
+	where, err := m.cluster(env)
+	if err != nil || source != MountSource(where.Masters, m.Subdir) {
+		return false
+	}
+	var st unix.Statfs_t
+	return unix.Statfs(m.Dir, &st) == nil && (!m.Opts.ReadOnly || st.Flags&unix.ST_RDONLY != 0)
 }
 
 // ParseMountHelper parses the arguments from mount(8): SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE]
