@@ -147,14 +147,20 @@ func newRig(t *testing.T) *rig {
 	t.Cleanup(func() { _ = r.admin.Close() })
 
 	r.api.empty()
-	server := httptest.NewTLSServer(r.api)
+	r.secrets = serveAPI(t, r.api)
+	return r
+}
+
+// serveAPI starts an API server, and returns a pod's access to it.
+func serveAPI(t *testing.T, api http.Handler) secrets {
+	server := httptest.NewTLSServer(api)
 	t.Cleanup(server.Close)
-	r.secrets = secrets{server: server.Listener.Addr().String(), accountDir: t.TempDir()}
+	s := secrets{server: server.Listener.Addr().String(), accountDir: t.TempDir()}
 	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	for name, text := range map[string]string{"namespace": "storage", "token": "pod\n", "ca.crt": string(authority)} {
-		must(t, os.WriteFile(filepath.Join(r.secrets.accountDir, name), []byte(text), 0o600))
+		must(t, os.WriteFile(filepath.Join(s.accountDir, name), []byte(text), 0o600))
 	}
-	return r
+	return s
 }
 
 // token returns a token for the provisioner k8s of /k8s, after the changes.

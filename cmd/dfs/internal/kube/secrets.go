@@ -26,8 +26,8 @@ const (
 	serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 	// apiTimeout bounds one request to the API server.
 	apiTimeout = 15 * time.Second
-	// maxReply bounds a reply, in bytes. A Secret holds at most 1 MiB.
-	maxReply = 4 << 20
+	// maxReply bounds a reply, in bytes. A page of PersistentVolumes usually has less than 1 MiB.
+	maxReply = 64 << 20
 )
 
 // errConflict means that a Secret has changed since it was read.
@@ -62,8 +62,7 @@ type secret struct {
 // the release.
 func (s secrets) helmUpgrade(secret string) string {
 	release := strings.TrimSuffix(strings.TrimSuffix(secret, "-login"), "-node-token")
-	namespace, _ := os.ReadFile(filepath.Join(s.accountDir, "namespace")) // a request has just read it
-	return fmt.Sprintf("helm upgrade %s deploy/helm/dfs -n %s --reuse-values", release, bytes.TrimSpace(namespace))
+	return fmt.Sprintf("helm upgrade %s deploy/helm/dfs -n %s --reuse-values", release, s.namespace())
 }
 
 // get reads a Secret.
@@ -90,22 +89,38 @@ func (s secrets) set(ctx context.Context, read *secret, data map[string][]byte) 
 	return nil
 }
 
-// call makes one request for a Secret. It reads the service account each time, because the kubelet
-// replaces its token about hourly.
+// call makes one request for a Secret.
 func (s secrets) call(ctx context.Context, method, name string, patch []byte) (*secret, error) {
+	got := &secret{}
+	code, err := s.request(ctx, method, fmt.Sprintf("namespaces/%s/secrets/%s", s.namespace(), url.PathEscape(name)), patch, got)
+	switch code {
+	case http.StatusConflict:
+		return nil, errConflict
+	case http.StatusNotFound, http.StatusForbidden:
+		return nil, fmt.Errorf("%w. Run '%s', or apply the manifests again, to restore the driver's Secrets and roles", err, s.helmUpgrade(name))
+	}
+	return got, err
+}
+
+func (s secrets) namespace() []byte {
+	text, _ := os.ReadFile(filepath.Join(s.accountDir, "namespace")) // request reports a missing service account
+	return bytes.TrimSpace(text)
+}
+
+// request calls the API server, and returns the reply's status code, or 0. It reads the service
+// account each time, because the kubelet replaces its token about hourly.
+func (s secrets) request(ctx context.Context, method, resource string, patch []byte, result any) (int, error) {
 	if s.server == "" {
-		return nil, errors.New("KUBERNETES_SERVICE_HOST is not set; this command runs only in a pod")
+		return 0, errors.New("KUBERNETES_SERVICE_HOST is not set; this command runs only in a pod")
 	}
-	namespace, err1 := os.ReadFile(filepath.Join(s.accountDir, "namespace"))
-	bearer, err2 := os.ReadFile(filepath.Join(s.accountDir, "token"))
-	authority, err3 := os.ReadFile(filepath.Join(s.accountDir, "ca.crt"))
-	if err := cmp.Or(err1, err2, err3); err != nil {
-		return nil, fmt.Errorf("the pod has no service account: %w", err)
+	bearer, err1 := os.ReadFile(filepath.Join(s.accountDir, "token"))
+	authority, err2 := os.ReadFile(filepath.Join(s.accountDir, "ca.crt"))
+	if err := cmp.Or(err1, err2); err != nil {
+		return 0, fmt.Errorf("the pod has no service account: %w", err)
 	}
-	address := fmt.Sprintf("https://%s/api/v1/namespaces/%s/secrets/%s", s.server, bytes.TrimSpace(namespace), url.PathEscape(name))
-	req, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(patch))
+	req, err := http.NewRequestWithContext(ctx, method, "https://"+s.server+"/api/v1/"+resource, bytes.NewReader(patch))
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
 	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(bearer)))
 	if patch != nil {
@@ -116,22 +131,14 @@ func (s secrets) call(ctx context.Context, method, name string, patch []byte) (*
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
 	reply, err := (&http.Client{Transport: transport, Timeout: apiTimeout}).Do(req)
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
 	defer reply.Body.Close()
 	body := json.NewDecoder(io.LimitReader(reply.Body, maxReply))
 	if reply.StatusCode == http.StatusOK {
-		got := &secret{}
-		return got, body.Decode(got)
+		return reply.StatusCode, body.Decode(result)
 	}
 	var status struct{ Message string }
 	_ = body.Decode(&status) // a proxy's reply is not JSON
-	reason := cmp.Or(status.Message, reply.Status)
-	switch reply.StatusCode {
-	case http.StatusConflict:
-		return nil, errConflict
-	case http.StatusNotFound, http.StatusForbidden:
-		return nil, fmt.Errorf("%s. Run '%s', or apply the manifests again, to restore the driver's Secrets and roles", reason, s.helmUpgrade(name))
-	}
-	return nil, errors.New(reason)
+	return reply.StatusCode, errors.New(cmp.Or(status.Message, reply.Status))
 }
