@@ -146,7 +146,10 @@ func (n *node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 	if id, ours := n.recordedVolume(filepath.Dir(target)); ours && id == r.GetVolumeId() {
 		from.movable = from.static != ""
 	}
-	return &spec.NodePublishVolumeResponse{}, explainOnNode(n.publish(ctx, from, target, attributes, alone))
+	if err = n.publish(ctx, from, target, attributes, alone); err == nil && from.movable {
+		n.recordPath(target, from.static)
+	}
+	return &spec.NodePublishVolumeResponse{}, explainOnNode(err)
 }
 
 // publish binds a volume at a target, unless it is there. With alone, it must have no other target.

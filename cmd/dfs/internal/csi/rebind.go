@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/fusefs"
 )
@@ -111,8 +113,28 @@ func (n *node) recordedVolume(dir string) (id string, ours bool) {
 	return record.VolumeHandle, ours
 }
 
+// pathAttribute has a static volume's path, on the kubelet's directory above the target. The
+// kubelet does not store that path, and the mount table follows a rename. A file there would keep
+// the kubelet from removing the directory.
+const pathAttribute = "trusted.dfs.csi.path"
+
+func (n *node) recordPath(target, dir string) {
+	if err := unix.Setxattr(filepath.Dir(target), pathAttribute, []byte(dir), 0); err != nil {
+		n.log.Warn("cannot record a static volume's path; if you rename its directory, delete the pod", "target", target, "error", err)
+	}
+}
+
+// staticOrigin returns the path that was recorded for a target, or else the one that it shows.
+func staticOrigin(target cli.Mount) origin {
+	dir := make([]byte, unix.PathMax)
+	if n, err := unix.Getxattr(filepath.Dir(target.Dir), pathAttribute, dir); err == nil {
+		return origin{static: string(dir[:n]), movable: true}
+	}
+	return origin{static: clusterPath(target)}
+}
+
 func (n *node) rebindTarget(ctx context.Context, old cli.Mount, id string, mount cli.Mount) error {
-	from := origin{static: clusterPath(old)}
+	from := staticOrigin(old)
 	masters, _, _ := strings.Cut(old.Source, ":/")
 	if h, dynamic := parseVolumeID(id); dynamic {
 		from = dynamicOrigin(h)
