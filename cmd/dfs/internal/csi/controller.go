@@ -26,6 +26,8 @@ type controller struct {
 	tasks     sync.WaitGroup
 	volumes   async.KeyedLocks[string]
 	snapshots async.KeyedLocks[string]
+	// holder returns the name of a PersistentVolume that still needs a volume, or "". It may be nil.
+	holder func(ctx context.Context, id string) (string, error)
 
 	mu        sync.Mutex // guards the fields below, and creation.totals
 	store     *store     // nil until the controller has connected
@@ -61,6 +63,7 @@ func (c *controller) connect(dial func(context.Context) (*store, error), keep fu
 			c.mu.Unlock()
 			if err == nil {
 				c.log.Info("connected", "cluster", s.c.ClusterID().String(), "dir", s.root)
+				c.tasks.Go(func() { c.keepSwept(s) })
 				keep(c.life, s.c)
 				return
 			}
@@ -275,6 +278,23 @@ func (c *controller) storeFor(h handle) (*store, error) {
 	return s, h.checkRoot(s.root)
 }
 
+// checkUnused returns an error if a volume may still be needed. A request to delete it does not say
+// whether it is for the original PersistentVolume or for a copy.
+func (c *controller) checkUnused(ctx context.Context, id string) error {
+	if c.holder == nil {
+		return nil
+	}
+	holder, err := c.holder(ctx, id)
+	if err != nil {
+		return unavailable("cannot check that the volume is unused: %v", err)
+	}
+	if holder != "" {
+		return failedPrecondition("the files stay, because PersistentVolume %s has the same volumeHandle: "+
+			"to remove only the released PersistentVolume, set its reclaim policy to Retain, and then delete it", holder)
+	}
+	return nil
+}
+
 func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeRequest) (*spec.DeleteVolumeResponse, error) {
 	if r.GetVolumeId() == "" {
 		return nil, invalid("the request has no volume id")
@@ -287,6 +307,9 @@ func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeReque
 		return nil, err
 	}
 	return &spec.DeleteVolumeResponse{}, c.onVolume(ctx, r.GetVolumeId(), func(s *store, volume string) error {
+		if err := c.checkUnused(ctx, r.GetVolumeId()); err != nil {
+			return err
+		}
 		c.log.Info("deleting a volume", "volume", volume, "dir", s.dir(volume))
 		return s.delete(ctx, volume)
 	})

@@ -368,9 +368,9 @@ func TestFullVolumes(t *testing.T) {
 			return create(request)
 		}
 		r.do(small("a", ""))
-		r.must(r.ctl.store.setSize(r.ctx, "a", testSize))
+		r.must(r.ctl.store.setSize(r.ctx, "a", testSize, 0))
 		r.fill("a")
-		r.must(r.ctl.store.setSize(r.ctx, "a", 1000))
+		r.must(r.ctl.store.setSize(r.ctx, "a", 1000, 0))
 		r.do(snapshot(r.id("a"), "s"), small("b", r.id("a", "s")), small("c", r.id("a"))) // although they do not fit
 		r.expectFilled("from a full volume", "b")
 		if err := r.admin.WriteFile(r.ctx, dataOf("b")+"/more", largeFile, 0o644); !errors.Is(err, client.ErrQuota) {

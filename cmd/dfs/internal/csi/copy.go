@@ -97,7 +97,8 @@ func (s *store) dropCloneSnapshot(ctx context.Context, sourceID, clone string) e
 }
 
 // dropUnusedCloneSnapshots deletes a volume's temporary snapshots, except those of unfinished
-// clones. A controller may still be copying these, and they go when the clone is done or deleted.
+// clones. A controller may still be copying these, and they go when the clone is done, deleted or
+// discarded by a sweep.
 func (s *store) dropUnusedCloneSnapshots(ctx context.Context, volume string) error {
 	all, _, err := s.c.Snapshots(ctx, s.dir(volume))
 	for _, one := range all {

@@ -20,6 +20,8 @@ type volumeRecord struct {
 	recipe
 	Name string `json:"name"` // "" if the directory has no record
 	Size int64  `json:"size"` // in bytes
+	// Replication is the factor from the size to the quota. 0 means the default.
+	Replication int `json:"replication,omitempty"`
 	// Flags are those that the data directory has yet to get. They would have forbidden its rename.
 	Flags client.Flags `json:"flags,omitempty"`
 }

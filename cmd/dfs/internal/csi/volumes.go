@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"dfs/client"
-	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 )
 
@@ -62,8 +61,9 @@ func (s *store) exists(ctx context.Context, volume string) (bool, error) {
 	return err == nil, ignoreMissing(err)
 }
 
-// open returns the record of a volume that exists, and sets its quota again if that is missing. The
-// size is raised to what the quota allows. It is 0 if the volume has neither record nor quota.
+// open returns the record of a volume that exists, and corrects its quota. The size is raised to
+// what the quota allows. It is 0 if the volume has neither record nor quota. If only the data is
+// missing, open returns the record with NotFound.
 func (s *store) open(ctx context.Context, volume string) (volumeRecord, error) {
 	info, err := s.c.Lstat(ctx, s.data(volume))
 	if ignoreMissing(err) != nil {
@@ -79,24 +79,16 @@ func (s *store) open(ctx context.Context, volume string) (volumeRecord, error) {
 	case !info.IsDir():
 		return r, failedPrecondition("%s is not a directory: an administrator must put the volume's directory back", s.data(volume))
 	}
-	switch quotas, err := s.c.Admin().QuotasAbove(ctx, s.dir(volume)); {
-	case err != nil:
-		return r, err
-	case len(quotas) > 0 && quotas[0].Path == s.dir(volume) && quotas[0].SpaceLimit > 0:
-		r.Size = max(r.Size, quotas[0].SpaceLimit/dfs.DefaultReplication)
-	case r.Size > 0:
-		return r, s.setSize(ctx, volume, r.Size)
+	fitted, err := s.fitQuota(ctx, volume, s.data(volume), r)
+	if err == nil && r.Name != "" && fitted.Replication != r.Replication {
+		err = s.commitRecord(ctx, &client.Batch{}, fitted)
 	}
-	return r, nil
+	return fitted, err
 }
 
 func missingVolume(dir string) error {
 	return notFound("the volume's directory %s does not exist: it was deleted, or the masters were restored from an older backup; "+
-		"restore it with 'dfs undelete' and its quota with 'dfs quota set', or delete the claim and create a new one", dir)
-}
-
-func (s *store) setSize(ctx context.Context, volume string, size int64) error {
-	return s.c.Admin().SetQuota(ctx, s.dir(volume), client.QuotaChange{Space: new(size * dfs.DefaultReplication)})
+		"restore it with 'dfs undelete', or delete the claim and create a new one", dir)
 }
 
 // create returns the size of the volume that it has created, or that already matches the order.
@@ -158,7 +150,7 @@ func (s *store) build(ctx context.Context, o order, progress func(client.Restore
 		return 0, err
 	}
 	incoming := path.Join(s.dir(o.name), incomingPrefix+rand.Text())
-	r := volumeRecord{recipe: o.recipe, Name: o.name, Size: size}
+	r := volumeRecord{recipe: o.recipe, Name: o.name, Size: size, Replication: from.record.Replication}
 	if from.volume != "" {
 		r.Flags, err = s.copy(ctx, r, from, incoming, progress)
 	} else {
@@ -192,7 +184,11 @@ func (s *store) publish(ctx context.Context, r volumeRecord, incoming string, to
 		}
 		b.Chmod(incoming, namespace.FileMode(namespace.TypeDir|uint32(top.Mode)))
 	}
-	if err := s.setSize(ctx, r.Name, r.Size); err != nil { // only now, because the source may have exceeded its quota
+	if err := s.setSize(ctx, r.Name, r.Size, r.Replication); err != nil { // only now, because the source may have exceeded its quota
+		return err
+	}
+	r, err := s.fitQuota(ctx, r.Name, incoming, r)
+	if err != nil {
 		return err
 	}
 	b.If(client.Absent(s.data(r.Name)))
@@ -336,6 +332,11 @@ func (s *store) delete(ctx context.Context, volume string) error {
 	if err != nil {
 		return err
 	}
+	return s.removeRemains(ctx, volume, r)
+}
+
+// removeRemains deletes the temporary snapshots that involve a missing volume, and then calls tidy.
+func (s *store) removeRemains(ctx context.Context, volume string, r volumeRecord) error {
 	if err := s.dropCloneSnapshot(ctx, r.Volume, volume); err != nil {
 		return err
 	}
@@ -357,7 +358,7 @@ func (s *store) expand(ctx context.Context, volume string, want sizeRange) (int6
 	default:
 		r.Size = want.choose(maxSize)
 	}
-	if err := s.setSize(ctx, volume, r.Size); err != nil || r.Name == "" {
+	if err := s.setSize(ctx, volume, r.Size, r.Replication); err != nil || r.Name == "" {
 		return r.Size, err
 	}
 	return r.Size, s.commitRecord(ctx, &client.Batch{}, r)

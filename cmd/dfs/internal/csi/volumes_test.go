@@ -89,7 +89,7 @@ func TestUndeletedVolumeKeepsItsSize(t *testing.T) {
 		r.do(create(volumeRequest("a", "")), expand(a, 2*testSize, 0))
 		r.must(second(r.admin.CreateSnapshot(r.ctx, testRoot, "top")))
 		r.do(remove(a))
-		r.expect("a deleted volume", snapshot(a, "s")(r.ctx, r.ctl), codes.NotFound, "dfs quota set")
+		r.expect("a deleted volume", snapshot(a, "s")(r.ctx, r.ctl), codes.NotFound, "dfs undelete")
 		r.must(second(r.admin.Restore(r.ctx, testRoot+"/.snapshot/top/volumes/a", "", client.RestoreOptions{})))
 		r.expect("shrinking", expand(a, 1, 1)(r.ctx, r.ctl), codes.OutOfRange, "cannot shrink")
 		r.expectSize("a", 2*testSize)
