@@ -33,6 +33,9 @@ type Credentials interface {
 	Login(ctx context.Context, masters []string, loginDir string, log hclog.Logger) error
 	// Keep runs from the successful dial until ctx ends.
 	Keep(ctx context.Context, c *client.Client, log hclog.Logger)
+	// Holder returns the name of a PersistentVolume that still needs the volume with an id, or "".
+	// The controller calls it concurrently, before each deletion.
+	Holder(ctx context.Context, id string) (string, error)
 }
 
 // Command returns `dfs csi`. credentials may be nil.
@@ -134,6 +137,9 @@ The controller needs a provisioner's login, from 'dfs admin token client NAME --
 				Name: "dfs csi controller", Caller: &client.Caller{}, Logger: log.Named("client"),
 			}
 			ctl := newController(log)
+			if credentials != nil {
+				ctl.holder = credentials.Holder
+			}
 			ctl.connect(func(ctx context.Context) (*store, error) {
 				if credentials != nil {
 					if err := credentials.Login(ctx, addrs, cfg.LoginDir, log); err != nil {
