@@ -9,5 +9,5 @@
 // A login under a member's name invalidates that member's earlier certificate. Nothing here
 // therefore logs in again merely because the masters do not answer.
 //
-// The package starts no goroutines.
+// Goroutines: runGuard has one, which decides when a stopped guard unmounts.
 package kube
