@@ -18,6 +18,8 @@ var (
 	RootAttr         = Kind{Number: 11, Values: 10} // one record: the root's last attributes
 	UnreportedLosses = Kind{Number: 12, Values: 0}  // inode whose writes have died with a worker
 	ReadOnly         = Kind{Number: 13, Values: 0}  // one record, if the mount is read-only
+	LossWriters      = Kind{Number: 14, Values: 2}  // inode in UnreportedLosses: its writer, whether that was killed
+	DirPages         = Kind{Number: 15, Values: 31} // the pages of listings, as blobs
 	Origin           = Kind{Number: 32, Values: 2}  // the root's inode: the cluster, a hash of the member
 )
 

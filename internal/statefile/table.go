@@ -1,7 +1,6 @@
 package statefile
 
 import (
-	"encoding/binary"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -144,15 +143,10 @@ func (t *Table) SetBytes(b []byte) {
 	for _, r := range t.Records() {
 		t.Remove(r)
 	}
-	key, values := uint64(0), make([]uint64, t.kind.Values)
-	for part := range slices.Chunk(b, 8*(len(values)-1)) {
-		clear(values)
-		values[0] = uint64(len(part))
-		for i, c := range part {
-			values[1+i/8] |= uint64(c) << (i % 8 * 8)
-		}
+	key := uint64(0)
+	for part := range slices.Chunk(b, t.partBytes()) {
 		key++
-		t.Add(key, values...)
+		t.addPart(key, uint64(len(part)), part)
 	}
 }
 
@@ -161,11 +155,7 @@ func (t *Table) Bytes() (b []byte) {
 	parts := t.Records()
 	slices.SortFunc(parts, func(a, b Record) int { return int(a.Key()) - int(b.Key()) })
 	for _, r := range parts {
-		end := len(b) + int(min(r.Get(0), 8*uint64(t.kind.Values-1)))
-		for i := 1; len(b) < end; i++ {
-			b = binary.LittleEndian.AppendUint64(b, r.Get(i))
-		}
-		b = b[:end]
+		b = r.appendPart(b, int(min(r.Get(0), uint64(t.partBytes()))))
 	}
 	return b
 }
