@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"dfs/internal/async"
+	"dfs/internal/dfserr"
 	"dfs/internal/mountguard"
 )
 
@@ -183,21 +184,29 @@ func (s *Server) explainPause(ctx context.Context, err error) error {
 // prepareHandover makes everything durable that the mount has acknowledged, including the
 // modification times that only it knows.
 func (s *sdk) prepareHandover(ctx context.Context) error {
+	if err := s.PrepareHandover(ctx); err != nil { // first, because write-back leaves times to record
+		return err
+	}
 	s.mu.Lock()
 	inodes := slices.Collect(maps.Keys(s.open))
 	s.mu.Unlock()
 	var g errgroup.Group
 	g.SetLimit(recordsAtOnce)
+	recorded := false
 	for _, inode := range inodes {
-		if s.unrecorded(inode) != nil {
+		if f := s.unrecorded(inode); f != nil {
+			recorded = true
 			g.Go(func() error {
-				s.record(ctx, inode)
+				// A failure that the handle will report is no error, and a close records the time itself.
+				if err := f.record(ctx); err != nil && !errors.Is(err, dfserr.ErrClosed) && f.f.LowLevel().Flush(ctx) == nil {
+					return fmt.Errorf("recording a modification time: %w", err)
+				}
 				return ctx.Err()
 			})
 		}
 	}
-	if err := g.Wait(); err != nil {
+	if err := g.Wait(); err != nil || !recorded {
 		return err
 	}
-	return s.PrepareHandover(ctx)
+	return s.PrepareHandover(ctx) // A record may be write-back too.
 }

@@ -170,9 +170,9 @@ func (t *Table) CreatedUnnamed() (inodes []dfs.InodeID) {
 	return inodes
 }
 
-// Settle is Flush that also leaves nothing for the saved handles to do: it records their
-// modification times, fences their abandoned writes, and learns whether a power failure has lost
-// any of their writes. A failure that a handle will report is no error.
+// Settle is Flush that also fences the abandoned writes of the saved handles, and learns whether a
+// power failure has lost any of their writes. A failure that a handle will report is no error. It
+// records no modification times, because only the mount knows them.
 func (t *Table) Settle(ctx context.Context) error {
 	if err := t.Flush(ctx); err != nil && !noLongerPermitted(err) { // first, because its failure is not sticky
 		return err
@@ -194,8 +194,6 @@ func (f *File) settle(ctx context.Context) error {
 	if len(f.Unsynced()) > 0 {
 		_ = f.Sync(ctx, false) // a failure is sticky
 	}
-	if err := f.Record(ctx, f.t.Masters.Clock.Now); err != nil && f.Failure() == nil {
-		return err
-	}
+	f.Locks.Fence(ctx)
 	return ctx.Err()
 }
