@@ -41,6 +41,7 @@ type Inheritance struct {
 type InheritedFile struct {
 	File  *File
 	Inode InodeID
+	UID   uint32 // of the user that has opened it
 	// Err says why calls on File will fail, and is normally nil. It is ErrLocksLost, or the sticky
 	// error of a write. If the write-back has died with a process, that is ErrBehindLost, and a
 	// File that is open for writing cannot read either.
@@ -133,7 +134,7 @@ func (c *Client) restore(from Inheritance) *heir {
 	written := map[InodeID]bool{}
 	for _, r := range c.files.Restore(from.State) {
 		inode := r.File.ID()
-		h.files[r.Key], h.open[inode] = InheritedFile{File: c.restoredFile(r), Inode: inode}, true
+		h.files[r.Key], h.open[inode] = InheritedFile{File: c.restoredFile(r), Inode: inode, UID: r.UID}, true
 		if r.Writes {
 			written[inode] = true
 		}
@@ -222,7 +223,8 @@ func (l LowLevelFile) Save(key uint64, opener Caller) {
 // PrepareHandover commits and syncs all write-back, reports the access times and renews the
 // session, so that a successor loses nothing if no change follows. The client stays fully usable.
 // If a successor would lose something, the error says what to do. Earlier losses are no error: the
-// successor reports them.
+// successor reports them. The caller must have recorded the modification times of written files,
+// with LowLevelFile.Record.
 func (i Inodes) PrepareHandover(ctx context.Context) error {
 	c, h := i.c, i.c.heir.Load()
 	switch {

@@ -98,22 +98,18 @@ func (e *cursorEncoder) name(name []byte) {
 }
 
 // page writes a page as an unloaded one.
-func (e *cursorEncoder) page(p *dirPage, seed uint64) {
-	hashes, sum := p.hashes, p.sum
-	if sum == 0 { // it has never been unloaded
-		hashes, sum = hashNames(p.entries, seed)
-	}
+func (e *cursorEncoder) page(p *dirPage) {
 	e.number(uint64(p.base))
 	e.number(uint64(p.top - p.base))
 	e.name(p.after)
 	e.name(p.last)
 	e.flag(p.end)
-	e.hash(sum)
-	e.flag(len(hashes) > 0)
-	if need := 8 * len(hashes); need > cap(e.data)-len(e.data) {
+	e.hash(p.sum)
+	e.flag(len(p.hashes) > 0)
+	if need := 8 * len(p.hashes); need > cap(e.data)-len(e.data) {
 		e.data = slices.Grow(e.data, need+len(e.data)) // append would grow a large slice by only a quarter
 	}
-	for _, h := range hashes {
+	for _, h := range p.hashes {
 		e.hash(h)
 	}
 }
@@ -128,7 +124,7 @@ func (e *cursorEncoder) handle(d *dirHandle) {
 	place := make(map[*dirPage]uint64, len(d.pages)) // from 1, so that nil is 0
 	for i, p := range d.pages {
 		place[p] = uint64(i + 1)
-		e.page(p, d.seed)
+		e.page(p)
 	}
 	e.number(place[d.start])
 	for _, p := range d.pages {
@@ -144,7 +140,7 @@ func (e *cursorEncoder) shared(c *sharedCursors) {
 	for at := c.recent.Front(); at != nil; at = at.Next() {
 		p := at.Value.(*sharedPage)
 		e.number(uint64(p.dir))
-		e.page(&p.dirPage, c.seed)
+		e.page(&p.dirPage)
 	}
 }
 

@@ -95,6 +95,7 @@ func TestClosedHandleAfterARestart(t *testing.T) {
 	})
 }
 
+// A worker of release 0.5.0 saves no pages.
 func TestListingAfterACrash(t *testing.T) {
 	d := newTestDir(t, pageEntries+100)
 	old := d.rest(0, 4096)

@@ -11,6 +11,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"dfs/internal/dfs"
+	"dfs/internal/statefile"
 )
 
 const (
@@ -35,8 +36,9 @@ const (
 // checks that caller's permission, and no removed name is returned. The latter matters because an
 // NFS server looks up every name that it has read.
 type sharedCursors struct {
-	seed  uint64 // as in dirHandle; only restore changes it
-	limit int    // of size
+	seed  uint64           // as in dirHandle; a successor adopts it
+	limit int              // of size
+	saved *statefile.Table // has the pages (dirpages.go)
 
 	mu     sync.Mutex
 	pages  map[sharedKey]*list.Element // guarded by mu: the elements of recent
@@ -49,7 +51,7 @@ type sharedKey struct {
 	base int64
 }
 
-// sharedPage is an unloaded page with at least one name. It never changes.
+// sharedPage is an unloaded page with at least one name. Only saved changes, under mu.
 type sharedPage struct {
 	dir dfs.InodeID
 	dirPage
@@ -156,6 +158,7 @@ func (c *sharedCursors) add(dir dfs.InodeID, after []byte, entries []DirEntry) *
 		p.base += sharedPageEntries // other names have the same base
 	}
 	p.top = p.base + int64(len(entries))
+	c.save(p)
 	c.insertLocked(p)
 	return p
 }
@@ -176,6 +179,7 @@ func (c *sharedCursors) insertLocked(p *sharedPage) {
 	for c.size += p.size(); c.size > c.limit; {
 		old := c.recent.Remove(c.recent.Front()).(*sharedPage)
 		delete(c.pages, old.key())
+		old.unsave(c.saved)
 		c.size -= old.size()
 	}
 }

@@ -7,12 +7,14 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/statefile"
 )
 
 // dirTable holds a mount's open directories, and knows which name each of their cookies identifies.
 // It can be handed to the next process of the mount (dirsave.go). It is safe for concurrent use.
 type dirTable struct {
-	shared *sharedCursors // nil without Options.Export; otherwise it serves all handles
+	shared *sharedCursors   // nil without Options.Export; otherwise it serves all handles
+	saved  *statefile.Table // for the cursors' pages; may be nil
 
 	mu      sync.Mutex
 	handles map[fuse.HandleID]*dirHandle // guarded by mu; nil: not read yet, or served by shared
@@ -38,11 +40,18 @@ func (t *dirTable) open(handle fuse.HandleID) {
 func (t *dirTable) release(handle fuse.HandleID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if d := t.handles[handle]; d != nil {
+		d.mu.Lock() // It is free, because the kernel releases a handle only after its reads.
+		defer d.mu.Unlock()
+		for _, p := range d.pages {
+			p.unsave(t.saved)
+		}
+	}
 	delete(t.handles, handle)
 }
 
 // count returns the number of open directories. After a crash it omits the inherited ones that have
-// not been read since.
+// never been read.
 func (t *dirTable) count() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -73,7 +82,7 @@ func (t *dirTable) cursor(handle fuse.HandleID) (dirCursor, error) {
 	default:
 		d = newInheritedDirHandle()
 	}
-	t.handles[handle] = d
+	t.handles[handle], d.id, d.saved = d, handle, t.saved
 	return d, nil
 }
 

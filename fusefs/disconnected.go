@@ -21,12 +21,10 @@ import (
 // so that they do not hang. All other requests wait for a master, or for the first connection to
 // the cluster.
 
-// lastKnown holds the root's attributes and quota, and the cluster's capacity, as last sent to the
-// kernel.
+// lastKnown holds the root's attributes and usage, as last sent to the kernel.
 type lastKnown struct {
-	root      atomic.Pointer[Attr]
-	totals    atomic.Pointer[Totals]
-	rootQuota atomic.Pointer[client.Quota]
+	root  atomic.Pointer[Attr]
+	usage atomic.Pointer[usage]
 
 	savedRoot statefile.Record // root in the state file, for a successor that reaches no master
 	realRoot  bool             // root has come from there, and is no placeholder
@@ -65,7 +63,7 @@ func (k *lastKnown) setPlaceholders(mapped bool) {
 		mode = 0o700
 	}
 	k.root.Store(&Attr{Inode: 1, Mode: syscall.S_IFDIR | mode, Nlink: 2, AtimeNS: now, MtimeNS: now, CtimeNS: now})
-	k.totals.Store(&Totals{})
+	k.usage.Store(&usage{})
 }
 
 // refreshLastKnown fetches these values, in case the masters become unavailable before the first
@@ -77,7 +75,7 @@ func (s *Server) refreshLastKnown(ctx context.Context) {
 		s.lastKnown.setRoot(a)
 	}
 	if u, err := s.usageAt(ctx, client.Caller{}, s.root); err == nil {
-		s.lastKnown.setUsage(u, true)
+		s.lastKnown.usage.Store(&u)
 	}
 }
 
@@ -191,15 +189,22 @@ func (s *Server) awaitBegin(ctx context.Context, r fuse.Request) bool {
 	return false
 }
 
+// earlyFlush is a FLUSH that has failed before begin.
+type earlyFlush struct {
+	*fuse.FlushRequest
+	killed bool // its process was being killed
+}
+
 // flushWhenBegun leaves it to begin to release the locks of a FLUSH. It returns false if the mount
 // has begun already.
 func (s *Server) flushWhenBegun(r *fuse.FlushRequest) bool {
+	early := earlyFlush{r, s.processes.Dying(r.Pid)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.hasBegun() {
 		return false
 	}
-	s.unflushed = append(s.unflushed, r)
+	s.unflushed = append(s.unflushed, early)
 	return true
 }
 
@@ -223,9 +228,9 @@ func (s *Server) answerDisconnected(r fuse.Request) bool {
 		a := *s.lastKnown.root.Load()
 		s.sendStat(r, &a, 0)
 	case *fuse.StatfsRequest:
-		s.sendStatfs(r, s.lastKnown.usage(true))
+		s.sendStatfs(r, s.lastKnown.usage.Load())
 	case *fuse.GetxattrRequest:
-		if r.Name == flushName && !s.lastKnown.realRoot { // there is nothing to flush
+		if (r.Name == flushName || r.Name == lossesName) && !s.lastKnown.realRoot { // there is nothing to flush
 			return s.sendXattr(&r.Header, r.Size, nil) == nil
 		}
 		if s.opts.acl && namespace.IsACLName(r.Name) && !s.lastKnown.realRoot { // the placeholder has none

@@ -77,17 +77,17 @@ func (s *Server) inheritKernelState() {
 	s.lastKnown.savedRoot = v.file.Table(statefile.RootAttr).Single()
 	v.inodes = s.attrs.Inherit(v.file)
 	s.dentries.Inherit(v.file, s.attrs.Referenced)
-	if !v.inherited {
-		return
+	if v.inherited {
+		s.lastKnown.inheritRoot()
+		var cursors []byte
+		if v.orderly {
+			cursors = v.cursors.Bytes()
+		}
+		if err := s.dirs.restore(cursors); err != nil {
+			s.log.Warn("listings in progress will fail", "error", err)
+		}
 	}
-	s.lastKnown.inheritRoot()
-	var cursors []byte
-	if v.orderly {
-		cursors = v.cursors.Bytes()
-	}
-	if err := s.dirs.restore(cursors); err != nil {
-		s.log.Warn("listings in progress will fail", "error", err)
-	}
+	s.dirs.savePagesIn(v.file.Table(statefile.DirPages), v.inherited && !v.orderly)
 }
 
 // inheritGrace is how long a successor leaves requests in the kernel while it reaches the masters.
@@ -124,11 +124,6 @@ func (m *Mount) Resume(ctx context.Context, c *client.Client, root dfs.InodeID) 
 	v.inodes = nil
 	b := newSDK(c)
 	s.attach(b, root)
-	for _, f := range files {
-		if !v.orderly && errors.Is(f.Err, dfserr.ErrBehindLost) {
-			s.losses.add(f.Inode)
-		}
-	}
 	s.inheritHandles(ctx, b, files)
 	switch {
 	case v.inherited && !v.orderly:
@@ -146,7 +141,7 @@ func (m *Mount) Resume(ctx context.Context, c *client.Client, root dfs.InodeID) 
 	return nil
 }
 
-// inheritHandles registers the open files and their lock owners.
+// inheritHandles registers the open files, their lost writes and their lock owners.
 //
 // The mount and the client each have a record of a handle. If only the client has one, the open was
 // never answered, or the close is asynchronous. If only the mount has one, the previous process was
@@ -168,6 +163,10 @@ func (s *Server) inheritHandles(ctx context.Context, b *sdk, files map[uint64]cl
 		}
 		h := s.newHandle(f, &Attr{Inode: inherited.Inode, Xattrs: 1}, flags)
 		h.saved, handles[fuse.HandleID(key)] = r, h
+		if h.lost = h.writes && errors.Is(inherited.Err, dfserr.ErrBehindLost); h.lost && !s.saved.orderly && r.Get(handleFlags)&handleLossAdded == 0 {
+			s.losses.add(h.inode, loss{writer: inherited.UID, killed: r.Get(handleFlags)&handleKilled != 0})
+			r.Or(handleFlags, handleLossAdded)
+		}
 		s.addFile(fuse.HandleID(key), h, 0)
 		s.pages.Distrust(h.inode)
 	}

@@ -23,19 +23,33 @@ const (
 	lossDir       = 2
 	lossFile      = 3
 	lossOtherFile = 4
+	lossWriter    = 1000
+)
+
+// The handles of lossFile.
+const (
+	lostHandle = iota + 1
+	readHandle
+	writeHandle
 )
 
 // lossBackend has that file, and refuses to remove it.
-type lossBackend struct {
-	Backend
-	nlink uint32
+type lossBackend struct{ Backend }
+
+func (lossBackend) Lookup(_ context.Context, _ client.Caller, parent dfs.InodeID, name []byte) (Attr, error) {
+	switch {
+	case parent == lossDir && string(name) == "f":
+		return Attr{Inode: lossFile, Nlink: 1}, nil
+	case string(name) == "unreadable":
+		return Attr{Inode: 10, Mode: unix.S_IFDIR}, nil
+	}
+	return Attr{Inode: 11, Nlink: 1}, nil
 }
 
-func (b lossBackend) Lookup(_ context.Context, _ client.Caller, parent dfs.InodeID, name []byte) (Attr, error) {
-	if parent != lossDir || string(name) != "f" {
-		return Attr{}, dfserr.ErrNotExist
-	}
-	return Attr{Inode: lossFile, Nlink: b.nlink}, nil
+func (lossBackend) Refers(dfs.InodeID, bool) {}
+
+func (lossBackend) ReadDir(context.Context, client.Caller, dfs.InodeID, []byte, int) (DirPage, error) {
+	return DirPage{}, dfserr.ErrPermission
 }
 
 func (lossBackend) Remove(context.Context, client.Caller, dfs.InodeID, []byte, bool) error {
@@ -59,10 +73,13 @@ func newLossRig(t *testing.T, lost ...dfs.InodeID) lossRig {
 	t.Cleanup(func() { state.Unmap(); state.Descriptor().Close() })
 	predecessor := newUnreportedLosses(state)
 	for _, inode := range lost {
-		predecessor.add(inode)
+		predecessor.add(inode, loss{writer: lossWriter})
 	}
 	return lossRig{t: t, state: state, Server: &Server{
-		backend: lossBackend{nlink: 1}, losses: newUnreportedLosses(state), log: hclog.NewNullLogger(),
+		backend: lossBackend{}, losses: newUnreportedLosses(state), log: hclog.NewNullLogger(),
+		files: map[fuse.HandleID]*fileHandle{
+			lostHandle: {inode: lossFile, writes: true, lost: true}, readHandle: {inode: lossFile}, writeHandle: {inode: lossFile, writes: true},
+		},
 		dentries: kcache.NewDentries(), names: kcache.NewNameTracker(nil, boottime.New(nil)),
 	}}
 }
@@ -81,36 +98,41 @@ func TestRequestsReportLostWrites(t *testing.T) {
 	file, dir := fuse.Header{Node: lossFile}, fuse.Header{Node: lossDir}
 	rename := fuse.RenameRequest{Header: dir, OldName: "f", NewDir: fuse.RootID, NewName: "new"}
 	onto := fuse.RenameRequest{Header: fuse.Header{Node: fuse.RootID}, OldName: "old", NewDir: lossDir, NewName: "f"}
+	writer, other := fuse.Header{Node: lossFile, Uid: lossWriter}, fuse.Header{Node: lossFile, Uid: lossWriter + 1}
+	const never, once, always = 0, 1, 2
 	for name, c := range map[string]struct {
-		request    fuse.Request
-		otherNames uint32
-		want       error
-		unreported int
+		request fuse.Request
+		fails   int // of two attempts
 	}{
-		"fsync":   {request: &fuse.FsyncRequest{Header: file}, want: dfserr.ErrBehindLost},
-		"open":    {request: &fuse.OpenRequest{Header: file}, want: dfserr.ErrBehindLost},
-		"link":    {request: &fuse.LinkRequest{Header: dir, OldNode: lossFile, NewName: "new"}, want: dfserr.ErrBehindLost},
-		"rename":  {request: &rename, want: dfserr.ErrBehindLost},
-		"rename2": {request: &wire.Rename2Request{RenameRequest: rename, Flags: unix.RENAME_NOREPLACE}, want: dfserr.ErrBehindLost},
-
-		"rename of one of two names": {request: &rename, otherNames: 1, want: dfserr.ErrBehindLost},
-		"second name of an exchange": {request: &wire.Rename2Request{RenameRequest: onto, Flags: unix.RENAME_EXCHANGE}, want: dfserr.ErrBehindLost},
-		"open with O_TRUNC":          {request: &fuse.OpenRequest{Header: file, Flags: fuse.OpenWriteOnly | fuse.OpenTruncate}},
-		"unlink of the last name":    {request: &fuse.RemoveRequest{Header: dir, Name: "f"}},
-		"unlink of one of two names": {request: &fuse.RemoveRequest{Header: dir, Name: "f"}, otherNames: 1, unreported: 1},
-		"unlink of a missing name":   {request: &fuse.RemoveRequest{Header: dir, Name: "missing"}, unreported: 1},
-		"stat":                       {request: &fuse.GetattrRequest{Header: file}, unreported: 1},
-		"close":                      {request: &fuse.FlushRequest{Header: file}, unreported: 1},
+		"fsync of the lost handle":    {&fuse.FsyncRequest{Header: other, Handle: lostHandle}, once},
+		"fsync by the writer":         {&fuse.FsyncRequest{Header: writer, Handle: writeHandle}, once},
+		"fsync by a reader":           {&fuse.FsyncRequest{Header: writer, Handle: readHandle}, always},
+		"fsync by another user":       {&fuse.FsyncRequest{Header: other, Handle: writeHandle}, always},
+		"open to read":                {&fuse.OpenRequest{Header: writer}, always},
+		"open to append":              {&fuse.OpenRequest{Header: writer, Flags: fuse.OpenWriteOnly | fuse.OpenAppend}, always},
+		"open to write":               {&fuse.OpenRequest{Header: writer, Flags: fuse.OpenReadWrite}, never},
+		"open by another user":        {&fuse.OpenRequest{Header: other, Flags: fuse.OpenReadWrite}, always},
+		"open with O_TRUNC":           {&fuse.OpenRequest{Header: other, Flags: fuse.OpenWriteOnly | fuse.OpenTruncate}, never},
+		"link":                        {&fuse.LinkRequest{Header: dir, OldNode: lossFile, NewName: "new"}, always},
+		"rename":                      {&rename, always},
+		"rename2":                     {&wire.Rename2Request{RenameRequest: rename, Flags: unix.RENAME_NOREPLACE}, always},
+		"rename onto it":              {&onto, never},
+		"second name of an exchange":  {&wire.Rename2Request{RenameRequest: onto, Flags: unix.RENAME_EXCHANGE}, always},
+		"failed search, the writer":   {&fuse.RenameRequest{Header: fuse.Header{Node: lossDir, Uid: lossWriter}, OldName: "unreadable"}, always},
+		"failed search, another user": {&fuse.RenameRequest{Header: dir, OldName: "unreadable"}, never},
+		"stat":                        {&fuse.GetattrRequest{Header: file}, never},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newLossRig(t, lossFile, lossOtherFile)
-			r.backend = lossBackend{nlink: 1 + c.otherNames}
-			// Only the first attempt fails, and the other file's loss affects neither.
-			for attempt, want := range []error{c.want, nil} {
-				if _, err := r.reportLoss(t.Context(), c.request); !errors.Is(err, want) {
-					t.Errorf("attempt %d: %v, want %v", attempt, err, want)
+			for attempt := range 2 {
+				if err := r.reportLoss(t.Context(), c.request); errors.Is(err, dfserr.ErrBehindLost) != (attempt < c.fails) {
+					t.Errorf("attempt %d: %v", attempt, err)
 				}
-				r.wantUnreported(1 + c.unreported)
+			}
+			if c.fails == once {
+				r.wantUnreported(1)
+			} else {
+				r.wantUnreported(2)
 			}
 		})
 	}
@@ -127,20 +149,32 @@ func TestFailedUnlinkKeepsTheLoss(t *testing.T) {
 // A program sees the error of its own write, but not that of the kernel's write-back.
 func TestFailedWriteReportsTheLoss(t *testing.T) {
 	r, file := newLossRig(t, lossFile), fuse.Header{Node: lossFile}
-	r.writeFailed(&fuse.WriteRequest{Header: file, Flags: fuse.WriteCache}, dfserr.ErrBehindLost)
-	r.writeFailed(&fuse.WriteRequest{Header: file}, dfserr.ErrNoSpace)
+	r.writeFailed(&fuse.WriteRequest{Header: file, Handle: lostHandle, Flags: fuse.WriteCache}, dfserr.ErrBehindLost)
+	r.writeFailed(&fuse.WriteRequest{Header: file, Handle: lostHandle}, dfserr.ErrNoSpace)
+	r.writeFailed(&fuse.WriteRequest{Header: file, Handle: writeHandle}, dfserr.ErrBehindLost)
 	r.wantUnreported(1)
-	r.writeFailed(&fuse.WriteRequest{Header: file}, dfserr.ErrBehindLost)
+	r.writeFailed(&fuse.WriteRequest{Header: file, Handle: lostHandle}, dfserr.ErrBehindLost)
 	r.wantUnreported(0)
 }
 
-func TestFlushOfTheMountReportsAllLosses(t *testing.T) {
-	r := newLossRig(t, lossFile, lossOtherFile, lossFile)
-	r.wantUnreported(2)
-	for attempt, want := range []error{dfserr.ErrBehindLost, nil} {
-		if err := r.losses.reportAll(); !errors.Is(err, want) {
-			t.Errorf("attempt %d: %v, want %v", attempt, err, want)
+// A shell shares its descriptor with its commands, and goes on after one of them is killed.
+func TestLastCloseDecidesWhetherALossBlocks(t *testing.T) {
+	r := newLossRig(t, lossFile)
+	for _, killed := range []bool{true, false} {
+		r.noteClose(r.files[lostHandle], killed)
+		r.noteClose(r.files[writeHandle], !killed)
+		if _, blocks := newUnreportedLosses(r.state).blocking(lossFile); blocks == killed {
+			t.Errorf("killed is %v, and so is blocks", killed)
 		}
-		r.wantUnreported(0)
+	}
+}
+
+// Release 0.5.0 adds and removes losses without their writers.
+func TestLossesOfAnEarlierRelease(t *testing.T) {
+	r := newLossRig(t, lossFile)
+	r.losses.savedFiles.Delete(lossFile)
+	r.losses.savedFiles.Put(lossOtherFile)
+	if got := newUnreportedLosses(r.state).files; len(got) != 1 || got[lossOtherFile] != (loss{writer: anyWriter}) {
+		t.Errorf("the successor has the losses %v", got)
 	}
 }

@@ -104,7 +104,7 @@ func (s *Server) metrics() []Metric {
 	add("uptime_seconds", Gauge, "Time since the file system was mounted.", time.Since(s.saved.mountedAt).Seconds())
 	add("restarts_total", Counter, "Planned replacements of the mount's worker, including takeovers.", float64(s.saved.header.Get(headerRestarts)))
 	add("recoveries_total", Counter, "Recoveries after the mount's worker has died.", float64(s.saved.header.Get(headerRecoveries)))
-	add("unreported_losses", Gauge, "Files whose writes have died with a worker, and whose next use will fail once.", float64(s.losses.count.Load()))
+	add("unreported_losses", Gauge, "Files whose writes have died with a worker, and whose writer has not been told.", float64(s.losses.count.Load()))
 	add("state_file_bytes", Gauge, "Size of the state file from which the next worker would continue.", float64(s.saved.file.Size()))
 	add("inodes", Gauge, "Inodes that the kernel caches.", float64(s.attrs.Count()))
 	add("max_inodes", Gauge, "Number of cached inodes above which the mount starts evicting them.", float64(s.evictor.Limit))

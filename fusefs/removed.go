@@ -27,10 +27,12 @@ func (s *Server) remove(ctx context.Context, r *fuse.RemoveRequest) error {
 			a, _ = s.backend.Lookup(ctx, who, parent, name) // the removal reports any error
 		}
 	}
+	removed := s.lossEndingWith(ctx, &r.Header, r.Node, r.Name)
 	if err := s.backend.Remove(ctx, who, parent, name, r.Dir); err != nil {
 		s.invalidateIfAborted(ctx, kcache.Location{Parent: r.Node, Name: r.Name})
 		return err
 	}
+	s.losses.forget(removed)
 	if a.Inode != 0 {
 		s.attrs.MarkRemoved(wire.Attr(a))
 	}

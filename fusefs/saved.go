@@ -42,8 +42,14 @@ const (
 // The values of a handle's record, whose key is the handle.
 const (
 	handleInode = iota
-	handleFlags // of open(2)
+	handleFlags // of open(2), and the bits below
 	handleFlocked
+)
+
+// The bits in the upper half of handleFlags, which release 0.5.0 ignores.
+const (
+	handleLossAdded = 1 << (32 + iota) // so that another crash does not bring a reported loss back
+	handleKilled                       // see noteClose
 )
 
 // The values of a lock owner's record, whose key is the handle.
@@ -218,7 +224,11 @@ func (s *Server) abandon(ctx context.Context, r fuse.Request) {
 	switch r := r.(type) {
 	case *fuse.WriteRequest:
 		s.discardWritten(r, false)
+		s.writeFailed(r, dfserr.ErrBehindLost)
 	case *fuse.FlushRequest:
+		if h, err := s.file(r.Handle); err == nil {
+			s.noteClose(h, s.processes.Dying(r.Pid))
+		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.releaseAbandonedLocked(ctx, r)

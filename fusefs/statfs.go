@@ -3,7 +3,6 @@ package fusefs
 import (
 	"cmp"
 	"context"
-	"sync/atomic"
 	"time"
 
 	"bazil.org/fuse"
@@ -39,38 +38,31 @@ func (s *Server) usageAt(ctx context.Context, who client.Caller, inode dfs.Inode
 	return usage{Totals: t}, err
 }
 
-// usage returns the last known usage. Only the root's includes a quota.
-func (k *lastKnown) usage(root bool) *usage {
-	u := &usage{Totals: *k.totals.Load()}
-	if root {
-		u.quota = k.rootQuota.Load()
-	}
-	return u
-}
-
-func (k *lastKnown) setUsage(u usage, root bool) {
-	k.totals.Store(&u.Totals)
-	if root {
-		k.rootQuota.Store(u.quota)
-	}
-}
-
+// statfs answers STATFS. Only the root's answer may come from memory, because any other directory
+// may have a quota of its own.
 func (s *Server) statfs(ctx context.Context, r *fuse.StatfsRequest) error {
 	who, inode := s.caller(&r.Header), s.inodeOf(r.Node)
-	var last atomic.Pointer[usage]
-	if last.Store(s.lastKnown.usage(inode == s.root)); last.Load().Capacity > 0 {
+	if inode != s.root {
+		u, err := s.usageAt(ctx, who, inode)
+		if err == nil {
+			s.sendStatfs(r, &u)
+		}
+		return err
+	}
+	last := &s.lastKnown.usage
+	if last.Load().Capacity > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, statfsTimeout)
 		defer cancel()
 	}
-	u, err := orLastKnown(ctx, s, &last, func(ctx context.Context) (usage, error) { return s.usageAt(ctx, who, inode) })
+	u, err := orLastKnown(ctx, s, last, func(ctx context.Context) (usage, error) { return s.usageAt(ctx, who, inode) })
 	if deadline, ok := ctx.Deadline(); err != nil && ok && !time.Now().Before(deadline) {
 		u, err = *last.Load(), nil
 	}
 	if err != nil {
 		return err
 	}
-	s.lastKnown.setUsage(u, inode == s.root)
+	last.Store(&u)
 	s.sendStatfs(r, &u)
 	return nil
 }

@@ -44,7 +44,7 @@ func Status(dir string) ([]byte, error) {
 
 // Flush returns when all completed operations on the mount that contains path are durable in the
 // cluster. It returns ErrUnsupported if that is not a dfs mount, or one that does not support
-// flushing.
+// flushing. It fails while the mount refuses to open files that TakeLostFiles would return.
 func Flush(path string) error {
 	_, err := unix.Getxattr(path, flushName, nil)
 	if wire.UnknownAttribute(err) {
@@ -69,11 +69,18 @@ func (s *Server) controlXattr(ctx context.Context, r *fuse.GetxattrRequest) (ok 
 	if b, ok := s.backend.(*sdk); ok && r.Name == clusterName {
 		return true, s.sendXattr(&r.Header, r.Size, binary.BigEndian.AppendUint64(nil, uint64(b.c.ClusterID())))
 	}
+	if r.Name == lossesName {
+		return true, s.nameLosses(ctx, r)
+	}
 	if r.Name != flushName {
 		return s.statusXattr(r)
 	}
-	if err := cmp.Or(s.flushAll(ctx, true), s.backend.Flush(ctx), s.losses.reportAll()); err != nil {
+	if err := cmp.Or(s.flushAll(ctx, true), s.backend.Flush(ctx)); err != nil {
 		return true, err
+	}
+	uid := s.caller(&r.Header).UID
+	for inode := range s.losses.where(func(l loss) bool { return !l.killed && l.concerns(uid) }) {
+		return true, s.lossError(r, inode)
 	}
 	return true, s.sendXattr(&r.Header, r.Size, nil)
 }

@@ -10,6 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/statefile"
 )
 
 // Traps stops a worker at exact steps of its requests. A trap is a file in a directory that all
@@ -23,6 +24,7 @@ import (
 //	reply    crashes after it has carried the request out
 //	unlock   crashes when it is about to release the locks of the request's handle
 //	stalled  never goes on from there
+//	unsent   crashes as if it had unsent writes to the request's file
 type Traps struct {
 	dir    string
 	doomed sync.Map // the ids of the requests whose reply is the end
@@ -69,6 +71,9 @@ func (t *Traps) received(s *Server, r fuse.Request) {
 func (t *Traps) admitted(s *Server, r fuse.Request) {
 	switch {
 	case t.at("begun", s, r):
+		crash()
+	case t.at("unsent", s, r):
+		s.saved.file.Table(statefile.Unsent).Add(uint64(r.Hdr().Node))
 		crash()
 	case t.at("reply", s, r):
 		t.doomed.Store(r.Hdr().ID, true)

@@ -78,16 +78,17 @@ func TestRestartWithoutChunkservers(t *testing.T) {
 			p.want("EIO", "close "+name)
 		}
 		m.restart()
-		p.want("EIO", "rename renamed published", "cat read")
-		p.ok("rename renamed published", "put replaced c")
+		p.want("EIO", "rename renamed published", "cat read", "rename renamed published", "cat read")
+		p.ok("put replaced c")
 		p.want("c", "cat replaced")
 		p.ok("unlink linked")
 		p.want("EIO", "cat alias")
-		if n := m.metric("unreported_losses"); n != 1 {
-			t.Errorf("%d losses are unreported, want 1", n)
+		if n := m.metric("unreported_losses"); n != 4 {
+			t.Errorf("%d losses are unreported, want 4", n)
 		}
-		m.refuses(m.command("flush", m.dir), "input/output error")
+		m.refuses(m.command("flush", m.dir), "input/output error", "untouched")
 		m.ok("flush", m.dir)
+		p.ok("rename renamed published")
 	})
 
 	// The read stands for a request that kills each worker that begins it.

@@ -102,10 +102,6 @@ func everythingContinues(m *guardedMount, newProgram func() *scriptedProgram) {
 		p.ok("store mapped " + event.letter)
 		event.replace()
 
-		if event.crash {
-			p.want("EIO", "count many")
-			p.ok("rewind many")
-		}
 		p.want(listing, "count many")
 		for _, name := range written {
 			p.want(event.letter, "read "+name)

@@ -1,9 +1,12 @@
 package mount
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,7 +23,9 @@ func FlushCommand(env *cli.Env) *cobra.Command {
 		Use: "flush [PATH...]", Short: "Wait until all changes made through mounts are on stable storage",
 		Long: `Wait until all changes made through a mount are on stable storage in the cluster. Each PATH selects the mount that contains it. Without a PATH, the command flushes every dfs mount of this machine.
 
-Use this command instead of sync(1), because the kernel does not forward sync and syncfs calls to a dfs mount.`,
+Use this command instead of sync(1), because the kernel does not forward sync and syncfs calls to a dfs mount.
+
+If a crash of the mount has lost writes, the command fails and names your files, or all files for root. Programs can then use these files again.`,
 		Args: cobra.ArbitraryArgs, DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, paths []string) error {
 			if len(paths) == 0 {
@@ -41,10 +46,24 @@ Use this command instead of sync(1), because the kernel does not forward sync an
 	}
 }
 
+// flushAndNameLosses flushes a mount. Its error names the files whose writes a crash has lost.
+func flushAndNameLosses(path string) error {
+	err := fusefs.Flush(path)
+	lost, takeErr := fusefs.TakeLostFiles(path)
+	if err = cmp.Or(err, takeErr); len(lost) == 0 {
+		return err
+	}
+	slices.Sort(lost)
+	for i, name := range lost {
+		lost[i] = wording.Quote(name)
+	}
+	return errors.Join(err, fmt.Errorf("a crash of the mount has lost writes to %s; check each file, or write it again", strings.Join(lost, ", ")))
+}
+
 // flushMount flushes the mount that contains path, and prints a notice periodically while it waits.
 func flushMount(ctx context.Context, env *cli.Env, path string) error {
 	done := make(chan error, 1)
-	go func() { done <- fusefs.Flush(path) }() // only the process's exit interrupts this call
+	go func() { done <- flushAndNameLosses(path) }() // only the process's exit interrupts this call
 	for {
 		select {
 		case err := <-done:
