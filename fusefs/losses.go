@@ -177,8 +177,8 @@ func (s *Server) reportLossOf(r fuse.Request, inode dfs.InodeID) error {
 	return nil
 }
 
-// reportLossAt fails the rename of a file with lost writes, or of a directory above it. If it cannot
-// search the whole directory, it assumes that the caller's own files are there.
+// reportLossAt fails the rename of a file with lost writes, or of a directory above it. If it
+// cannot search the whole directory, it assumes that the caller's own files are there.
 func (s *Server) reportLossAt(ctx context.Context, r fuse.Request, dir dfs.InodeID, name string) error {
 	who := s.caller(r.Hdr())
 	a, err := s.backend.Lookup(ctx, who, dir, []byte(name))
