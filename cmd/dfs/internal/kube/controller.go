@@ -99,9 +99,21 @@ func (k *Credentials) Keep(ctx context.Context, _ *client.Client, log hclog.Logg
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
+			if err := k.leaveLogin(context.WithoutCancel(ctx)); err != nil {
+				log.Warn("cannot make sure that the Secret has the login for the next controller", "error", err)
+			}
 			return
 		}
 	}
+}
+
+// leaveLogin refills a Secret that was emptied by the upgrade that now stops the controller.
+func (k *Credentials) leaveLogin(ctx context.Context) error {
+	s, err := k.secrets.get(ctx, k.loginSecret)
+	if err == nil && len(s.Data[loginKey]) == 0 {
+		_, err = k.refill(ctx, s)
+	}
+	return err
 }
 
 // check brings both Secrets up to date.

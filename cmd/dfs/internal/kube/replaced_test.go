@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"context"
 	"os"
 	"testing"
 	"time"
@@ -38,6 +39,18 @@ func TestControllerRefillsReplacedSecrets(t *testing.T) {
 	r.api.replace()
 	must(t, os.WriteFile(old.tokenFile, []byte(r.token(func(o *client.TokenOptions) { o.Users.Path = "/other" })), 0o600))
 	must(t, old.check(t.Context()))
+}
+
+// An upgrade stops the old controller just after it has emptied the Secrets.
+func TestStoppedControllerRefillsItsSecret(t *testing.T) {
+	r := newRig(t)
+	token := r.token()
+	old := r.working(token)
+	r.api.replace()
+	ctx, stop := context.WithCancel(t.Context())
+	stop()
+	old.Keep(ctx, nil, old.log)
+	r.working(token)
 }
 
 func TestNodeOutlastsAReplacedSecret(t *testing.T) {
