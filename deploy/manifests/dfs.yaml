@@ -273,10 +273,8 @@ metadata:
     app.kubernetes.io/component: controller
 spec:
   replicas: 1
-  # A second pod could evict another from a full node.
-  strategy:
-    type: RollingUpdate
-    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
+  # A later server-side apply can change to Recreate only if these fields are explicit.
+  strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
   selector:
     matchLabels:
       app.kubernetes.io/name: dfs

@@ -55,8 +55,8 @@ mount:
   options: []
   # The mount has no memory limit, because exceeding one would kill it together with the process that restarts it.
   requests: {cpu: 100m, memory: 256Mi}
-  # Whether an upgrade starts a node's new mount pod beside the old one, which can evict a pod from a full node. Only
-  # mount pods of release 0.5.0 need that. With auto, Helm looks for them, and 'helm template' assumes that they exist.
+  # Whether an upgrade starts new mount and controller pods beside the old ones, which can evict a pod from a full node.
+  # Only mount pods of release 0.5.0 need that. With auto, Helm looks for them, and 'helm template' assumes that they exist.
   surge: auto
 
 sidecars:
