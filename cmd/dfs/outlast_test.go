@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -22,8 +23,8 @@ func TestMountOutlasts(t *testing.T) {
 		"SIGHUP":        c.hangup,
 		"another login": c.anotherLogin,
 		"idle guard":    c.idleGuard,
-		"its pods":      c.pairedGuards,
 	})
+	t.Run("its pods", c.pairedGuards)
 }
 
 // servers waits until the mount serves, and returns its processes.
@@ -163,6 +164,20 @@ func (c *restartCluster) pairedGuards(t *testing.T) {
 	}
 	replace("csi", "spare")
 	replace(mountPod...)
+	if suite.Soaking() { // A worker that has lost its masters stays while it has unsent writes.
+		c.superviseMasters(t)
+		p.ok("open unsent", "write unsent a", "sync unsent")
+		thawChunkservers := c.freeze(t, "chunkserver")
+		p.ok("write unsent b")
+		thawMasters := c.freeze(t, "master")
+		time.AfterFunc(23*time.Second, func() { // within the session's life
+			thawMasters()
+			thawChunkservers()
+		})
+		replace("csi", "spare")
+		p.ok("sync unsent")
+		replace(mountPod...)
+	}
 	start("csi", "spare")
 	_, worker := m.servers()
 	guard.signal(syscall.SIGKILL)

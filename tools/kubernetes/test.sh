@@ -71,7 +71,7 @@ spare_pid() { pgrep -f '^/usr/bin/dfs csi spare '; }
 mount_pod_pid() { pgrep -f '^/usr/bin/dfs csi mount '; }
 delete_pods() { kubectl delete pod -n dfs --timeout 5m -l "app.kubernetes.io/component in ($1)" "${@:2}"; }
 # paired succeeds if the mount pod serves, and the spare has the connection too.
-paired() { same "$(mount_pid guard)" "$(mount_pod_pid)" && prints /dev/fuse ls -l "/proc/$(spare_pid)/fd"; }
+paired() { same "$(mount_pid guard)" "$(mount_pod_pid)" && prints dfs-mount-state ls -l "/proc/$(spare_pid)/fd"; }
 # replaced succeeds if the command that follows $1 prints another process id than that.
 replaced() { local now && now=$("${@:2}") && [ -n "$now" ] && [ "$now" != "$1" ]; }
 token() { dfs admin token client k8s --root --path /k8s --provisioner | grep -o 'dfs1-client-[a-z0-9]*'; }
@@ -295,8 +295,8 @@ step_replaced_secrets() {
   for secret in login node-token; do
     retry prints . kubectl get secret -n dfs dfs-$secret -o 'jsonpath={.data}'
   done
-  delete_pods controller
-  upgrade --server-side=true --force-conflicts
+  upgrade --force-replace --server-side=false --set imagePullPolicy=Never # also replaces all pods
+  upgrade --server-side=true --force-conflicts --set imagePullPolicy=IfNotPresent
   with_volume user
   remove user
 }
@@ -316,7 +316,7 @@ step_lost_mount() {
 }
 
 step_expelled() {
-  with_volume user
+  with_volume user 'exec 3>/data/log; while sleep 0.1; do seq 1000 >&3; done' # keeps writes in flight
   inside user 'echo kept >/data/file'
   dfs admin expel client k8s-kube
   inside user '! timeout 20 touch /data/new'

@@ -54,8 +54,10 @@ func (m *Args) RunPaired(ctx context.Context, env *cli.Env, leave <-chan struct{
 		switch err := spare.guard(ctx, env, env.Err, ready); {
 		case err == nil:
 			continue
-		case m.sourced && errors.Is(err, errNoMount):
-			return err
+		case errors.Is(err, errNoMount):
+			if m.sourced {
+				return err
+			}
 		case cli.Sentence(err) != told:
 			told = cli.Sentence(err)
 			fmt.Fprintf(env.Err, "waiting to become the mount's spare guard: %s\n", told)
