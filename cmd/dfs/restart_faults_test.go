@@ -91,6 +91,23 @@ func TestRestartWithoutChunkservers(t *testing.T) {
 		p.ok("rename renamed published")
 	})
 
+	// The search for the file needs a permit for each directory.
+	t.Run("a confined mount finds a loss below a directory", func(t *testing.T) {
+		m := c.unmounted(t)
+		m.logIn("--root", "--path", m.name)
+		m.start("")
+		must(output("mkdir", exec.Command("mkdir", "-p", m.here()+"/out/sub", m.elsewhere()+"/clean/a/b")))
+		p := m.program()
+		p.ok("open out/sub/f", "write out/sub/f a", "sync out/sub/f")
+		thaw := c.freeze(t, "chunkserver")
+		p.ok("write out/sub/f b")
+		m.kill()
+		thaw()
+		p.want("EIO", "close out/sub/f", "rename out published")
+		p.ok("rename clean moved")
+		m.refuses(m.command("flush", m.dir), "out/sub/f")
+	})
+
 	// The read stands for a request that kills each worker that begins it.
 	t.Run("a request outlives its workers", func(t *testing.T) {
 		m := c.mount(t, "dirsync,no_local_reads")
