@@ -38,7 +38,7 @@ func (s *store) setSize(ctx context.Context, volume string, size int64, replicat
 
 // fitQuota makes the quota match the record's size and the storage policy of tree, which has the
 // volume's files. It leaves a quota alone that an administrator or an interrupted expansion has
-// raised. It returns the record with the resulting size and replication, but does not store it.
+// changed. It returns the record with the resulting size and replication, but does not store it.
 func (s *store) fitQuota(ctx context.Context, volume, tree string, r volumeRecord) (volumeRecord, error) {
 	q, err := s.quotaOf(ctx, volume, tree)
 	if err == nil && q.SpaceLimit <= 0 && r.Size > 0 { // only a quota tells the policy's replication
@@ -54,7 +54,7 @@ func (s *store) fitQuota(ctx context.Context, volume, tree string, r volumeRecor
 		return r, err
 	case q.SpaceLimit == spaceFor(r.Size, q.Replication): // an interrupted call may have set only the quota
 		r.Replication = q.Replication
-	case q.SpaceLimit > spaceFor(r.Size, r.Replication):
+	case q.SpaceLimit != spaceFor(r.Size, r.Replication):
 		r.Size = max(r.Size, q.SpaceLimit/replicas(r.Replication))
 		return r, nil
 	case replicas(q.Replication) >= replicas(r.Replication):

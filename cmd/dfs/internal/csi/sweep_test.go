@@ -83,6 +83,9 @@ func TestSweepLimitsAnUndeletedVolume(t *testing.T) {
 		r.must(second(r.admin.Restore(r.ctx, testRoot+"/.snapshot/top/volumes/a", "", client.RestoreOptions{})))
 		passSweep()
 		r.expectSize("a", testSize)
+		r.must(r.admin.Admin().SetQuota(r.ctx, path.Dir(dataOf("a")), client.QuotaChange{Space: new(spaceFor(testSize/2, 0))}))
+		passSweep()
+		r.expectSize("a", testSize/2)
 	})
 }
 
