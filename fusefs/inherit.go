@@ -162,9 +162,12 @@ func (s *Server) inheritHandles(ctx context.Context, b *sdk, files map[uint64]cl
 			continue
 		}
 		h := s.newHandle(f, &Attr{Inode: inherited.Inode, Xattrs: 1}, flags)
-		h.saved, handles[fuse.HandleID(key)] = r, h
+		h.saved, h.opener, handles[fuse.HandleID(key)] = r, inherited.UID, h
 		if h.lost = h.writes && errors.Is(inherited.Err, dfserr.ErrBehindLost); h.lost && !s.saved.orderly && r.Get(handleFlags)&handleLossAdded == 0 {
-			s.losses.add(h.inode, loss{writer: inherited.UID, killed: r.Get(handleFlags)&handleKilled != 0})
+			s.losses.add(h.inode, h.opener)
+			if r.Get(handleFlags)&handleKilled != 0 {
+				s.losses.close(h, byKilled)
+			}
 			r.Or(handleFlags, handleLossAdded)
 		}
 		s.addFile(fuse.HandleID(key), h, 0)

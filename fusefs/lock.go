@@ -3,6 +3,7 @@ package fusefs
 import (
 	"context"
 	"errors"
+	"maps"
 	"sync"
 
 	"bazil.org/fuse"
@@ -80,6 +81,15 @@ func (o *lockOwners) begin(inode dfs.InodeID) (done func()) {
 			close(c.done)
 		}
 	}
+}
+
+// releasingFiles returns the files for which awaitReleases would wait.
+func (o *lockOwners) releasingFiles() map[dfs.InodeID]*closing {
+	o.reading.Lock()
+	defer o.reading.Unlock()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return maps.Clone(o.closing)
 }
 
 // awaitReleases waits until no lock release is in progress on a file.

@@ -3,8 +3,8 @@ package fusefs
 import (
 	"context"
 	"errors"
-	"maps"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -23,15 +23,26 @@ import (
 // publish a truncated file. So the mount refuses to open, rename or link such a file until its
 // writer has been told, or its content is discarded (docs/design/mount-restart.md).
 
-// loss describes a file whose writes have died with a worker.
+// loss says that one user had a file open for writing when writes to it died with a worker.
 type loss struct {
-	writer uint32 // the user who had opened it, or anyWriter
-	// killed says that a signal has ended the last process to close the file. No program takes the
-	// file for complete then, and a database must read it to recover. Only `dfs flush` reports it.
-	killed bool
+	inode  dfs.InodeID
+	writer uint32 // or anyWriter
+	closed closers
+	saved  statefile.Record // in statefile.LossWriters
 }
 
-// anyWriter stands for several users, or for one whom release 0.5.0 has not recorded.
+// closers says which processes have closed the writer's descriptors since then.
+type closers uint64
+
+const (
+	byNobody closers = iota
+	// byKilled means only processes that a signal has ended. No program takes the file for complete
+	// then, and a database must read it to recover. Only `dfs flush` reports it.
+	byKilled
+	byLiving // at least one other process, which may have ignored the error
+)
+
+// anyWriter stands for a user whom release 0.5.0 has not recorded.
 const anyWriter = math.MaxUint32
 
 func (l loss) writtenBy(uid uint32) bool { return l.writer == uid || l.writer == anyWriter }
@@ -41,60 +52,67 @@ func (l loss) concerns(uid uint32) bool  { return l.writtenBy(uid) || uid == 0 }
 type unreportedLosses struct {
 	count atomic.Int64 // of files; changed under mu
 
-	mu                       sync.Mutex
-	files                    map[dfs.InodeID]loss // guarded by mu
-	savedFiles, savedWriters *statefile.Map       // guarded by mu
+	mu           sync.Mutex
+	files        map[dfs.InodeID][]loss // guarded by mu: one for each writer
+	savedFiles   *statefile.Map         // guarded by mu
+	savedWriters *statefile.Table
 }
 
 func newUnreportedLosses(state *statefile.File) *unreportedLosses {
 	u := &unreportedLosses{
-		files:        map[dfs.InodeID]loss{},
+		files:        map[dfs.InodeID][]loss{},
 		savedFiles:   statefile.NewMap(state.Table(statefile.UnreportedLosses)),
-		savedWriters: statefile.NewMap(state.Table(statefile.LossWriters)),
+		savedWriters: state.Table(statefile.LossWriters),
 	}
 	for inode := range u.savedFiles.All() {
-		u.files[inode] = loss{writer: anyWriter}
+		u.files[inode] = nil
 	}
-	for inode, r := range u.savedWriters.All() {
-		if _, ok := u.files[inode]; ok {
-			u.files[inode] = loss{writer: uint32(r.Get(0)), killed: r.Get(1) != 0}
+	for _, r := range u.savedWriters.Records() {
+		inode := dfs.InodeID(r.Key())
+		if others, ok := u.files[inode]; ok {
+			u.files[inode] = append(others, loss{inode, uint32(r.Get(0)), closers(r.Get(1)), r})
 		} else {
-			u.savedWriters.Delete(inode)
+			u.savedWriters.Remove(r)
+		}
+	}
+	for inode, list := range u.files {
+		if list == nil {
+			u.add(inode, anyWriter)
 		}
 	}
 	u.count.Store(int64(len(u.files)))
 	return u
 }
 
-// add records the loss of one handle's writes.
-func (u *unreportedLosses) add(inode dfs.InodeID, l loss) {
+// add records the loss of a user's writes.
+func (u *unreportedLosses) add(inode dfs.InodeID, writer uint32) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if old, ok := u.files[inode]; ok && !old.killed {
-		if l.killed = false; old.writer != l.writer {
-			l.writer = anyWriter
+	list := u.files[inode]
+	switch i := slices.IndexFunc(list, func(l loss) bool { return l.writer == writer }); {
+	case i < 0:
+		u.files[inode] = append(list, loss{inode, writer, byNobody, u.savedWriters.Add(uint64(inode), uint64(writer))})
+		u.savedFiles.Put(inode)
+		u.count.Store(int64(len(u.files)))
+	case list[i].closed == byKilled: // This is another program.
+		list[i].setClosed(byNobody)
+	}
+}
+
+func (l *loss) setClosed(by closers) {
+	l.closed = by
+	l.saved.Set(1, uint64(by))
+}
+
+// close records who has closed a handle with lost writes.
+func (u *unreportedLosses) close(h *fileHandle, by closers) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for i, l := range u.files[h.inode] {
+		if l.writtenBy(h.opener) && by > l.closed {
+			u.files[h.inode][i].setClosed(by)
 		}
 	}
-	u.putLocked(inode, l)
-}
-
-func (u *unreportedLosses) setKilled(inode dfs.InodeID, killed bool) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if l, ok := u.files[inode]; ok {
-		u.putLocked(inode, loss{l.writer, killed})
-	}
-}
-
-func (u *unreportedLosses) putLocked(inode dfs.InodeID, l loss) {
-	killed := uint64(0)
-	if l.killed {
-		killed = 1
-	}
-	u.savedWriters.Put(inode, uint64(l.writer), killed)
-	u.savedFiles.Put(inode)
-	u.files[inode] = l
-	u.count.Store(int64(len(u.files)))
 }
 
 // forget removes a file from the set, if it is there. A request that discards a file calls it after
@@ -103,32 +121,69 @@ func (u *unreportedLosses) forget(inode dfs.InodeID) {
 	if u.count.Load() > 0 {
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		u.forgetLocked(inode)
+		u.forgetLocked(inode, func(loss) bool { return true })
 	}
 }
 
-func (u *unreportedLosses) forgetLocked(inode dfs.InodeID) {
-	u.savedFiles.Delete(inode)
-	u.savedWriters.Delete(inode)
-	delete(u.files, inode)
+// told removes a user's own loss of a file. Those of its other writers stay.
+func (u *unreportedLosses) told(inode dfs.InodeID, uid uint32) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.forgetLocked(inode, func(l loss) bool { return l.writtenBy(uid) })
+}
+
+func (u *unreportedLosses) forgetLocked(inode dfs.InodeID, match func(loss) bool) {
+	var left []loss
+	for _, l := range u.files[inode] {
+		if match(l) {
+			u.savedWriters.Remove(l.saved)
+		} else {
+			left = append(left, l)
+		}
+	}
+	if u.files[inode] = left; left == nil {
+		u.savedFiles.Delete(inode)
+		delete(u.files, inode)
+	}
 	u.count.Store(int64(len(u.files)))
 }
 
-// blocking returns a file's loss, and whether it makes requests fail.
-func (u *unreportedLosses) blocking(inode dfs.InodeID) (loss, bool) {
+// of returns a copy of a file's losses.
+func (u *unreportedLosses) of(inode dfs.InodeID) []loss {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	l, ok := u.files[inode]
-	return l, ok && !l.killed
+	return slices.Clone(u.files[inode])
 }
 
-// where returns the losses that match.
-func (u *unreportedLosses) where(match func(loss) bool) map[dfs.InodeID]loss {
+// concerning returns a copy of a user's losses, or of all for root.
+func (u *unreportedLosses) concerning(uid uint32) (found []loss) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	found := maps.Clone(u.files)
-	maps.DeleteFunc(found, func(_ dfs.InodeID, l loss) bool { return !match(l) })
-	return found
+	for _, list := range u.files {
+		found = append(found, list...)
+	}
+	return slices.DeleteFunc(found, func(l loss) bool { return !l.concerns(uid) })
+}
+
+// blocking reduces a list to the losses that make requests fail. That of a killed process does so
+// while another process still has a descriptor, as a shell has that has killed its child.
+func (s *Server) blocking(list []loss) []loss {
+	if !slices.ContainsFunc(list, func(l loss) bool { return l.closed == byKilled }) {
+		return list
+	}
+	// No process waits for a RELEASE, so one may still be running. It removes its handle before it ends.
+	releasing := s.owners.releasingFiles()
+	var held []*fileHandle
+	s.mu.Lock()
+	for _, h := range s.files {
+		if h.lost && releasing[h.inode] == nil {
+			held = append(held, h)
+		}
+	}
+	s.mu.Unlock()
+	return slices.DeleteFunc(list, func(l loss) bool {
+		return l.closed == byKilled && !slices.ContainsFunc(held, func(h *fileHandle) bool { return h.inode == l.inode && l.writtenBy(h.opener) })
+	})
 }
 
 // LostFiles returns the number of files whose writes have died with an earlier worker, and about
@@ -143,19 +198,21 @@ func (s *Server) reportLoss(ctx context.Context, r fuse.Request) error {
 	inode := s.inodeOf(r.Hdr().Node)
 	switch r := r.(type) {
 	case *fuse.FsyncRequest:
-		l, blocks := s.losses.blocking(inode)
-		if !blocks {
-			return nil
+		err := s.reportLossOf(r, inode)
+		switch h, _ := s.file(r.Handle); {
+		case err == nil || h == nil:
+		case h.lost:
+			s.losses.told(inode, h.opener)
+		case h.writes:
+			s.losses.told(inode, s.caller(&r.Header).UID)
 		}
-		if h, err := s.file(r.Handle); err == nil && (h.lost || h.writes && l.writtenBy(s.caller(&r.Header).UID)) {
-			s.losses.forget(inode)
-		}
-		return s.lossError(r, inode)
+		return err
 	case *fuse.OpenRequest:
 		// A database syncs its files when it recovers, and truncate(1) opens a file first.
-		repairs := !r.Flags.IsReadOnly() && r.Flags&syscall.O_APPEND == 0
-		if l, blocks := s.losses.blocking(inode); blocks && r.Flags&syscall.O_TRUNC == 0 && !(repairs && l.concerns(s.caller(&r.Header).UID)) {
-			return s.lossError(r, inode)
+		repairs := !r.Flags.IsReadOnly() && r.Flags&syscall.O_APPEND == 0 &&
+			slices.ContainsFunc(s.losses.of(inode), func(l loss) bool { return l.concerns(s.caller(&r.Header).UID) })
+		if r.Flags&syscall.O_TRUNC == 0 && !repairs {
+			return s.reportLossOf(r, inode)
 		}
 	case *fuse.LinkRequest:
 		return s.reportLossOf(r, s.inodeOf(r.OldNode))
@@ -171,7 +228,7 @@ func (s *Server) reportLoss(ctx context.Context, r fuse.Request) error {
 }
 
 func (s *Server) reportLossOf(r fuse.Request, inode dfs.InodeID) error {
-	if _, blocks := s.losses.blocking(inode); blocks {
+	if len(s.blocking(s.losses.of(inode))) > 0 {
 		return s.lossError(r, inode)
 	}
 	return nil
@@ -185,11 +242,14 @@ func (s *Server) reportLossAt(ctx context.Context, r fuse.Request, dir dfs.Inode
 	if err != nil {
 		return err
 	}
-	lost := s.losses.where(func(l loss) bool { return !l.killed })
+	if a.Mode&syscall.S_IFMT != syscall.S_IFDIR {
+		return s.reportLossOf(r, a.Inode)
+	}
+	lost := s.blocking(s.losses.concerning(0))
 	paths, complete := s.findLosses(ctx, who, &a, lost)
-	for inode, l := range lost {
-		if paths[inode] != "" || !complete && l.writtenBy(who.UID) {
-			return s.lossError(r, inode)
+	for _, l := range lost {
+		if paths[l.inode] != "" || !complete && l.writtenBy(who.UID) {
+			return s.lossError(r, l.inode)
 		}
 	}
 	return ctx.Err()
@@ -214,18 +274,18 @@ func (s *Server) lossEndingWith(ctx context.Context, h *fuse.Header, dir fuse.No
 // writeFailed notes the error of a write, which the program cannot miss.
 func (s *Server) writeFailed(r *fuse.WriteRequest, err error) {
 	if h, _ := s.file(r.Handle); h != nil && h.lost && r.Flags&fuse.WriteCache == 0 && errors.Is(err, dfserr.ErrBehindLost) {
-		s.losses.forget(h.inode)
+		s.losses.told(h.inode, h.opener)
 	}
 }
 
 // noteClose records whether a close(2) has failed for a process that is being killed. The handle
 // remembers that too, because the worker may die after that process and before its writes are sent.
 func (s *Server) noteClose(h *fileHandle, killed bool) {
-	flags := h.saved.Get(handleFlags) &^ handleKilled
+	flags, by := h.saved.Get(handleFlags)&^handleKilled, byLiving
 	if killed {
-		flags |= handleKilled
+		flags, by = flags|handleKilled, byKilled
 	}
 	if h.saved.Set(handleFlags, flags); h.lost {
-		s.losses.setKilled(h.inode, killed)
+		s.losses.close(h, by)
 	}
 }

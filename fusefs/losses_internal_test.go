@@ -46,6 +46,10 @@ func (lossBackend) Lookup(_ context.Context, _ client.Caller, parent dfs.InodeID
 	return Attr{Inode: 11, Nlink: 1}, nil
 }
 
+func (lossBackend) GetAttr(_ context.Context, inode dfs.InodeID) (Attr, error) {
+	return Attr{Inode: inode}, nil
+}
+
 func (lossBackend) Refers(dfs.InodeID, bool) {}
 
 func (lossBackend) ReadDir(context.Context, client.Caller, dfs.InodeID, []byte, int) (DirPage, error) {
@@ -73,12 +77,12 @@ func newLossRig(t *testing.T, lost ...dfs.InodeID) lossRig {
 	t.Cleanup(func() { state.Unmap(); state.Descriptor().Close() })
 	predecessor := newUnreportedLosses(state)
 	for _, inode := range lost {
-		predecessor.add(inode, loss{writer: lossWriter})
+		predecessor.add(inode, lossWriter)
 	}
 	return lossRig{t: t, state: state, Server: &Server{
-		backend: lossBackend{}, losses: newUnreportedLosses(state), log: hclog.NewNullLogger(),
+		backend: lossBackend{}, owners: &lockOwners{}, losses: newUnreportedLosses(state), log: hclog.NewNullLogger(),
 		files: map[fuse.HandleID]*fileHandle{
-			lostHandle: {inode: lossFile, writes: true, lost: true}, readHandle: {inode: lossFile}, writeHandle: {inode: lossFile, writes: true},
+			lostHandle: {inode: lossFile, writes: true, lost: true, opener: lossWriter}, readHandle: {inode: lossFile}, writeHandle: {inode: lossFile, writes: true},
 		},
 		dentries: kcache.NewDentries(), names: kcache.NewNameTracker(nil, boottime.New(nil)),
 	}}
@@ -158,15 +162,36 @@ func TestFailedWriteReportsTheLoss(t *testing.T) {
 }
 
 // A shell shares its descriptor with its commands, and goes on after one of them is killed.
-func TestLastCloseDecidesWhetherALossBlocks(t *testing.T) {
-	r := newLossRig(t, lossFile)
-	for _, killed := range []bool{true, false} {
-		r.noteClose(r.files[lostHandle], killed)
-		r.noteClose(r.files[writeHandle], !killed)
-		if _, blocks := newUnreportedLosses(r.state).blocking(lossFile); blocks == killed {
-			t.Errorf("killed is %v, and so is blocks", killed)
+func TestLossBlocksUnlessAllWritersWereKilled(t *testing.T) {
+	for name, c := range map[string]struct {
+		killed       []bool // for each close
+		open, blocks bool
+	}{
+		"all killed":       {killed: []bool{true, true}},
+		"the first killed": {killed: []bool{true, false}, blocks: true},
+		"the last killed":  {killed: []bool{false, true}, blocks: true},
+		"still open":       {killed: []bool{true}, open: true, blocks: true},
+	} {
+		r := newLossRig(t, lossFile)
+		for _, killed := range c.killed {
+			r.noteClose(r.files[lostHandle], killed)
+			r.noteClose(r.files[writeHandle], !killed)
+		}
+		if !c.open {
+			r.owners.closing = map[dfs.InodeID]*closing{lossFile: {}} // Its RELEASE is running.
+		}
+		if got := r.blocking(newUnreportedLosses(r.state).of(lossFile)); len(got) > 0 != c.blocks {
+			t.Errorf("%s: the blocking losses are %v", name, got)
 		}
 	}
+}
+
+// Any user of an idmapped mount could list the names of all files with losses, and end their reports.
+func TestIdmappedMountNamesOnlyTheArgument(t *testing.T) {
+	r := newLossRig(t, lossFile, lossOtherFile)
+	r.opts.idmapped, r.fd = true, -1
+	_ = r.nameLosses(t.Context(), &fuse.GetxattrRequest{Header: fuse.Header{Node: lossFile}, Size: 100})
+	r.wantUnreported(1)
 }
 
 // Release 0.5.0 adds and removes losses without their writers.
@@ -174,7 +199,7 @@ func TestLossesOfAnEarlierRelease(t *testing.T) {
 	r := newLossRig(t, lossFile)
 	r.losses.savedFiles.Delete(lossFile)
 	r.losses.savedFiles.Put(lossOtherFile)
-	if got := newUnreportedLosses(r.state).files; len(got) != 1 || got[lossOtherFile] != (loss{writer: anyWriter}) {
+	if got := newUnreportedLosses(r.state).files; len(got) != 1 || got[lossOtherFile][0].writer != anyWriter {
 		t.Errorf("the successor has the losses %v", got)
 	}
 }

@@ -3,6 +3,7 @@ package fusefs_test
 import (
 	"errors"
 	"os"
+	"os/exec"
 	"slices"
 	"testing"
 
@@ -112,6 +113,36 @@ func TestLostWritesStayReported(t *testing.T) {
 			part := s.closedLostFile()
 			s.want("sync", s.syncAs(alice, part, os.O_RDWR), unix.EIO)
 			s.must(s.syncAs(bob, part, os.O_RDONLY))
+		},
+		"to each user who has written": func(s *scene) {
+			roots := s.open("f", os.O_CREATE|os.O_WRONLY)
+			s.must(errors.Join(os.Chmod(s.here, 0o777), roots.Chmod(0o666)))
+			var alices *os.File
+			s.must(s.as(alice, func() (err error) { alices, err = os.OpenFile(roots.Name(), os.O_WRONLY, 0); return err }))
+			s.lose("f")
+			s.want("close", alices.Close(), unix.EIO)
+			_, err := roots.WriteString("more")
+			s.want("write", err, unix.EIO)
+			s.wantTaken(bob)
+			s.wantTaken(alice, roots.Name())
+			s.await("unreported_losses", 0)
+		},
+		"if the writer's children are killed": func(s *scene) {
+			s.must(os.WriteFile(s.here+"/f", nil, 0o644))
+			f := s.open("f", os.O_WRONLY)
+			child := func() (kill func()) {
+				cmd := exec.CommandContext(s.Context(), "sleep", "1000")
+				cmd.Stdout = f
+				s.must(cmd.Start())
+				return func() { _, _ = cmd.Process.Kill(), cmd.Wait() }
+			}
+			killFirst, killLast := child(), child()
+			s.lose("f")
+			killFirst()
+			s.want("rename before the close", os.Rename(f.Name(), s.here+"/result"), unix.EIO)
+			s.want("close", f.Close(), unix.EIO)
+			killLast()
+			s.want("rename after the close", os.Rename(f.Name(), s.here+"/result"), unix.EIO)
 		},
 		"only to a flush if the writer was killed": func(s *scene) {
 			database := s.locker(s.here)

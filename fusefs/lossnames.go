@@ -29,31 +29,35 @@ const (
 	listingCost = 50
 )
 
-// findLosses returns the paths, relative to top, of those lost files that are top or lie below it.
-// complete is false if it may have missed some.
-func (s *Server) findLosses(ctx context.Context, who client.Caller, top *Attr, lost map[dfs.InodeID]loss) (paths map[dfs.InodeID]string, complete bool) {
+// findLosses returns the paths, relative to top, of the files with these losses. The path is ""
+// unless the file is top or lies below it. complete is false if it may have missed some.
+func (s *Server) findLosses(ctx context.Context, who client.Caller, top *Attr, lost []loss) (paths map[dfs.InodeID]string, complete bool) {
 	paths, complete = map[dfs.InodeID]string{}, true
-	budget := searchNames
+	for _, l := range lost {
+		paths[l.inode] = ""
+	}
+	budget, missing := searchNames, len(paths)
 	var search func(dir dfs.InodeID, path string)
 	search = func(dir dfs.InodeID, path string) {
 		s.backend.Refers(dir, true) // A limited login needs the directory's permit.
 		defer s.backend.Refers(dir, false)
-		for after, end := []byte(nil), false; !end && len(paths) < len(lost); {
+		for after, end := []byte(nil), false; !end && missing > 0; {
 			page, err := s.backend.ReadDir(ctx, who, dir, after, pageEntries)
 			budget -= listingCost + len(page.Entries)
 			complete, end = complete && err == nil, err != nil || page.End || len(page.Entries) == 0 || budget < 0
 			for _, e := range page.Entries {
 				after = e.Name
-				if _, ok := lost[e.Inode]; ok {
+				if known, ok := paths[e.Inode]; ok && known == "" {
+					missing--
 					paths[e.Inode] = filepath.Join(path, string(e.Name))
-				} else if e.Mode&syscall.S_IFMT == syscall.S_IFDIR && budget >= 0 {
+				} else if e.Mode&syscall.S_IFMT == syscall.S_IFDIR && budget >= 0 && missing > 0 {
 					_, _ = s.backend.Lookup(ctx, who, dir, e.Name) // It fetches that permit. The listing reports any error.
 					search(e.Inode, filepath.Join(path, string(e.Name)))
 				}
 			}
 		}
 	}
-	if _, ok := lost[top.Inode]; ok {
+	if _, ok := paths[top.Inode]; ok {
 		paths[top.Inode] = "."
 	} else if top.Mode&syscall.S_IFMT == syscall.S_IFDIR {
 		search(top.Inode, "")
@@ -64,7 +68,11 @@ func (s *Server) findLosses(ctx context.Context, who client.Caller, top *Attr, l
 // nameLosses answers GETXATTR for lossesName.
 func (s *Server) nameLosses(ctx context.Context, r *fuse.GetxattrRequest) error {
 	who := s.caller(&r.Header)
-	lost := s.losses.where(func(l loss) bool { return l.concerns(who.UID) })
+	lost := s.losses.concerning(who.UID)
+	if s.opts.idmapped && !s.processes.IsRoot(r.Pid) {
+		// Here who is root for every user, and the kernel has checked only the path to this node.
+		lost = s.losses.of(s.inodeOf(r.Node))
+	}
 	if len(lost) == 0 {
 		return s.sendXattr(&r.Header, r.Size, nil)
 	}
@@ -74,19 +82,19 @@ func (s *Server) nameLosses(ctx context.Context, r *fuse.GetxattrRequest) error 
 		return err
 	}
 	var list []byte
-	for inode := range lost {
+	for inode := range paths {
 		if item := fmt.Sprintf("%d %.4096s\x00", inode, paths[inode]); len(list)+len(item) <= int(r.Size) {
 			list = append(list, item...)
 		} else {
-			delete(lost, inode)
+			delete(paths, inode)
 		}
 	}
 	// The reply comes first, so that a crash hides nothing. The caller's next request waits for mu.
 	s.losses.mu.Lock()
 	defer s.losses.mu.Unlock()
 	err := s.sendXattr(&r.Header, r.Size, list)
-	for inode := range lost {
-		s.losses.forgetLocked(inode)
+	for inode := range paths {
+		s.losses.forgetLocked(inode, func(l loss) bool { return l.concerns(who.UID) })
 	}
 	return err
 }

@@ -78,9 +78,8 @@ func (s *Server) controlXattr(ctx context.Context, r *fuse.GetxattrRequest) (ok 
 	if err := cmp.Or(s.flushAll(ctx, true), s.backend.Flush(ctx)); err != nil {
 		return true, err
 	}
-	uid := s.caller(&r.Header).UID
-	for inode := range s.losses.where(func(l loss) bool { return !l.killed && l.concerns(uid) }) {
-		return true, s.lossError(r, inode)
+	if lost := s.blocking(s.losses.concerning(s.caller(&r.Header).UID)); len(lost) > 0 {
+		return true, s.lossError(r, lost[0].inode)
 	}
 	return true, s.sendXattr(&r.Header, r.Size, nil)
 }

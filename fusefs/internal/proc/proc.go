@@ -81,6 +81,12 @@ func (p Processes) Groups(pid uint32) (groups []uint32, seen bool) {
 	return groups, true
 }
 
+// IsRoot reports whether a process is visible, and accesses files as root.
+func (p Processes) IsRoot(pid uint32) bool {
+	lines, ok := p.status(pid, "Uid:")
+	return ok && strings.HasSuffix(strings.TrimSpace(lines[0]), "\t0") // The fsuid comes last.
+}
+
 // MayRename reports whether a requesting thread is, or might be, in rename(2) or a variant of it.
 func (p Processes) MayRename(pid uint32) bool {
 	renames, known := p.Renames(pid)
