@@ -1,9 +1,15 @@
 package client
 
 import (
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
+	"os"
+	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/zeebo/xxh3"
@@ -21,7 +27,7 @@ type dialing struct {
 	Configured []string `json:"configured"` // Config.Masters
 	Learned    []string `json:"learned"`
 	LoginFile  string   `json:"login_file,omitempty"`
-	Login      []byte   `json:"login,omitempty"` // the key and the certificates
+	Login      []byte   `json:"login,omitempty"` // the key and the certificates, sealed by loginCipher
 }
 
 // dialingTables returns the tables of two copies. One is intact if the writer dies at any moment.
@@ -45,12 +51,57 @@ func (d *dialing) login(found *join.Membership) (_ *join.Membership, file string
 	if found == nil {
 		return nil, ""
 	}
-	kept, err := auth.ParseHolder(d.Login)
-	if err != nil || found.Path() != d.LoginFile || memberName(kept) == memberName(found.Holder) {
+	if found.Path() == "" || found.Path() != d.LoginFile {
+		return found, found.Path()
+	}
+	kept, err := d.openLogin()
+	if err != nil || memberName(kept) == memberName(found.Holder) {
 		return found, found.Path()
 	}
 	// It has no path, so its renewals leave the other login alone.
 	return &join.Membership{Masters: found.Masters, Deployment: found.Deployment, Through: found.Through, Holder: kept}, d.LoginFile
+}
+
+// loginCipher returns a cipher whose key is in the login's directory. The state file goes to every
+// process that asks for a takeover, such as the root of a container, which must not gain the login.
+func (d *dialing) loginCipher() (cipher.AEAD, error) {
+	f, err := os.OpenFile(filepath.Join(filepath.Dir(d.LoginFile), ".mount-key"), os.O_RDWR|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	key := make([]byte, 32)
+	if _, err := f.ReadAt(key, 0); err != nil {
+		// If several mounts append a key at once, all use the first. The read reports any error.
+		_, _ = rand.Read(key)
+		_, _ = f.Write(key)
+		if _, err := f.ReadAt(key, 0); err != nil {
+			return nil, err
+		}
+	}
+	block, _ := aes.NewCipher(key) // The length is valid.
+	return cipher.NewGCMWithRandomNonce(block)
+}
+
+func (d *dialing) sealLogin(h *auth.Holder) ([]byte, error) {
+	aead, err := d.loginCipher()
+	if err != nil {
+		return nil, err
+	}
+	text, err := h.Marshal()
+	return aead.Seal(nil, nil, text, nil), err
+}
+
+func (d *dialing) openLogin() (*auth.Holder, error) {
+	aead, err := d.loginCipher()
+	if err != nil {
+		return nil, err
+	}
+	text, err := aead.Open(nil, nil, d.Login, nil)
+	if err != nil {
+		return nil, err
+	}
+	return auth.ParseHolder(text)
 }
 
 // keepDialing records the dialing now, and within a second of each change until the client closes.
@@ -61,7 +112,7 @@ func (c *Client) keepDialing(state *StateFile) {
 		addrs := c.masters.Addrs()
 		if c.loginFile != "" && held != c.member.Holder.Held() {
 			held = c.member.Holder.Held()
-			d.Login, _ = c.member.Holder.Marshal() // Without it, a successor uses the file.
+			d.Login, _ = d.sealLogin(c.member.Holder) // Without it, a successor uses the file.
 			// A client whose certificate is refused or due goes on with the one in the file.
 			for _, origin := range state.Table(statefile.Origin).Records() {
 				origin.Set(1, xxh3.HashString(c.Member()))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -108,6 +109,14 @@ func (c *restartCluster) anotherLogin(t *testing.T) {
 	other.ok("open f")
 	other.want("EAGAIN", "flock f now")
 	other.want("b", "read f")
+
+	// A container with a login directory of its own got the mount's login from the state file.
+	if err := os.RemoveAll(filepath.Dir(m.dir) + "/config"); err != nil {
+		t.Fatal(err)
+	}
+	renamed.name += "-3"
+	renamed.logIn("--root")
+	m.refuses(m.command("mount", "-d", "--take-over", m.dir), "another login")
 }
 
 // A guard stayed idle after its successor had unmounted, so its service never mounted again.
