@@ -39,7 +39,7 @@ allowVolumeExpansion: true
 reclaimPolicy: Delete
 ---
 # Source: dfs/templates/rbac.yaml
-# The controller lists PersistentVolumes. Only the sidecars use the other permissions.
+# The controller lists PersistentVolumes and VolumeSnapshotContents. Only the sidecars use the other permissions.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -2,8 +2,8 @@
 # others are independent of each other. $ROUNDS (10) is the number of upgrades and of kills.
 set -eEuo pipefail
 . "$REPO/tools/kubernetes/functions.sh"
-all=(guide lifecycle upgrades plugin_kills worker_kills pod_losses stalled_upgrades full_node replaced_secrets lost_mount expelled
-  many_volumes cpu old_release uninstall)
+all=(guide lifecycle copied_handles upgrades plugin_kills worker_kills pod_losses stalled_upgrades full_node replaced_secrets
+  lost_mount expelled many_volumes cpu old_release uninstall)
 rounds=${ROUNDS:-10} chart=$REPO/deploy/helm/dfs mount=/var/lib/dfs-csi/csi.dfs/mounts/dfs
 [ $# -gt 0 ] || set -- "${all[@]}"
 
@@ -59,6 +59,15 @@ EOF
 with_volume() {
   claim "$1" 1Gi | kubectl create -f -
   pod "$1" "$1" "${2:-}"
+}
+
+create() { kubectl create -f - <<<"--- "$'\n'"$1"; }
+
+# snapshot creates the VolumeSnapshot $1 with the source $2, and waits until it is ready.
+snapshot() {
+  create "{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: $1},
+    spec: {volumeSnapshotClassName: dfs, source: {$2}}}"
+  await "volumesnapshot/$1" --for 'jsonpath={.status.readyToUse}=true'
 }
 
 inside() { kubectl exec "$1" -- sh -ec "$2"; }
@@ -152,9 +161,7 @@ step_lifecycle() {
   retry prints '^65536$' inside a "$size"
   inside a 'dd if=/dev/zero of=/data/big bs=1M count=20 conv=fsync; rm /data/big'
 
-  echo '{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: s},
-    spec: {volumeSnapshotClassName: dfs, source: {persistentVolumeClaimName: a}}}' | sed '1i---' | kubectl create -f -
-  await volumesnapshot/s --for 'jsonpath={.status.readyToUse}=true'
+  snapshot s 'persistentVolumeClaimName: a'
   inside a 'cmp /data/file /data/.snapshot/*/file; echo later >/data/later'
   claim clone 64Mi 'storageClassName: dfs, dataSource: {kind: PersistentVolumeClaim, name: a}' | kubectl create -f -
   pod clone clone
@@ -168,6 +175,40 @@ step_lifecycle() {
   same "$(inside restored 'md5sum /data/*')" "$sum"
   kubectl delete --timeout 5m volumesnapshot s
   remove restored
+  retry no_volumes
+}
+
+# Copies of a PersistentVolume and of a VolumeSnapshotContent are deleted, and then the originals.
+step_copied_handles() {
+  local volume handle
+  with_volume original
+  inside original 'echo kept >/data/file'
+  volume=$(kubectl get pvc original -o 'jsonpath={.spec.volumeName}')
+  handle=$(kubectl get pv "$volume" -o 'jsonpath={.spec.csi.volumeHandle}')
+  create "{apiVersion: v1, kind: PersistentVolume, metadata: {name: copy}, spec: {capacity: {storage: 1Gi}, storageClassName: dfs,
+    accessModes: [ReadWriteMany], persistentVolumeReclaimPolicy: Delete, csi: {driver: csi.dfs, volumeHandle: '$handle'}}}"
+  claim copy 1Gi 'storageClassName: dfs, volumeName: copy' | kubectl create -f -
+  await pvc/copy --for 'jsonpath={.status.phase}=Bound'
+  remove copy
+  retry prints "$volume has the same volumeHandle" kubectl describe pv copy
+  kubectl patch pv copy -p '{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}'
+  kubectl delete --timeout 5m pv copy
+  same "$(inside original 'cat /data/file')" kept
+
+  snapshot original 'persistentVolumeClaimName: original'
+  handle=$(kubectl get volumesnapshotcontent -o 'jsonpath={..status.snapshotHandle}')
+  create "{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshotContent, metadata: {name: copy}, spec: {driver: csi.dfs,
+    deletionPolicy: Delete, source: {snapshotHandle: '$handle'}, volumeSnapshotRef: {name: copy, namespace: default}}}"
+  snapshot copy 'volumeSnapshotContentName: copy'
+  kubectl delete --wait=false volumesnapshot copy
+  retry prints 'has the same snapshotHandle' kubectl logs -n dfs deployment/dfs-controller
+  kubectl patch volumesnapshotcontent copy --type merge -p '{"spec": {"deletionPolicy": "Retain"}}'
+  await --for delete volumesnapshotcontent/copy volumesnapshot/copy
+  same "$(inside original 'cat /data/.snapshot/*/file')" kept
+
+  kubectl delete --timeout 5m volumesnapshot original
+  kubectl delete --wait=false pv "$volume" # before its claim
+  remove original
   retry no_volumes
 }
 

@@ -33,9 +33,11 @@ type Credentials interface {
 	Login(ctx context.Context, masters []string, loginDir string, log hclog.Logger) error
 	// Keep runs from the successful dial until ctx ends.
 	Keep(ctx context.Context, c *client.Client, log hclog.Logger)
-	// Holder returns the name of a PersistentVolume that still needs the volume with an id, or "".
-	// The controller calls it concurrently, before each deletion.
-	Holder(ctx context.Context, id string) (string, error)
+	// VolumeHolder returns the name of a PersistentVolume that still needs the volume with an id,
+	// or "". The controller calls it concurrently, before each deletion.
+	VolumeHolder(ctx context.Context, id string) (string, error)
+	// SnapshotHolder does the same for a snapshot and the VolumeSnapshotContents.
+	SnapshotHolder(ctx context.Context, id string) (string, error)
 }
 
 // Command returns `dfs csi`. credentials may be nil.
@@ -138,7 +140,7 @@ The controller needs a provisioner's login, from 'dfs admin token client NAME --
 			}
 			ctl := newController(log)
 			if credentials != nil {
-				ctl.holder = credentials.Holder
+				ctl.volumeHolder, ctl.snapshotHolder = credentials.VolumeHolder, credentials.SnapshotHolder
 			}
 			ctl.connect(func(ctx context.Context) (*store, error) {
 				if credentials != nil {

@@ -26,8 +26,8 @@ type controller struct {
 	tasks     sync.WaitGroup
 	volumes   async.KeyedLocks[string]
 	snapshots async.KeyedLocks[string]
-	// holder returns the name of a PersistentVolume that still needs a volume, or "". It may be nil.
-	holder func(ctx context.Context, id string) (string, error)
+
+	volumeHolder, snapshotHolder holderFunc
 
 	mu        sync.Mutex // guards the fields below, and creation.totals
 	store     *store     // nil until the controller has connected
@@ -278,22 +278,32 @@ func (c *controller) storeFor(h handle) (*store, error) {
 	return s, h.checkRoot(s.root)
 }
 
-// checkUnused returns an error if a volume may still be needed. A request to delete it does not say
-// whether it is for the original PersistentVolume or for a copy.
-func (c *controller) checkUnused(ctx context.Context, id string) error {
-	if c.holder == nil {
+// holderFunc returns the name of a Kubernetes object that still needs a volume or a snapshot, or "".
+// It may be nil.
+type holderFunc func(ctx context.Context, id string) (string, error)
+
+// checkUnused returns an error if an id may still be needed. A request to delete it does not say
+// whether it is for the original object or for a copy. refusal is a format for the holder's name.
+func (find holderFunc) checkUnused(ctx context.Context, id, refusal string) error {
+	if find == nil {
 		return nil
 	}
-	holder, err := c.holder(ctx, id)
+	holder, err := find(ctx, id)
 	if err != nil {
-		return unavailable("cannot check that the volume is unused: %v", err)
+		return unavailable("cannot check that %s is unused: %v", id, err)
 	}
 	if holder != "" {
-		return failedPrecondition("the files stay, because PersistentVolume %s has the same volumeHandle: "+
-			"to remove only the released PersistentVolume, set its reclaim policy to Retain, and then delete it", holder)
+		return failedPrecondition(refusal, holder)
 	}
 	return nil
 }
+
+const (
+	volumeHeld = "the files stay, because PersistentVolume %s has the same volumeHandle: " +
+		"to remove only the released PersistentVolume, set its reclaim policy to Retain, and then delete it"
+	snapshotHeld = "the snapshot stays, because VolumeSnapshotContent %s has the same snapshotHandle: " +
+		"to remove only the deleted VolumeSnapshotContent, set its deletionPolicy to Retain"
+)
 
 func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeRequest) (*spec.DeleteVolumeResponse, error) {
 	if r.GetVolumeId() == "" {
@@ -307,7 +317,7 @@ func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeReque
 		return nil, err
 	}
 	return &spec.DeleteVolumeResponse{}, c.onVolume(ctx, r.GetVolumeId(), func(s *store, volume string) error {
-		if err := c.checkUnused(ctx, r.GetVolumeId()); err != nil {
+		if err := c.volumeHolder.checkUnused(ctx, r.GetVolumeId(), volumeHeld); err != nil {
 			return err
 		}
 		c.log.Info("deleting a volume", "volume", volume, "dir", s.dir(volume))
@@ -395,6 +405,9 @@ func (c *controller) DeleteSnapshot(ctx context.Context, r *spec.DeleteSnapshotR
 	defer unlock()
 	if volumes := c.restoredFrom(r.GetSnapshotId()); len(volumes) > 0 {
 		return nil, failedPrecondition("the snapshot is being copied into %s, and can be deleted after that", strings.Join(volumes, ", "))
+	}
+	if err := c.snapshotHolder.checkUnused(ctx, r.GetSnapshotId(), snapshotHeld); err != nil {
+		return nil, err
 	}
 	c.log.Info("deleting a snapshot", "snapshot", h.snapshot, "volume", h.volume)
 	return &spec.DeleteSnapshotResponse{}, s.explain(s.deleteSnapshot(ctx, h.volume, h.snapshot))

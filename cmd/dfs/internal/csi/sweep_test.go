@@ -125,14 +125,23 @@ func TestSizesFollowThePolicy(t *testing.T) {
 func TestVolumeInUseIsNotDeleted(t *testing.T) {
 	inMemory(t, func(r *rig) {
 		r.do(create(volumeRequest("a", "")))
-		r.ctl.holder = func(context.Context, string) (string, error) { return "original", nil }
+		r.ctl.volumeHolder = func(context.Context, string) (string, error) { return "original", nil }
 		r.expect("a copied handle", remove(r.id("a"))(r.ctx, r.ctl), codes.FailedPrecondition, "original")
-		r.ctl.holder = func(context.Context, string) (string, error) { return "", errors.New("no answer") }
+		r.ctl.volumeHolder = func(context.Context, string) (string, error) { return "", errors.New("no answer") }
 		r.expect("without an API server", remove(r.id("a"))(r.ctx, r.ctl), codes.Unavailable, "no answer")
 		r.expectLayout("after both", "a[data]")
-		r.ctl.holder = func(context.Context, string) (string, error) { return "", nil }
+		r.ctl.volumeHolder = func(context.Context, string) (string, error) { return "", nil }
 		r.do(remove(r.id("a")))
 		r.expectLayout("at last", "")
+	})
+}
+
+func TestSnapshotInUseIsNotDeleted(t *testing.T) {
+	inMemory(t, func(r *rig) {
+		r.do(create(volumeRequest("a", "")), snapshot(r.id("a"), "s"))
+		r.ctl.snapshotHolder = func(context.Context, string) (string, error) { return "original", nil }
+		r.expect("a copied handle", removeSnapshot(r.id("a", "s"))(r.ctx, r.ctl), codes.FailedPrecondition, "original")
+		r.expectLayout("after that", "a[data @s] @s")
 	})
 }
 

@@ -92,7 +92,7 @@ func (s secrets) set(ctx context.Context, read *secret, data map[string][]byte) 
 // call makes one request for a Secret.
 func (s secrets) call(ctx context.Context, method, name string, patch []byte) (*secret, error) {
 	got := &secret{}
-	code, err := s.request(ctx, method, fmt.Sprintf("namespaces/%s/secrets/%s", s.namespace(), url.PathEscape(name)), patch, got)
+	code, err := s.request(ctx, method, fmt.Sprintf("/api/v1/namespaces/%s/secrets/%s", s.namespace(), url.PathEscape(name)), patch, got)
 	switch code {
 	case http.StatusConflict:
 		return nil, errConflict
@@ -118,7 +118,7 @@ func (s secrets) request(ctx context.Context, method, resource string, patch []b
 	if err := cmp.Or(err1, err2); err != nil {
 		return 0, fmt.Errorf("the pod has no service account: %w", err)
 	}
-	req, err := http.NewRequestWithContext(ctx, method, "https://"+s.server+"/api/v1/"+resource, bytes.NewReader(patch))
+	req, err := http.NewRequestWithContext(ctx, method, "https://"+s.server+resource, bytes.NewReader(patch))
 	if err != nil {
 		return 0, err
 	}

@@ -35,7 +35,7 @@ rules:
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-login, {{ $name }}-node-token], verbs: [get, patch]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}
 ---
-# The controller lists PersistentVolumes. Only the sidecars use the other permissions.
+# The controller lists PersistentVolumes and VolumeSnapshotContents. Only the sidecars use the other permissions.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
