@@ -451,6 +451,7 @@ step_old_release() {
   install_chart "$old/deploy/helm/dfs" --set "token=$(token),image=localhost/dfs:old"
   settled
   with_volume writer "$writer"
+  grep 'has kept the image' <<<"$(helm upgrade dfs "$chart" -n dfs --reuse-values 2>&1)"
   upgrade --set image=localhost/dfs:0.5.0
   helm rollback dfs -n dfs
   settled

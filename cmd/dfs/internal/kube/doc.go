@@ -1,7 +1,7 @@
 // Package kube gives the pods of the Helm chart their logins. The controller keeps its own login in
 // one Kubernetes Secret, and a token for the nodes in another. A mount pod logs its node in with
 // that token, and then becomes the node's mount. Package csi has the driver, which knows nothing of
-// Kubernetes' API, and therefore also asks this package whether a volume is still in use.
+// Kubernetes' API, and therefore also asks this package whether a volume or snapshot is in use.
 //
 // The chart creates both Secrets empty, so no pod needs the permission to create one. Every write
 // names the version that it has read, so controllers that overlap in an upgrade need no lock.
