@@ -1,15 +1,11 @@
 package mountguard
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // A spare is a guard in another container that has copies of the connection and the state file, but
@@ -98,17 +94,4 @@ func (g *guard) inherit(ctx context.Context, copies *message) error {
 		return err
 	}
 	return g.recover(ctx, nil)
-}
-
-// isDying reports whether the text of /proc/PID/stat shows a main thread that has exited or has a
-// SIGKILL pending. A killed guard keeps its sockets open while one of its jobs waits in the kernel,
-// and that job may need an answer from the next worker.
-func isDying(stat []byte) bool {
-	const state, pending = 0, 28 // among the fields after the name
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-	if len(fields) <= pending {
-		return false
-	}
-	signals, _ := strconv.ParseUint(string(fields[pending]), 10, 64)
-	return string(fields[state]) == "Z" || signals&(1<<(unix.SIGKILL-1)) != 0
 }

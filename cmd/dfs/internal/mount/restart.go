@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/fusefs"
@@ -78,11 +79,13 @@ const statusTimeout = 15 * time.Second
 // errNoMount means that a directory has no mount, or a dead one.
 var errNoMount = errors.New("mount it with 'dfs mount'")
 
+var errSilent = errors.New("does not respond")
+
 // guardedMount returns the status of the mount on dir, or says why it has no guard to talk to.
 func guardedMount(ctx context.Context, dir string) (mountStatus, error) {
 	name := wording.Quote(dir)
 	ctx, cancel := context.WithTimeoutCause(ctx, statusTimeout,
-		fmt.Errorf("the mount on %s does not respond; if its worker is stuck, end it with kill -9, and its guard starts another (ps shows it as '%s %s')", name, mountguard.WorkerName, dir))
+		fmt.Errorf("the mount on %s %w; if its worker is stuck, end it with kill -9, and its guard starts another (ps shows it as '%s %s')", name, errSilent, mountguard.WorkerName, dir))
 	defer cancel()
 	a, err := askStatus(ctx, dir+"/") // The slash follows a symbolic link.
 	_, fstype, mounted := fusefs.MountedOn(dir)
@@ -109,6 +112,13 @@ func (m *Args) findPredecessor(ctx context.Context, dir string) (*mountStatus, e
 		return nil, nil
 	}
 	s, err := guardedMount(ctx, dir)
+	// A killed guard can hold the connection for ever. The first round gives a spare time to recover.
+	for round := 0; round < 2 && errors.Is(err, errSilent) && mountguard.Stuck("/proc", dir); round++ {
+		if round > 0 {
+			_ = unix.Unmount(dir, unix.MNT_FORCE) // It aborts the connection even if the mount is busy.
+		}
+		s, err = guardedMount(ctx, dir)
+	}
 	if errors.Is(err, errNoMount) && m.sourced {
 		return nil, nil
 	}
