@@ -171,7 +171,8 @@ func (s *Server) blocking(list []loss) []loss {
 	if !slices.ContainsFunc(list, func(l loss) bool { return l.closed == byKilled }) {
 		return list
 	}
-	// No process waits for a RELEASE, so one may still be running. It removes its handle before it ends.
+	// No process waits for a RELEASE, so one may still be running. It removes its handle before it
+	// ends.
 	releasing := s.owners.releasingFiles()
 	var held []*fileHandle
 	s.mu.Lock()

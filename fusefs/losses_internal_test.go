@@ -186,7 +186,8 @@ func TestLossBlocksUnlessAllWritersWereKilled(t *testing.T) {
 	}
 }
 
-// Any user of an idmapped mount could list the names of all files with losses, and end their reports.
+// Any user of an idmapped mount could list the names of all files with losses, and end their
+// reports.
 func TestIdmappedMountNamesOnlyTheArgument(t *testing.T) {
 	r := newLossRig(t, lossFile, lossOtherFile)
 	r.opts.idmapped, r.fd = true, -1

@@ -197,7 +197,8 @@ func (s *sdk) prepareHandover(ctx context.Context) error {
 		if f := s.unrecorded(inode); f != nil {
 			recorded = true
 			g.Go(func() error {
-				// A failure that the handle will report is no error, and a close records the time itself.
+				// A failure that the handle will report is no error, and a close records the time
+				// itself.
 				if err := f.record(ctx); err != nil && !errors.Is(err, dfserr.ErrClosed) && f.f.LowLevel().Flush(ctx) == nil {
 					return fmt.Errorf("recording a modification time: %w", err)
 				}

@@ -48,8 +48,8 @@ type Config struct {
 	Stderr io.Writer
 	// Idle, if set, runs after another guard has taken the mount over, and supplies Run's result.
 	Idle func() error
-	// Leave is set for a guard that may have a spare, or is one. Once it is closed, a guard asks its
-	// spare to take over, and serves until then. A spare that is still waiting returns.
+	// Leave is set for a guard that may have a spare, or is one. Once it is closed, a guard asks
+	// its spare to take over, and serves until then. A spare that is still waiting returns.
 	Leave  <-chan struct{}
 	Logger hclog.Logger
 

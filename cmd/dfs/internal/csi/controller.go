@@ -278,8 +278,8 @@ func (c *controller) storeFor(h handle) (*store, error) {
 	return s, h.checkRoot(s.root)
 }
 
-// holderFunc returns the name of a Kubernetes object that still needs a volume or a snapshot, or "".
-// It may be nil.
+// holderFunc returns the name of a Kubernetes object that still needs a volume or a snapshot, or
+// "". It may be nil.
 type holderFunc func(ctx context.Context, id string) (string, error)
 
 // checkUnused returns an error if an id may still be needed. A request to delete it does not say

@@ -57,7 +57,8 @@ func inUse(proc, dir string) bool {
 		return err != nil
 	}
 	isVolume := func(m cli.Mount) bool {
-		// The node's mount has other paths on a host with symbolic links, and in pods that see the host.
+		// The node's mount has other paths on a host with symbolic links, and in pods that see the
+		// host.
 		whole := m.Root == "/" && strings.HasSuffix(m.Dir, "/"+filepath.Base(filepath.Dir(dir))+"/"+filepath.Base(dir))
 		return m.Device == own[at].Device && !whole &&
 			!strings.Contains(m.Dir, "/volumes/kubernetes.io~csi/") && !strings.Contains(m.Dir, "/volume-subpaths/")

@@ -52,8 +52,8 @@ func (n *node) login(ctx context.Context) (*join.Membership, error) {
 	}
 	token, err := auth.ParseToken(string(s.Data[tokenKey]))
 	if err != nil {
-		// Either an upgrade has emptied the Secret, or the installation is new. In the second case the
-		// login is older than the Secret, and may be for another directory.
+		// Either an upgrade has emptied the Secret, or the installation is new. In the second case
+		// the login is older than the Secret, and may be for another directory.
 		return n.loginWithoutToken(ctx, s.Metadata.Created, fmt.Errorf("the Secret %s has no token for the nodes. %s", n.secret, controllerAdvice))
 	}
 	// An earlier installation may have left a login for another cluster or directory.

@@ -52,7 +52,8 @@ func (m *Args) Attach(ctx context.Context, where cli.Target) (*ActiveMount, erro
 			return nil, err
 		}
 	case m.spare:
-		// The old guard must be able to stop, because its replacement may bring new addresses or a login.
+		// The old guard must be able to stop, because its replacement may bring new addresses or a
+		// login.
 		if c, root, err = m.connect(ctx, where, MountDialTimeout); err != nil && dfserr.ClassOf(err) != dfserr.Backoff && !errors.Is(err, dfserr.ErrNoAccess) {
 			return nil, err
 		}

@@ -112,7 +112,8 @@ func (m *Args) findPredecessor(ctx context.Context, dir string) (*mountStatus, e
 		return nil, nil
 	}
 	s, err := guardedMount(ctx, dir)
-	// A killed guard can hold the connection for ever. The first round gives a spare time to recover.
+	// A killed guard can hold the connection for ever. The first round gives a spare time to
+	// recover.
 	for round := 0; round < 2 && errors.Is(err, errSilent) && mountguard.Stuck("/proc", dir); round++ {
 		if round > 0 {
 			_ = unix.Unmount(dir, unix.MNT_FORCE) // It aborts the connection even if the mount is busy.
