@@ -41,6 +41,8 @@ test check soak: $(TOOLS)/run
 
 # Memory is cheaper than collecting garbage, also in the compiler and the linker.
 test check soak lint: export GOGC := 400
+# Page faults are slow on virtual machines, so programs keep their free pages until the kernel needs them.
+test check soak lint: export GODEBUG := madvdontneed=0
 
 sim: ## SEEDS (200) seeds of the simulations from FIRST on, or one SEED twice, so that they replay exactly; SIMS selects one
 	cd tools && $(GO) run ./replay $(if $(SIMS),-tests $(SIMS)) $(if $(SEED),-first $(SEED) -seeds 1 -twice 1,$(call flags,FIRST SEEDS))

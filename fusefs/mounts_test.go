@@ -330,6 +330,7 @@ func TestAccessTimes(t *testing.T) {
 // TestHugeDirectory lists 300,000 entries, in bounded memory, while others come and go.
 func TestHugeDirectory(t *testing.T) {
 	suite.Need(t, suite.FUSE)
+	t.Setenv("GODEBUG", "") // With the Makefile's value, free pages would count as used.
 	const entries = 300_000
 	dir := mountPoint(t)
 	p, err := start(roleFake, dir, fmt.Sprint(entries))

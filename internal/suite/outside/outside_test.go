@@ -32,6 +32,7 @@ func TestManual(t *testing.T) {
 
 // TestScale runs the scale benchmark at small sizes. Only counts and outcomes can fail it.
 func TestScale(t *testing.T) {
+	t.Setenv("GODEBUG", "") // With the Makefile's value, free pages would count as used.
 	suite.Run(t, "go", "run", "./bench/scale", "-dfs", suite.Program(t), "-small")
 }
 
