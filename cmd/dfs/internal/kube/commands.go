@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -56,7 +55,7 @@ After SIGTERM, the command serves until 'dfs csi spare' or another mount pod has
 	c.Flags().StringVar(&n.name, "node-id", "", "name of this node in Kubernetes")
 	c.Flags().StringVar(&n.secret, "node-secret", "", "Kubernetes Secret that holds the token for the nodes")
 	c.Flags().FuncP("options", "o", "mount `options`, separated by commas", func(list string) error {
-		return cmp.Or(checkOptions(list), m.SetOptions(list))
+		return setOptions(m, list)
 	})
 	for _, name := range []string{"masters", "node-id", "node-secret"} {
 		_ = c.MarkFlagRequired(name) // it fails only for an unknown flag
@@ -64,10 +63,9 @@ After SIGTERM, the command serves until 'dfs csi spare' or another mount pod has
 	return c
 }
 
-// checkOptions refuses unknown mount options, and those with which the driver cannot keep its
+// setOptions applies mount options, and refuses those with which the driver cannot keep its
 // promises.
-func checkOptions(list string) error {
-	m := mount.NewArgs()
+func setOptions(m *mount.Args, list string) error {
 	switch err := m.SetOptions(list); {
 	case err != nil:
 		return err

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/mount"
 	"dfs/internal/auth"
 	"dfs/internal/join"
 )
@@ -327,10 +328,10 @@ func TestKeepReplacesTheNodeToken(t *testing.T) {
 }
 
 func TestMountOptions(t *testing.T) {
-	must(t, checkOptions("nosuid,nodev,noatime,http_listen=:7491"))
-	wantError(t, checkOptions("noatime,close=async"), "close=async")
-	wantError(t, checkOptions("subdir=/a"), "subdir")
-	wantError(t, checkOptions("noatim"), "did you mean noatime")
+	must(t, setOptions(mount.NewArgs(), "nosuid,nodev,noatime,http_listen=:7491"))
+	wantError(t, setOptions(mount.NewArgs(), "noatime,close=async"), "close=async")
+	wantError(t, setOptions(mount.NewArgs(), "subdir=/a"), "subdir")
+	wantError(t, setOptions(mount.NewArgs(), "noatim"), "did you mean noatime")
 }
 
 func TestServedHere(t *testing.T) {
