@@ -343,20 +343,6 @@ func TestProcessIdentity(t *testing.T) {
 		t.Errorf("signalling a dead process: %v", err)
 	}
 	cmd.Wait() //nolint:errcheck // it was killed
-	for _, c := range []struct {
-		state, threads string
-		ended          bool
-	}{{"S", "1", false}, {"S", "9", false}, {"Z", "1", true}, {"Z", "2", false}, {"X", "0", true}} {
-		line := fmt.Sprintf("12 (a) b) %s 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 %s 18 4711 20\n", c.state, c.threads)
-		if start, ended, err := local.ParseStat([]byte(line)); err != nil || start != 4711 || ended != c.ended {
-			t.Errorf("state %s with %s threads: started at %d, ended %v, %v", c.state, c.threads, start, ended, err)
-		}
-	}
-	for _, bad := range []string{"", "12", "12 (x) S 1"} {
-		if _, _, err := local.ParseStat([]byte(bad)); err == nil {
-			t.Errorf("parseStat(%q) is accepted", bad)
-		}
-	}
 }
 
 func TestPorts(t *testing.T) {

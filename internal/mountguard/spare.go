@@ -3,9 +3,9 @@ package mountguard
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
 	"time"
+
+	"dfs/internal/procstat"
 )
 
 // A spare is a guard in another container that has copies of the connection and the state file, but
@@ -66,7 +66,7 @@ func (g *guard) standBy(ctx context.Context, t *TakeOver) error {
 			}
 			called = called || m.Kind == kindLeaving
 		case <-time.After(spareInterval):
-			if stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", t.From.PID)); isDying(stat) {
+			if stat, _ := procstat.Read(t.From.PID); stat.Dying() {
 				_ = old.conn.CloseRead() // The link ends after the messages that are on their way.
 				continue
 			}

@@ -2,7 +2,6 @@ package mountguard
 
 import (
 	"os/exec"
-	"strings"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
@@ -114,18 +113,5 @@ func TestSpareRecovers(t *testing.T) {
 			t.Errorf("the settings are %s", w.settings)
 		}
 		spare.stops(w)
-	}
-}
-
-func TestIsDying(t *testing.T) {
-	stat := func(state, pending string) string {
-		return "7 (a) Z b) " + state + strings.Repeat(" 256", 27) + " " + pending + " 256"
-	}
-	for text, want := range map[string]bool{
-		"": false, stat("S", "0"): false, stat("T", "16384"): false, stat("D", "0"): false, stat("D", "256"): true, stat("Z", "0"): true,
-	} {
-		if isDying([]byte(text)) != want {
-			t.Errorf("%q: want %v", text, want)
-		}
 	}
 }

@@ -23,7 +23,8 @@ func mayImport() map[string][]string {
 		"internal/repocheck":   {},
 		"internal/async":       {},
 		"internal/smallset":    {},
-		"internal/mountguard":  {"internal/dfs", "internal/dfserr", "internal/statefile", "internal/fdpass"},
+		"internal/mountguard":  {"internal/dfs", "internal/dfserr", "internal/statefile", "internal/fdpass", "internal/procstat"},
+		"internal/procstat":    {},
 		"internal/statefile":   {"internal/dfserr", "internal/dfs"},
 		"internal/lru":         {},
 		"internal/bubble":      {},
@@ -178,7 +179,7 @@ func mayImport() map[string][]string {
 		"fusefs/internal/wire":   {"internal/dfs", "internal/namespace", "internal/race"},
 		"fusefs/internal/kcache": {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/statefile"},
 		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr", "internal/fdpass"},
-		"fusefs/internal/proc":   {"client"},
+		"fusefs/internal/proc":   {"client", "internal/procstat"},
 
 		"fusefs":               {"fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording", "internal/fdpass"},
 		"testcluster":          {"…"},

@@ -22,6 +22,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"dfs/internal/procstat"
 )
 
 // Processes inspects the processes that use the mount.
@@ -130,26 +132,11 @@ func (p Processes) Dying(pid uint32) bool {
 		masks[i], _ = strconv.ParseUint(strings.TrimSpace(s), 16, 64) // 0 if missing
 	}
 	pending, handled := masks[0]|masks[1], masks[2]|masks[3]|masks[4]
-	return pending&(sigkill|cores&^handled) != 0 || killed(pid)
-}
-
-// killed reports whether a process is exiting because of a signal. The signal is no longer pending
-// while the process closes its files.
-func killed(pid uint32) bool {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return false
+	if pending&(sigkill|cores&^handled) != 0 {
+		return true
 	}
-	// The name, in parentheses, may contain anything. The numbers are those of proc_pid_stat(5),
-	// from the third field on.
-	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-	const flags, exitCode, exiting = 9 - 3, 52 - 3, 0x4
-	if len(fields) <= exitCode {
-		return false
-	}
-	f, _ := strconv.ParseUint(fields[flags], 10, 64)
-	code, _ := strconv.ParseUint(fields[exitCode], 10, 64)
-	return f&exiting != 0 && code&0x7f != 0
+	stat, _ := procstat.Read(int(pid))
+	return stat.ExitingOnSignal()
 }
 
 // status returns the text after each label in /proc/<pid>/status, or "" for a missing label. ok is

@@ -1,7 +1,6 @@
 package local
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"dfs/internal/procstat"
 )
 
 // processID identifies a process uniquely. The kernel reuses pids, but never with the same start
@@ -24,7 +25,7 @@ type processID struct {
 
 // Identify looks a running process up.
 func Identify(pid int) (processID, error) {
-	start, _, err := processStart(pid)
+	stat, err := procstat.Read(pid)
 	if err != nil {
 		return processID{}, err
 	}
@@ -32,37 +33,7 @@ func Identify(pid int) (processID, error) {
 	if err != nil {
 		return processID{}, err
 	}
-	return processID{Pid: pid, Start: start, Boot: strings.TrimSpace(string(boot))}, nil
-}
-
-// processStart reads from /proc/PID/stat when a process was started, and whether it has ended.
-func processStart(pid int) (start uint64, ended bool, err error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, false, err
-	}
-	return ParseStat(b)
-}
-
-// ParseStat extracts fields 3 (state), 20 (threads) and 22 (start time) from a stat line. The
-// second field, the command in parentheses, may itself contain spaces and parentheses. A zombie
-// counts as ended only after its other threads have exited, because it holds its ports until then.
-func ParseStat(b []byte) (start uint64, ended bool, err error) {
-	end := bytes.LastIndexByte(b, ')')
-	if end < 0 {
-		return 0, false, fmt.Errorf("stat line %.40q has no command", b)
-	}
-	fields := strings.Fields(string(b[end+1:]))
-	const stateField, threadsField, startField = 0, 17, 19 // counted from 0, without the first two fields
-	if len(fields) <= startField {
-		return 0, false, fmt.Errorf("stat line %.40q is too short", b)
-	}
-	threads, err := strconv.Atoi(fields[threadsField])
-	if err != nil {
-		return 0, false, err
-	}
-	start, err = strconv.ParseUint(fields[startField], 10, 64)
-	return start, strings.Contains("ZX", fields[stateField]) && threads <= 1, err
+	return processID{Pid: pid, Start: stat.Start(), Boot: strings.TrimSpace(string(boot))}, nil
 }
 
 // Alive reports whether the process is still this one and running; a zombie is not.
@@ -74,8 +45,8 @@ func (p processID) Alive() bool {
 	if err != nil || now != p {
 		return false
 	}
-	_, ended, err := processStart(p.Pid)
-	return err == nil && !ended
+	stat, err := procstat.Read(p.Pid)
+	return err == nil && !stat.Ended()
 }
 
 // ErrNoProcess means that the process is gone. A process that has reused its pid gets no signal.
