@@ -26,6 +26,8 @@ package audit
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -68,8 +70,11 @@ type Log struct {
 	count int64  // of lines
 }
 
-// Open opens the file and starts the writing goroutine.
+// Open opens the file and starts the writing goroutine. It creates a missing directory.
 func Open(c Config) (*Log, error) {
+	if err := os.MkdirAll(filepath.Dir(c.File), 0o700); err != nil {
+		return nil, fmt.Errorf("audit log %s: %w; create its directory for the master's user", c.File, err)
+	}
 	out, err := logfile.Open("audit log", c.File, c.Logger)
 	if err != nil {
 		return nil, fmt.Errorf("audit log: %w", err)

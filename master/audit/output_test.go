@@ -31,9 +31,22 @@ func count(t *testing.T, name string) (there, missing int64) {
 	return there, missing
 }
 
+// A master that was restored on a new machine did not start.
+func TestOpenCreatesTheDirectory(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "new", "audit")
+	l, err := Open(Config{File: filepath.Join(dir, "audit.log"), Tree: newTree(), Logger: hclog.NewNullLogger()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
+		t.Errorf("the directory is %v, %v", info, err)
+	}
+}
+
 func TestOpenFails(t *testing.T) {
 	dir := t.TempDir()
-	for _, name := range []string{dir, filepath.Join(dir, "none", "audit.log")} {
+	for _, name := range []string{dir, filepath.Join(os.DevNull, "audit.log")} {
 		if l, err := Open(Config{File: name, Tree: newTree(), Logger: hclog.NewNullLogger()}); err == nil {
 			t.Errorf("%s was opened", name)
 			_ = l.Close()
