@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"dfs/internal/agekey"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -159,6 +160,11 @@ func (c *Config) Validate() error {
 // withDefaults fills in the zero fields.
 func (c Config) withDefaults() Config {
 	c.Values = c.Values.OrDefault()
+	for _, g := range c.Configured {
+		if g.Name == "backup_recipients" { // a group ignores other configured settings, but that would expose the backups
+			c.BackupRecipients = agekey.Recipients(g.Value)
+		}
+	}
 	c.SessionTTL = cmp.Or(c.SessionTTL, 30*time.Second)
 	c.WriteLease = cmp.Or(c.WriteLease, 30*time.Second)
 	c.ServingLease = cmp.Or(c.ServingLease, dfs.ServingLease)

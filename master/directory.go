@@ -29,9 +29,10 @@ func CopyKeySeed(first, other string) error { return datadir.CopyKeySeed(first, 
 // starts. It copies the materialised state into scratch, or the last checkpoint if the state is
 // damaged, and applies all log entries to the copy, committed or not. The backup is dated at its
 // last change. lacks explains why the backup may miss the master's latest changes. The directory's
-// content is preserved. Errors name the directory and give advice.
+// content is preserved. Errors name the directory and give advice. The setting backup_recipients
+// encrypts the backup, but not the copy in scratch.
 func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (lacks, err error) {
-	return restore.Salvage(ctx, dir, scratch, software, w)
+	return restore.Salvage(ctx, dir, scratch, software, restore.Recipients{}, w)
 }
 
 // RestoreConfig configures Restore.
@@ -41,6 +42,8 @@ type RestoreConfig struct {
 	Dir string
 	// File is the backup.
 	File string
+	// Identity is the text of a file with private age keys. Only an encrypted backup needs it.
+	Identity []byte
 	// Without lists chunkservers that are permanently lost. The master waits for all others in the
 	// backup before it serves.
 	Without []dfs.ServerID
@@ -49,9 +52,10 @@ type RestoreConfig struct {
 // Restore puts a backup into the data directory of a stopped master. The next Start waits for the
 // chunkservers and learns from them what has happened since the backup. Until then nothing else has
 // changed, and emptying the directory abandons the restore. Errors name the file or the directory
-// and give advice; they wrap ErrNotEmpty, ErrInUse, ErrFormat, ErrCorrupt or ErrNoSpace.
+// and give advice; they wrap ErrNotEmpty, ErrInUse, ErrFormat, ErrCorrupt, ErrNoSpace, or
+// ErrInvalid for a missing or wrong key.
 func Restore(ctx context.Context, cfg RestoreConfig) (h backup.Header, err error) {
-	return restore.Prepare(ctx, cfg.Dir, cfg.File, cfg.Without)
+	return restore.Prepare(ctx, cfg.Dir, cfg.File, cfg.Identity, cfg.Without)
 }
 
 // Addresses returns the addresses of the masters that a data directory has recorded for a

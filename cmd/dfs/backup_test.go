@@ -1,9 +1,13 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"filippo.io/age"
 
 	"dfs/client"
 )
@@ -59,5 +63,40 @@ func TestFsckReportsLostAndFound(t *testing.T) {
 	}
 	if out := r.ok("fsck", "/", "--json"); !strings.Contains(out, `"found":{"/lost+found-20261221T074339Z":2}`) {
 		t.Errorf("fsck --json says %s", out)
+	}
+}
+
+func TestSalvageAndRestoreWithKeys(t *testing.T) {
+	r := newRig(t)
+	t.Chdir(r.dir)
+	key := must(age.GenerateHybridIdentity())
+	r.succeed(r.root().Admin().SetSettings(t.Context(), map[string]string{"backup_recipients": key.Recipient().String()}))
+	r.succeed(r.cluster.KillMaster(t.Context()))
+	utf16 := "\xff\xfe" + strings.Join(strings.Split("# saved on Windows\r\n"+key.String()+"\r\n", ""), "\x00") + "\x00"
+	r.local("key", utf16)
+
+	salvage := "admin salvage --dir " + filepath.Join(r.config.Dir, "master")
+	r.expect(salvage+" --temp-dir absent b.age", 1, "absent")
+	r.expect(salvage+" --temp-dir . b.age", 0, "as of index")
+	r.expect(salvage+" --temp-dir . --backup-recipients none plain", 0, "as of index")
+	r.expect("admin restore --dir new b.age", 1, "--identity")
+	r.expect("admin restore --dir new -i key b.age", 0, "now contains")
+	r.expect("admin restore --dir new -i key plain", 0, "now contains")
+	r.expect("admin restore --dir new plain", 0, "now contains")
+	r.expect("config show master --config "+r.local("list.toml", "backup_recipients = []"), 1, "in one string")
+	for _, line := range []string{"admin restore b.age -i ", "admin settings set ", "config show master --backup-recipients "} {
+		if code, out, errOut := r.run(strings.Fields(line + key.String())...); code == 0 || strings.Contains(out+errOut, key.String()) {
+			t.Errorf("%s: exit %d\n%s%s", line, code, out, errOut)
+		}
+	}
+}
+
+// The procedure stopped only on advice that fsck does not give if the disk's chunkserver is down.
+func TestReplacingADiskStopsOnTheExitStatus(t *testing.T) {
+	r := newRig(t)
+	r.staged.fsck.MissingChunks = 1
+	r.expect("admin fsck /", 1, "CORRUPT")
+	if page := must(os.ReadFile("../../docs/troubleshooting/disk-failure.md")); !strings.Contains(string(page), "exit status is not 0") {
+		t.Error("the procedure continues although chunks are missing")
 	}
 }

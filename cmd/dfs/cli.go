@@ -265,14 +265,12 @@ func checkArgs(c *cobra.Command) {
 	}
 }
 
-// emptyOption returns an error if a string option has an empty value. It skips the commands that
-// take a daemon's settings, which Layered.check validates for all sources.
+// emptyOption returns an error if a string option has an empty value. It skips a daemon's settings,
+// which Layered.check validates for all sources.
 func emptyOption(cmd *cobra.Command) (err error) {
-	if cmd.Flags().Lookup("config") != nil {
-		return nil
-	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		if f.Value.Type() == "string" && f.Value.String() == "" {
+		isSetting := cmd.Flags().Lookup("config") != nil && strings.Contains(f.Usage, "(DFS_")
+		if !isSetting && f.Value.Type() == "string" && f.Value.String() == "" {
 			err = cli.Usagef("%s: --%s is empty: specify a value, or omit the option", strings.TrimPrefix(cmd.CommandPath(), "dfs "), f.Name)
 		}
 	})

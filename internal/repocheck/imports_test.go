@@ -40,6 +40,7 @@ func mayImport() map[string][]string {
 		"internal/event":       {"internal/dfs", "internal/namespace"},
 		"internal/method":      {"proto/…", "internal/claim", "internal/dfs", "internal/dfserr", "internal/event", "internal/namespace"},
 		"internal/claim":       {"proto/…"},
+		"internal/agekey":      {},
 		"internal/conf":        {},
 		"internal/trash":       {"internal/dfs"},
 		"internal/digest":      {},
@@ -64,7 +65,7 @@ func mayImport() map[string][]string {
 		"master/internal/rebuild":   {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/fsm":                {"master/internal/schema", "master/internal/invariant", "internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/trash", "internal/wording"},
 		"master/cluster":            {"internal/dfs", "internal/dfserr", "internal/wording"},
-		"master/settings":           {"proto/…", "internal/conf", "internal/dfs", "internal/dfserr"},
+		"master/settings":           {"proto/…", "internal/agekey", "internal/conf", "internal/dfs", "internal/dfserr"},
 		"master/lease":              {"internal/dfs", "internal/dfserr"},
 		"master/coherence":          {"internal/async", "internal/dfs", "internal/dfserr", "internal/smallset"},
 		"master/placement":          {"internal/dfs", "internal/dfserr"},
@@ -127,7 +128,7 @@ func mayImport() map[string][]string {
 			"master/snapdir", "master/term", "master/authz", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
 			"master/repair", "master/replicas", "master/internal/repairer", "master/settings", "proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "internal/…",
 		},
-		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "proto/…", "master/internal/rebuild", "internal/…"},
+		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/rebuild", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
 		"chunkserver/store": {"internal/lru", "internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter"},
@@ -197,7 +198,7 @@ func mayImport() map[string][]string {
 		},
 		"cmd/dfs/internal/setup": {
 			"cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
-			"master", "master/backup", "chunkserver/store", "internal/…",
+			"master", "master/backup", "master/restore", "chunkserver/store", "internal/…",
 		},
 		"cmd/dfs/internal/mount": {
 			"cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",

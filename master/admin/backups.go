@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -11,11 +12,13 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 
+	"dfs/internal/agekey"
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 	"dfs/master/backup"
+	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -74,9 +77,13 @@ func (a *Service) writeBackup(ctx context.Context, w io.Writer, compressed bool)
 		return err
 	}
 	defer a.DB.Unpin(index)
+	to, err := a.backupRecipients()
+	if err != nil {
+		return err
+	}
 	h := a.backupHeader(index)
 	h.Uncompressed = !compressed
-	return backup.Write(w, h, func(w io.Writer) error { return a.DB.WriteStream(ctx, index, w) })
+	return backup.WriteFor(to, w, h, func(w io.Writer) error { return a.DB.WriteStream(ctx, index, w) })
 }
 
 // pinState pins the state with everything that was acknowledged before the call.
@@ -85,6 +92,18 @@ func (a *Service) pinState(ctx context.Context) (dfs.Index, error) {
 		return 0, err
 	}
 	return a.DB.PinApplied()
+}
+
+// backupRecipients returns the keys for a backup. The caller pins the state first, so that no plain
+// backup has a change that was made after the keys were set.
+func (a *Service) backupRecipients() (agekey.Recipients, error) {
+	v, err := a.View()
+	if err != nil {
+		return "", err
+	}
+	defer v.Close()
+	records, err := v.Settings()
+	return cmp.Or(settings.Records(records).BackupRecipients(), a.cfg.Defaults.BackupRecipients), err
 }
 
 func (a *Service) backupHeader(index dfs.Index) backup.Header {
@@ -157,6 +176,9 @@ func (a *Service) keepBackup(ctx context.Context, dir string, minAge time.Durati
 		return BackupRetry, err
 	}
 	defer a.DB.Unpin(index)
+	if keeper.Recipients, err = a.backupRecipients(); err != nil {
+		return BackupRetry, err
+	}
 	check := progress
 	if SameDisk(a.Dir, dir) {
 		check = func() error { return errors.Join(a.Space.Check(), progress()) } // a backup must not fill the master's disk

@@ -5,6 +5,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"dfs/internal/agekey"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
@@ -64,6 +65,10 @@ func (a *Service) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) 
 	given := make([]conf.Given, len(r.GetValues()))
 	for i, v := range r.GetValues() {
 		given[i] = conf.Given{Name: v.GetName(), Value: v.GetValue()}
+		if agekey.HasPrivate(v.GetName() + v.GetValue()) {
+			r.Values = nil // the audit log records the request after this call
+			return &dfsv1.SetSettingsReply{Refusal: agekey.ErrPrivate.Error()}, nil
+		}
 	}
 	// A committed change must take effect even if the caller has given up.
 	ctx, release := a.Detach(ctx)
@@ -83,12 +88,8 @@ func (a *Service) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) 
 	if wrong != nil {
 		return &dfsv1.SetSettingsReply{Refusal: wrong.Error()}, nil
 	}
-	// Under a leader of an earlier release, dfs rm would delete what users expect in the trash.
-	if set, _ := changes.Values(settings.Values{}); set.TrashInterval > 0 && a.Level < fsm.LevelQuotas {
-		return &dfsv1.SetSettingsReply{Refusal: "trash_interval: some masters do not support the trash: upgrade them, and then run 'dfs admin masters lead'"}, nil
-	}
-	if set, _ := changes.Values(settings.Values{}); set.ManualSafeMode() && a.Level < fsm.LevelQuotas {
-		return &dfsv1.SetSettingsReply{Refusal: "safe_mode: some masters do not support manual safe mode: upgrade them, and then run 'dfs admin masters lead'"}, nil
+	if what := unsupportedSetting(changes, a.Level); what != "" {
+		return &dfsv1.SetSettingsReply{Refusal: what + ": upgrade them, and then run 'dfs admin masters lead'"}, nil
 	}
 	cmd := changes.Command()
 	if cmd == nil {
@@ -111,4 +112,18 @@ func (a *Service) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) 
 			"value", settings.Display(next.GetValue()), "previous", settings.Display(records[name].GetValue()), "by", by)
 	}
 	return &dfsv1.SetSettingsReply{}, nil
+}
+
+// unsupportedSetting describes a change that a leader of an earlier release would ignore, if the
+// apply level still admits one. Otherwise it returns "".
+func unsupportedSetting(changes settings.Records, level uint32) string {
+	switch set, _ := changes.Values(settings.Values{}); {
+	case set.TrashInterval > 0 && level < fsm.LevelQuotas: // dfs rm would delete what users expect in the trash
+		return "trash_interval: some masters do not support the trash"
+	case set.ManualSafeMode() && level < fsm.LevelQuotas:
+		return "safe_mode: some masters do not support manual safe mode"
+	case changes.BackupRecipients().Encrypts() && level < fsm.LevelEncryptedBackups:
+		return "backup_recipients: some masters cannot encrypt backups"
+	}
+	return ""
 }

@@ -39,8 +39,8 @@ func From(network rpc.Network, masters []string, o rpc.PoolOptions) *Source {
 func (s *Source) Close() { s.pool.Close() }
 
 // Take writes a backup of the current state to w. After a failure the output is not a valid backup,
-// which Checker and Open detect. It returns the errors of w, ErrUnavailable with a text that says
-// what happened to the master, or ErrUnsupported if the master is too old.
+// which a restore detects. It returns the errors of w, ErrUnavailable with a text that says what
+// happened to the master, or ErrUnsupported if the master is too old.
 func (s *Source) Take(ctx context.Context, w io.Writer) error {
 	return s.ask(ctx, &dfsv1.BackupRequest{Compressed: true}, w)
 }

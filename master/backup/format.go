@@ -25,6 +25,8 @@ type Header struct {
 	Software string    // version that wrote the backup, one word
 	// Uncompressed selects format 1, the only one that earlier releases read.
 	Uncompressed bool
+	// Encrypted reports that the header was read from an encrypted backup. Writers ignore it.
+	Encrypted bool
 }
 
 const (
@@ -156,8 +158,16 @@ func (c *Checker) Write(p []byte) (int, error) {
 }
 
 // Close returns the header if the bytes written form a complete backup. Its errors are those of
-// Open.
+// Open. Of an encrypted backup it checks only the header, so the caller must know that the writer
+// has succeeded.
 func (c *Checker) Close() (Header, error) {
+	if rest, ok := bytes.CutPrefix(c.head, []byte(stanzaStart)); ok {
+		return parseStanza(rest)
+	}
+	return c.closePlain()
+}
+
+func (c *Checker) closePlain() (Header, error) {
 	if len(c.head) == 0 {
 		return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "it is empty")
 	}
@@ -189,13 +199,18 @@ type File struct {
 func Open(r io.ReaderAt, size int64) (*File, error) {
 	var c Checker
 	if _, err := io.CopyBuffer(&c, io.NewSectionReader(r, 0, size), make([]byte, min(size, 1<<20)+1)); err != nil {
-		return nil, err
+		return nil, unreadable(err)
 	}
-	h, err := c.Close()
+	h, err := c.closePlain()
 	if err != nil {
 		return nil, err
 	}
 	return &File{Header: h, r: r, begin: int64(len(h.encode())), end: size - endBytes}, nil
+}
+
+// unreadable describes a failure to read or decrypt a backup.
+func unreadable(err error) error {
+	return dfserr.Errorf(dfserr.ErrCorrupt, "it is truncated, damaged or unreadable (%.200v)", err)
 }
 
 // State returns the stream of package kv, from its beginning.

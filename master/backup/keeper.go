@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"dfs/internal/agekey"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
@@ -22,6 +23,8 @@ type Keeper struct {
 	Cluster dfs.ClusterID
 	Keep    int // number of newest backups to retain
 	Days    int // number of older, daily backups to retain
+
+	Recipients agekey.Recipients // of new backups
 }
 
 // dailyGap is the minimum time between two daily backups. It is less than a day, because the next
@@ -48,6 +51,7 @@ func nameOf(cluster dfs.ClusterID, index dfs.Index, at time.Time) string {
 // parseName undoes nameOf for backups of one cluster.
 func parseName(cluster dfs.ClusterID, name string) (Kept, bool) {
 	k := Kept{Name: name}
+	name = strings.TrimSuffix(name, ageSuffix)
 	var of dfs.ClusterID
 	var at string
 	if _, err := fmt.Sscanf(strings.ReplaceAll(name, "-", " "), "dfs %x %d %s", (*uint64)(&of), &k.Index, &at); err != nil {
@@ -94,8 +98,14 @@ func (k *Keeper) surplus(list []Kept) (extra []Kept) {
 func (k *Keeper) Add(h Header, state func(w io.Writer) error) (Kept, error) {
 	h.Time = h.Time.UTC().Truncate(time.Second)
 	made := Kept{nameOf(h.Cluster, h.Index, h.Time), h.Index, h.Time}
+	if k.Recipients.Encrypts() {
+		made.Name += ageSuffix
+	}
+	if err := k.checkStaysEncrypted(); err != nil {
+		return Kept{}, err
+	}
 	for {
-		_, err := Put(k.FS, made.Name, true, func(w io.Writer) error { return Write(w, h, state) })
+		_, err := Put(k.FS, made.Name, true, func(w io.Writer) error { return WriteFor(k.Recipients, w, h, state) })
 		if err == nil {
 			return made, k.prune()
 		}
@@ -103,6 +113,20 @@ func (k *Keeper) Add(h Header, state func(w io.Writer) error) (Kept, error) {
 			return Kept{}, err
 		}
 	}
+}
+
+// checkStaysEncrypted refuses to follow an encrypted backup with a plain one, unless an operator
+// has asked for that. A cluster loses its recipients if it is restored to a time before they were
+// set, and the directory may be copied off the site by then.
+func (k *Keeper) checkStaysEncrypted() error {
+	if k.Recipients != "" {
+		return nil
+	}
+	list, err := k.List()
+	if len(list) > 0 && strings.HasSuffix(list[len(list)-1].Name, ageSuffix) {
+		return dfserr.Errorf(dfserr.ErrInvalid, "the previous backup is encrypted, but backup_recipients is not set; set it to public keys, or to none")
+	}
+	return err
 }
 
 // removeOldest frees space for a new backup. It never removes the only one.

@@ -2,11 +2,13 @@ package backup
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"path"
+	"strings"
 
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
@@ -19,7 +21,7 @@ const PartSuffix = ".part"
 // is complete, verified and durable. A crash may leave a file with PartSuffix, which the next
 // attempt reuses. Without replace, an existing file causes ErrExist. Errors of write are returned
 // unchanged. Others wrap ErrInUse (another process is writing that name), ErrNoSpace, or the disk's
-// error.
+// error. A name that ends in .age takes only an encrypted backup, or Put returns ErrInvalid.
 func Put(fsys vfs.FS, name string, replace bool, write func(w io.Writer) error) (h Header, err error) {
 	if err := vacant(fsys, name, replace); err != nil {
 		return h, err
@@ -76,7 +78,7 @@ func fill(f vfs.File, name string, write func(w io.Writer) error) (Header, error
 	if err := f.Truncate(0); err != nil {
 		return Header{}, diskError(name, err)
 	}
-	out := &appender{f: f}
+	out := &appender{f: f, onlyEncrypted: strings.HasSuffix(name, ageSuffix)}
 	buf := bufio.NewWriterSize(out, 1<<20)
 	err := write(buf)
 	if err == nil {
@@ -91,23 +93,35 @@ func fill(f vfs.File, name string, write func(w io.Writer) error) (Header, error
 	if err := f.Sync(); err != nil {
 		return Header{}, diskError(name, err)
 	}
-	written, err := Open(f, out.size)
+	var c Checker
+	stored := &checksumWriter{w: &c}
+	if _, err := io.CopyBuffer(stored, io.NewSectionReader(f, 0, out.bytes), make([]byte, min(out.bytes, 1<<20)+1)); err != nil {
+		return Header{}, diskError(name, err)
+	}
+	h, err := c.Close()
+	if err == nil && stored.total != out.total { // this check needs no private key
+		err = dfserr.Errorf(dfserr.ErrCorrupt, "the disk returns other bytes")
+	}
 	if err != nil {
 		return Header{}, dfserr.Errorf(err, "the data written to %s is not a valid backup", name)
 	}
-	return written.Header, nil
+	return h, nil
 }
 
 // appender writes a file front to back and remembers the disk's first error.
 type appender struct {
-	f    vfs.File
-	size int64
-	err  error
+	f             vfs.File
+	onlyEncrypted bool
+	total
+	err error
 }
 
 func (a *appender) Write(p []byte) (int, error) {
-	n, err := a.f.WriteAt(p, a.size)
-	a.size += int64(n)
+	if a.onlyEncrypted && a.bytes == 0 && !bytes.HasPrefix(p, []byte(ageMagic)) {
+		return 0, dfserr.Errorf(dfserr.ErrInvalid, "the name ends in .age, but the backup would not be encrypted; set backup_recipients")
+	}
+	n, err := a.f.WriteAt(p, a.bytes)
+	a.add(p[:n])
 	if a.err == nil {
 		a.err = err
 	}

@@ -74,6 +74,9 @@ const (
 	LevelPolicies = dfs.LevelPolicies
 	// LevelLosses records enough to report every loss of data.
 	LevelLosses = dfs.LevelLosses
+	// LevelEncryptedBackups changes no command. It keeps out masters that would ignore the setting
+	// backup_recipients.
+	LevelEncryptedBackups = 21
 	// Level is the highest apply level that this version supports.
 	Level = 21
 )

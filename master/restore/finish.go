@@ -32,14 +32,15 @@ import (
 )
 
 // Prepare verifies a backup file and puts it into a data directory, for Finish. without
-// lists the chunkservers that are permanently lost.
-func Prepare(ctx context.Context, dir, file string, without []dfs.ServerID) (h backup.Header, err error) {
-	in, err := openBackup(ctx, file)
+// lists the chunkservers that are permanently lost. keyFile is for backup.Decrypt. The copy in the
+// directory is not encrypted, so the master needs no private key.
+func Prepare(ctx context.Context, dir, file string, keyFile []byte, without []dfs.ServerID) (h backup.Header, err error) {
+	in, err := openBackup(ctx, file, keyFile)
 	if err != nil {
 		return h, err
 	}
 	defer func() { err = errors.Join(err, in.file.Close()) }()
-	if err := datadir.PutBackup(dir, in.Cluster, without, io.NewSectionReader(in.file, 0, in.size)); err != nil {
+	if err := datadir.PutBackup(dir, in.Cluster, without, in.plain); err != nil {
 		return h, err
 	}
 	return in.Header, nil
@@ -48,11 +49,11 @@ func Prepare(ctx context.Context, dir, file string, without []dfs.ServerID) (h b
 // openedBackup is a backup file that has been verified, including its key-value pairs.
 type openedBackup struct {
 	*backup.File
-	file *os.File
-	size int64
+	file  *os.File
+	plain *io.SectionReader
 }
 
-func openBackup(ctx context.Context, name string) (_ *openedBackup, err error) {
+func openBackup(ctx context.Context, name string, keyFile []byte) (_ *openedBackup, err error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, fmt.Errorf("backup: %w", err)
@@ -69,8 +70,11 @@ func openBackup(ctx context.Context, name string) (_ *openedBackup, err error) {
 	if !info.Mode().IsRegular() {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "backup %s is not a regular file", name)
 	}
-	b := &openedBackup{file: f, size: info.Size()}
-	if b.File, err = backup.Open(f, b.size); err != nil {
+	b := &openedBackup{file: f}
+	if b.plain, err = backup.Decrypt(io.NewSectionReader(f, 0, info.Size()), keyFile); err == nil {
+		b.File, err = backup.Open(b.plain, b.plain.Size())
+	}
+	if err != nil {
 		return nil, dfserr.Errorf(dfserr.Sentinel(err), "backup %s: %s", name, dfserr.Words(err))
 	}
 	if _, _, _, err := rebuild.BackupCounters(b.pairs(ctx), fsm.CheckKnownLevel); err != nil {
@@ -102,7 +106,7 @@ type Host struct {
 // repeated after an error or a cancellation.
 func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Authority) error {
 	log := cfg.Logger
-	b, err := openBackup(ctx, filepath.Join(dir.Path(), datadir.BackupFile))
+	b, err := openBackup(ctx, filepath.Join(dir.Path(), datadir.BackupFile), nil)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"sync"
 
+	"dfs/internal/agekey"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 	"dfs/master/backup"
@@ -16,6 +18,7 @@ import (
 	"dfs/master/fsm"
 	"dfs/master/kv"
 	"dfs/master/raftlog"
+	"dfs/master/settings"
 )
 
 // salvageState returns the latest state that can be recovered from a directory, which may be empty.
@@ -96,8 +99,24 @@ func salvagedHeader(db *kv.DB, software string) (backup.Header, error) {
 	return h, err
 }
 
+// Recipients chooses the keys of a salvaged backup. The zero value follows the cluster's setting.
+type Recipients struct {
+	Override agekey.Recipients // replaces the setting
+	Default  agekey.Recipients // applies if the salvaged state has no such setting
+}
+
+func (r Recipients) choose(db *kv.DB) (agekey.Recipients, error) {
+	v, err := fsm.New(db, fsm.Config{}).View()
+	if err != nil {
+		return "", err
+	}
+	defer v.Close()
+	records, err := v.Settings()
+	return cmp.Or(r.Override, settings.Records(records).BackupRecipients(), r.Default), err
+}
+
 // Salvage implements master.Salvage, whose comment describes it.
-func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (lacks, err error) {
+func Salvage(ctx context.Context, dir, scratch, software string, keys Recipients, w io.Writer) (lacks, err error) {
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "master data directory %s", dir)
 	}
@@ -125,5 +144,9 @@ func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (l
 		return nil, fmt.Errorf("master data directory %s: nothing in it can be used; restore the latest backup: %w",
 			dir, errors.Join(err, lacks))
 	}
-	return lacks, backup.Write(w, h, func(w io.Writer) error { return db.WriteStream(ctx, h.Index, w) })
+	to, err := keys.choose(db)
+	if err != nil {
+		return nil, fmt.Errorf("master data directory %s: %w", dir, err)
+	}
+	return lacks, backup.WriteFor(to, w, h, func(w io.Writer) error { return db.WriteStream(ctx, h.Index, w) })
 }

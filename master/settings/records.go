@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"dfs/internal/agekey"
 	"dfs/internal/conf"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -30,6 +31,12 @@ func (r Records) Values(base Values) (Values, error) {
 	}
 	base.copiesSet, base.copiesPerServerSet = r["repair_copies"].GetValue() != "", r["repair_copies_per_server"].GetValue() != ""
 	return base, errors.Join(errs...)
+}
+
+// BackupRecipients returns that setting as it is recorded. Values would skip keys that only a later
+// release can parse, and the backup would then not be encrypted.
+func (r Records) BackupRecipients() agekey.Recipients {
+	return agekey.Recipients(r["backup_recipients"].GetValue())
 }
 
 // assign sets a key if the value is allowed. The error names the key, the value and the valid

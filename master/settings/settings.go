@@ -7,6 +7,7 @@ package settings
 import (
 	"time"
 
+	"dfs/internal/agekey"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
 )
@@ -25,6 +26,8 @@ type Values struct {
 	RepairCopiesPerServer int           `toml:"repair_copies_per_server" range:"1 to 1000" usage:"maximum number of concurrent replica copies from or to one chunkserver; unless it is set, it grows to the number of that server's disks, up to 32"`
 	RepairRate            conf.Size     `toml:"repair_rate" range:"0 to 1TiB" usage:"maximum throughput of replica copies and erasure coding in the cluster, in bytes per second; 0 means no limit"`
 	TrashInterval         time.Duration `toml:"trash_interval" range:"0s to 8760h" usage:"how long files that dfs rm has removed stay in the trash before the leader deletes them; 0 turns the trash off"`
+
+	BackupRecipients agekey.Recipients `toml:"backup_recipients" empty:"allowed" usage:"public keys from age-keygen, in one string with commas between them, for which all metadata backups are encrypted; a restore needs one of the private keys; none turns encryption off again"`
 
 	// Whether an operator has set these two, even if to their defaults.
 	copiesSet, copiesPerServerSet bool

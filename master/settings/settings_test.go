@@ -13,7 +13,8 @@ import (
 func TestTable(t *testing.T) {
 	values := Default()
 	for _, k := range conf.Keys(&values) {
-		if want, err := k.Check(); k.Usage() == "" || k.Allowed() == "" || want != "" || err != nil {
+		constrained := k.Allowed() != "" || k.Name == "backup_recipients" // its type checks it
+		if want, err := k.Check(); k.Usage() == "" || !constrained || want != "" || err != nil {
 			t.Errorf("%s = %s: %q, %q, want %q, %v", k.Name, k.Text(), k.Usage(), k.Allowed(), want, err)
 		}
 	}

@@ -58,10 +58,14 @@ func runBackup(ctx context.Context, sh *shell.Shell, args []string) error {
 	case sh.JSON:
 		sh.PrintJSON(map[string]any{
 			"file": name, "bytes": size, "cluster_id": h.Cluster.String(), "index": uint64(h.Index),
-			"time": h.Time.Format(time.RFC3339),
+			"time": h.Time.Format(time.RFC3339), "encrypted": h.Encrypted,
 		})
 	default:
-		fmt.Fprintf(sh.Out, "%s: %s, cluster %s as of %s\n", name, cli.ByteDesc(size), h.Cluster, h.Time.In(sh.Env.Zone).Format(time.DateTime))
+		what := cli.ByteDesc(size)
+		if h.Encrypted {
+			what += ", encrypted"
+		}
+		fmt.Fprintf(sh.Out, "%s: %s, cluster %s as of %s\n", name, what, h.Cluster, h.Time.In(sh.Env.Zone).Format(time.DateTime))
 	}
 	return nil
 }

@@ -1,16 +1,19 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/agekey"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
 	"dfs/internal/onclient/health"
@@ -41,6 +44,9 @@ func runSettings(ctx context.Context, sh *shell.Shell, args []string) error {
 		printSettings(sh, all)
 		return nil
 	}
+	if slices.ContainsFunc(args, agekey.HasPrivate) { // before a message quotes it, or it leaves this machine
+		return &cli.Refusal{Text: agekey.ErrPrivate.Error()}
+	}
 	values, err := parseSettings(args[0], args[1:])
 	if err != nil {
 		return err
@@ -56,6 +62,11 @@ func runSettings(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	printSettings(sh, slices.DeleteFunc(all, func(s client.Setting) bool { _, ok := values[s.Name]; return !ok }))
+	if keys, ok := values["backup_recipients"]; ok && keys == "" {
+		sh.Notify("To turn encryption off, set backup_recipients=none. Without a value, the leader writes no plain backup after an encrypted one.")
+	} else if agekey.Recipients(strings.ToLower(keys)).Encrypts() {
+		sh.Notify("New backups cannot be restored without one of the private keys. Earlier backups stay as they are.")
+	}
 	if _, ok := values["min_replicas"]; ok {
 		return explainMinReplicas(ctx, sh)
 	}
@@ -97,6 +108,8 @@ func parseSettings(action string, args []string) (map[string]string, error) {
 			return nil, cli.Usagef("set %s: expected NAME=VALUE", arg)
 		case action == "set" && value == "":
 			return nil, cli.Usagef("set %s: the value is missing; to restore the default, run 'dfs admin settings reset %s'", arg, name)
+		case !utf8.ValidString(value):
+			return nil, cli.Usagef("set %s: the value is not UTF-8; if it comes from a file, save that as UTF-8", name)
 		case twice:
 			return nil, cli.Usagef("%s is given twice", name)
 		}
@@ -118,13 +131,14 @@ func printSettings(sh *shell.Shell, all []client.Setting) {
 			sh.PrintJSON(line)
 			continue
 		}
-		sh.Printf("%s = %s  # %s\n    %s; %s\n", s.Name, s.Value, settingOrigin(sh, s), s.Usage, s.Allowed)
+		sh.Printf("%s = %s  # %s\n    %s\n", s.Name, cmp.Or(s.Value, `""`), settingOrigin(sh, s), strings.TrimSuffix(s.Usage+"; "+s.Allowed, "; "))
 	}
 }
 
 // settingOrigin describes where a setting's value comes from, and names a configured value that it
 // overrides.
 func settingOrigin(sh *shell.Shell, s client.Setting) string {
+	s.Default = cmp.Or(s.Default, `""`)
 	var text string
 	switch {
 	case !s.IsSet:

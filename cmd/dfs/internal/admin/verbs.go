@@ -100,6 +100,7 @@ Example:
 			Short: "Back up the master's metadata, for use with 'dfs admin restore'",
 			Long: `The master keeps serving during the backup. The backup is a consistent snapshot of all names, attributes and files of up to 4 KiB. It does not include the chunks of larger files, which stay on the chunkservers.
 The file appears only when it is complete and on stable storage. Do not keep it on the master's disk. Use '-' to write to standard output.
+The master encrypts the backup if the setting backup_recipients has keys. If it has none, the command refuses a name that ends in .age.
 
 Example:
   dfs admin backup /mnt/offsite/dfs.backup`,

@@ -105,10 +105,13 @@ func (l *Layered) setTOML(s conf.Key, value any, path string) error {
 		}
 		text = map[bool]string{true: "on", false: "off"}[v]
 	case []any:
+		if s.Value.Kind() != reflect.Slice {
+			return fmt.Errorf("%s: expected %s", s.Name, s.Usage())
+		}
 		list := []string{}
 		for _, item := range v {
 			one, ok := item.(string)
-			if !ok || s.Value.Kind() != reflect.Slice {
+			if !ok {
 				return fmt.Errorf("%s: expected %s", s.Name, s.Usage())
 			}
 			list = append(list, strings.TrimSpace(one))

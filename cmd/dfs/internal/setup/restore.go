@@ -2,7 +2,9 @@ package setup
 
 import (
 	"errors"
+	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -12,10 +14,12 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
+	"dfs/internal/agekey"
 	"dfs/internal/dfs"
 	"dfs/internal/vfs"
 	"dfs/master"
 	"dfs/master/backup"
+	"dfs/master/restore"
 )
 
 // RestoreCommand takes the flags of `dfs master`, so that it finds the same directory.
@@ -23,6 +27,7 @@ func RestoreCommand(env *cli.Env) *cobra.Command {
 	settings := config.DefaultMaster()
 	l := config.NewLayered("master", settings)
 	var without []string
+	var identity string
 	var asJSON bool
 	c := &cobra.Command{
 		Use: "restore FILE", Short: "Restore a backup into the empty directory of a stopped master",
@@ -30,6 +35,7 @@ func RestoreCommand(env *cli.Env) *cobra.Command {
 Restore on one master only, even if the cluster had three. The other masters join again afterwards, with empty directories.
 Then start the master. It serves clients only after all chunkservers have reported their replicas, which may be newer than the backup. Names, attributes and files of up to 4 KiB return to their state in the backup; data in chunks keeps its latest writes. The master puts uploads that were in progress during the backup, and chunks created since, into a directory lost+found-<time>.
 Until the master has all reports, nothing else in the cluster changes. You can repeat the restore, or abandon it by emptying the directory.
+An encrypted backup needs --identity. If the key is missing or wrong, or the backup is damaged, the command changes nothing.
 
 Example:
   dfs admin restore --config /etc/dfs/master.toml dfs.backup`,
@@ -42,7 +48,11 @@ Example:
 			if err != nil {
 				return err
 			}
-			h, err := master.Restore(cmd.Context(), master.RestoreConfig{Dir: settings.Dir, File: cli.LocalPath(args[0]), Without: gone})
+			keys, err := readKeyFile(env, identity)
+			if err != nil {
+				return err
+			}
+			h, err := master.Restore(cmd.Context(), master.RestoreConfig{Dir: settings.Dir, File: cli.LocalPath(args[0]), Identity: keys, Without: gone})
 			if err != nil {
 				return err
 			}
@@ -61,8 +71,32 @@ Example:
 	l.AddFlags(c.Flags())
 	c.Flags().StringSliceVar(&without, "without", nil,
 		"ids of permanently lost chunkservers; the master does not wait for them, and data that only they have is lost")
+	c.Flags().StringVarP(&identity, "identity", "i", "", "file with the private key of an encrypted backup, or - for standard input")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
+}
+
+// readKeyFile returns the text of the file that --identity names, or nil if name is empty.
+func readKeyFile(env *cli.Env, name string) ([]byte, error) {
+	in := env.In
+	switch {
+	case name == "":
+		return nil, nil
+	case agekey.HasPrivate(name):
+		return nil, cli.Usagef("restore: --identity takes the name of a file, not the key itself")
+	case name != "-":
+		f, err := os.Open(cli.LocalPath(name))
+		if err != nil {
+			return nil, fmt.Errorf("--identity: %w", err)
+		}
+		defer func() { _ = f.Close() }() // nothing was written
+		in = f
+	}
+	data, err := io.ReadAll(io.LimitReader(in, dfs.MiB))
+	if text, err := config.PlainText(data); err == nil { // keys are ASCII, so comments may have any encoding
+		data = text
+	}
+	return data, err
 }
 
 // SalvageCommand makes a backup from the directory of a master that no longer starts.
@@ -70,10 +104,12 @@ func SalvageCommand(env *cli.Env) *cobra.Command {
 	settings := config.DefaultMaster()
 	l := config.NewLayered("master", settings)
 	replace := false
+	var tempDir string
 	c := &cobra.Command{
 		Use: "salvage FILE", Short: "Create a backup from the directory of a master that no longer starts",
 		Long: `Create a backup from the directory of a master that no longer starts. The command takes the same options, environment variables and configuration file as 'dfs master'.
-The backup contains everything that can be recovered from the master's metadata and Raft log. While it runs, the command keeps a temporary copy of the metadata next to FILE.
+The backup contains everything that can be recovered from the master's metadata and Raft log. While it runs, the command keeps an unencrypted copy of the metadata in --temp-dir.
+The backup is encrypted if the cluster has backup_recipients. The option --backup-recipients overrides them, with other keys or with none.
 Afterwards, move the master's directory aside, keep it, and run 'dfs admin restore' with the backup. If you have a newer backup from a working master, restore that one instead.
 
 Example:
@@ -88,9 +124,13 @@ Example:
 			if err != nil {
 				return err
 			}
+			keys := restore.Recipients{Default: settings.BackupRecipients}
+			if cmd.Flags().Changed("backup-recipients") {
+				keys.Override = settings.BackupRecipients
+			}
 			var lacks error
 			h, err := backup.Put(disk, filepath.Base(name), replace, func(w io.Writer) (err error) {
-				lacks, err = master.Salvage(cmd.Context(), settings.Dir, filepath.Dir(name), env.Version, w)
+				lacks, err = restore.Salvage(cmd.Context(), settings.Dir, cli.LocalPath(tempDir), env.Version, keys, w)
 				return err
 			})
 			if err = errors.Join(err, disk.Close()); err != nil {
@@ -105,6 +145,7 @@ Example:
 		},
 	}
 	l.AddFlags(c.Flags())
+	c.Flags().StringVar(&tempDir, "temp-dir", "/var/tmp", "directory for the temporary, unencrypted copy of the metadata")
 	c.Flags().BoolVarP(&replace, "force", "f", false, "replace an existing file")
 	return c
 }

@@ -1,0 +1,104 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"filippo.io/age"
+
+	"dfs/internal/agekey"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
+)
+
+func newKey(t *testing.T) (age.Identity, agekey.Recipients) {
+	t.Helper()
+	key, err := age.GenerateHybridIdentity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return key, agekey.Recipients(key.Recipient().String())
+}
+
+func TestEachRecipientDecryptsWithAge(t *testing.T) {
+	first, a := newKey(t)
+	second, b := newKey(t)
+	var out bytes.Buffer
+	if err := WriteFor(a+","+b, &out, header(7), stateOf("state")); err != nil {
+		t.Fatal(err)
+	}
+	for _, key := range []age.Identity{first, second} {
+		r, err := age.Decrypt(bytes.NewReader(out.Bytes()), key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if plain, err := io.ReadAll(r); err != nil || !bytes.Equal(plain, encode(t, header(7), "state")) {
+			t.Errorf("got %q, %v", plain, err)
+		}
+	}
+	if _, err := openBytes(out.Bytes()); err == nil {
+		t.Error("Open accepts a backup that it cannot verify")
+	}
+}
+
+func TestKeeperEncrypts(t *testing.T) {
+	_, public := newKey(t)
+	k := &Keeper{FS: vfstest.NewMem(), Cluster: header(1).Cluster, Keep: 1}
+	for i, step := range []struct {
+		to      agekey.Recipients
+		refused bool
+		suffix  string // of the only file afterwards
+	}{
+		{"", false, ".backup"},
+		{public, false, ".backup.age"},
+		{public, false, ".backup.age"},
+		{"", true, ".backup.age"},
+		{"age1ofalaterrelease", true, ".backup.age"},
+		{agekey.None, false, ".backup"},
+	} {
+		k.Recipients = step.to
+		_, err := k.Add(header(dfs.Index(i+1)), stateOf("state"))
+		files, _ := k.FS.ReadDir(".")
+		if (err != nil) != step.refused || len(files) != 1 || !strings.HasSuffix(files[0].Name(), step.suffix) {
+			t.Fatalf("step %d: %v, with the files %v", i, err, files)
+		}
+	}
+}
+
+// flippingFile changes the last byte of each write.
+type flippingFile struct {
+	vfs.File
+	data []byte
+}
+
+func (*flippingFile) Truncate(int64) error { return nil }
+func (*flippingFile) Sync() error          { return nil }
+
+func (f *flippingFile) ReadAt(p []byte, off int64) (int, error) { return copy(p, f.data[off:]), nil }
+
+func (f *flippingFile) WriteAt(p []byte, _ int64) (int, error) {
+	f.data = append(f.data, p...)
+	f.data[len(f.data)-1] ^= 1
+	return len(p), nil
+}
+
+func TestEncryptedBackupIsReadBack(t *testing.T) {
+	_, public := newKey(t)
+	_, err := fill(&flippingFile{}, "b", func(w io.Writer) error { return WriteFor(public, w, header(1), stateOf("state")) })
+	if !errors.Is(err, dfserr.ErrCorrupt) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestAgeNameTakesNoPlainText(t *testing.T) {
+	f := &flippingFile{}
+	_, err := fill(f, "b.age", func(w io.Writer) error { return Write(w, header(1), stateOf("state")) })
+	if !errors.Is(err, dfserr.ErrInvalid) || len(f.data) > 0 {
+		t.Errorf("wrote %d bytes: %v", len(f.data), err)
+	}
+}
