@@ -32,9 +32,6 @@ func ConfigCommand(env *cli.Env) *cobra.Command {
 		}
 		daemons := cmd.Commands()
 		if cmd.Flags().Changed("config") {
-			if *file == "" {
-				return cli.Usagef("config show: --config is empty: expected a TOML file")
-			}
 			of, err := daemonsOf(*file)
 			if err != nil {
 				return err
