@@ -269,8 +269,7 @@ func checkArgs(c *cobra.Command) {
 // which Layered.check validates for all sources.
 func emptyOption(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		isSetting := cmd.Flags().Lookup("config") != nil && strings.Contains(f.Usage, "(DFS_")
-		if !isSetting && f.Value.Type() == "string" && f.Value.String() == "" {
+		if !config.IsLayered(f) && f.Value.Type() == "string" && f.Value.String() == "" {
 			err = cli.Usagef("%s: --%s is empty: specify a value, or omit the option", strings.TrimPrefix(cmd.CommandPath(), "dfs "), f.Name)
 		}
 	})

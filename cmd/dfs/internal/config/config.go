@@ -77,10 +77,22 @@ func (l *Layered) LoadEnv(lookup func(string) (string, bool)) error {
 
 // AddFlags declares a flag for every key, and --config.
 func (l *Layered) AddFlags(flags *pflag.FlagSet) {
-	flags.String("config", "", "TOML configuration file ("+l.Variable("config")+")")
-	for _, s := range l.Settings() {
-		flags.String(s.Flag(), "", fmt.Sprintf("%s [%s] (%s)", s.Usage(), s.Text(), l.Variable(s.Name)))
+	add := func(name, usage string) {
+		flags.String(name, "", usage)
+		flags.Lookup(name).Annotations = map[string][]string{layeredFlag: nil}
 	}
+	add("config", "TOML configuration file ("+l.Variable("config")+")")
+	for _, s := range l.Settings() {
+		add(s.Flag(), fmt.Sprintf("%s [%s] (%s)", s.Usage(), s.Text(), l.Variable(s.Name)))
+	}
+}
+
+const layeredFlag = "layered"
+
+// IsLayered reports whether AddFlags has added a flag.
+func IsLayered(f *pflag.Flag) bool {
+	_, ok := f.Annotations[layeredFlag]
+	return ok
 }
 
 // Load applies file, environment and flags, in this order.

@@ -108,7 +108,7 @@ func SalvageCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "salvage FILE", Short: "Create a backup from the directory of a master that no longer starts",
 		Long: `Create a backup from the directory of a master that no longer starts. The command takes the same options, environment variables and configuration file as 'dfs master'.
-The backup contains everything that can be recovered from the master's metadata and Raft log. While it runs, the command keeps an unencrypted copy of the metadata in --temp-dir.
+The backup contains everything that can be recovered from the master's metadata and Raft log. While it runs, the command keeps an unencrypted copy of the metadata next to FILE, or in /var/tmp if FILE ends in .age.
 The backup is encrypted if the cluster has backup_recipients. The option --backup-recipients overrides them, with other keys or with none.
 Afterwards, move the master's directory aside, keep it, and run 'dfs admin restore' with the backup. If you have a newer backup from a working master, restore that one instead.
 
@@ -130,7 +130,7 @@ Example:
 			}
 			var lacks error
 			h, err := backup.Put(disk, filepath.Base(name), replace, func(w io.Writer) (err error) {
-				lacks, err = restore.Salvage(cmd.Context(), settings.Dir, cli.LocalPath(tempDir), env.Version, keys, w)
+				lacks, err = restore.Salvage(cmd.Context(), settings.Dir, salvageDir(tempDir, name), env.Version, keys, w)
 				return err
 			})
 			if err = errors.Join(err, disk.Close()); err != nil {
@@ -145,7 +145,7 @@ Example:
 		},
 	}
 	l.AddFlags(c.Flags())
-	c.Flags().StringVar(&tempDir, "temp-dir", "/var/tmp", "directory for the temporary, unencrypted copy of the metadata")
+	c.Flags().StringVar(&tempDir, "temp-dir", "", "directory for the temporary, unencrypted copy of the metadata")
 	c.Flags().BoolVarP(&replace, "force", "f", false, "replace an existing file")
 	return c
 }
@@ -164,4 +164,15 @@ func parseServers(list []string) ([]dfs.ServerID, error) {
 		ids = append(ids, dfs.ServerID(n))
 	}
 	return ids, nil
+}
+
+// salvageDir returns the directory for a salvage's unencrypted copy of the metadata.
+func salvageDir(chosen, output string) string {
+	switch {
+	case chosen != "":
+		return cli.LocalPath(chosen)
+	case filepath.Ext(output) == ".age": // Its directory may leave the site.
+		return "/var/tmp"
+	}
+	return filepath.Dir(output)
 }
