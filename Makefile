@@ -26,7 +26,9 @@ install: build ## bin/dfs and its manual under PREFIX (/usr/local), and /sbin/mo
 	ln -sf $(PREFIX)/bin/dfs $(DESTDIR)/sbin/mount.dfs
 	ln -sf $(PREFIX)/bin/dfs $(DESTDIR)/sbin/mount.fuse.dfs
 
-packages: build bin/static/dfs ## a deb and an rpm, with systemd units, and a container image, in out/packages
+hadoop: out/hadoop/dfs-hadoop.jar ## out/hadoop/dfs-hadoop.jar, the file system for Spark and Hadoop; it needs Maven and JDK 11 or later
+
+packages: build bin/static/dfs ## a deb and an rpm, with systemd units and the jar if it was built, and a container image, in out/packages
 	cd tools && $(GO) run ./packages -version '$(VERSION)'
 
 demo: build ## a real cluster: store, kill a chunkserver and the leader mid-write, repair, read everything back
@@ -100,11 +102,13 @@ $(TOOLS)/%: tools/go.mod
 out/releases/dfs-%: # Optimizing it would take longer than its tests do.
 	set -e; sources=$$(mktemp -d); trap 'rm -rf $$sources' EXIT; git archive $* | tar x -C $$sources; \
 	  $(GO) build -C $$sources -gcflags 'dfs/...=-N -l -dwarf=false' -ldflags "-s -w -X main.version=$*" -o '$(CURDIR)/$@' ./cmd/dfs
+out/hadoop/dfs-hadoop.jar: $(wildcard hadoop/pom.xml hadoop/src/main/*/*/* hadoop/src/main/*/*/*/*)
+	mvn -q -B -f hadoop/pom.xml package && touch $@
 out/axe/axe.js: Makefile
 	mkdir -p $(@D) && cd $(@D) && npm pack --silent --ignore-scripts axe-core@$(AXE)
 	tar -xOzf $(@D)/axe-core-$(AXE).tgz package/axe.min.js >$@.new
 	echo '$(AXE_SUM)  $@.new' | sha256sum --check --quiet && mv $@.new $@
 
-.PHONY: help build install packages demo test check soak sim interop bench lint fmt gen clean bin/dfs bin/static/dfs $(TOOLS)/run
+.PHONY: help build install hadoop packages demo test check soak sim interop bench lint fmt gen clean bin/dfs bin/static/dfs $(TOOLS)/run
 
 -include tools/former-targets.mk

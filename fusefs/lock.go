@@ -230,8 +230,8 @@ func lockOf(r *fuse.LockRequest) client.LockSpec {
 	if r.Lock.Type == fuse.LockWrite {
 		l.Mode = client.ExclusiveLock
 	}
-	if r.LockFlags&fuse.LockFlock != 0 {
-		l.Kind, l.Owner = client.WholeFile, uint64(r.Handle)
+	if r.LockFlags&fuse.LockFlock != 0 || l.First == flockOffset && l.Last == flockOffset {
+		l.Kind, l.Owner, l.First, l.Last = client.WholeFile, uint64(r.Handle), 0, client.LastByte
 	}
 	return l
 }

@@ -94,6 +94,8 @@ type changeQueue struct {
 
 	closes asyncCloses
 	lost   map[dfs.InodeID]error // directories with lost changes, until SyncDir reports them; at most changesMax
+
+	lastLoss uint64 // see Log.LastLoss
 }
 
 // uncommittedLocked reports whether a change is neither committed nor lost. ch may be nil.
@@ -302,6 +304,9 @@ func (q *changeQueue) lose(ch *change, err error) {
 	q.mu.Lock()
 	awaited, closed := ch.awaited, ch.closed
 	ch.lost = err
+	if ch.fallback == nil && !awaited {
+		q.noteLossLocked()
+	}
 	if ch.fallback == nil && !awaited && len(q.lost) < changesMax {
 		for _, d := range ch.delegations {
 			q.loseInLocked(d.inode, err)

@@ -30,6 +30,7 @@ func (l *Log) Restore(state *statefile.File) {
 	}
 	for dir, r := range l.records.lostChanges.All() {
 		l.queue.lost[dir] = saved.Error(r.Get(0), dir)
+		l.queue.noteLossLocked()
 	}
 	for inode, r := range l.records.lostFiles.All() {
 		l.queue.closes.unreported[inode] = saved.Error(r.Get(0), inode)

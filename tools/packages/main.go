@@ -24,6 +24,7 @@ const description = "Distributed file system: master, chunkserver, gateway, moun
 func main() {
 	binary := flag.String("binary", "../bin/dfs", "path of the dfs binary")
 	static := flag.String("static", "../bin/static/dfs", "path of the statically linked dfs binary, for the container image")
+	jar := flag.String("jar", "../out/hadoop/dfs-hadoop.jar", "path of the Hadoop adapter, which is left out if it does not exist")
 	version := flag.String("version", "0", "version of the binaries")
 	out := flag.String("out", "../out/packages", "output directory")
 	onlyImage := flag.Bool("only-image", false, "build no deb and no rpm")
@@ -31,20 +32,20 @@ func main() {
 	if *onlyImage {
 		*binary = ""
 	}
-	if err := build(*binary, *static, *version, *out); err != nil {
+	if err := build(*binary, *static, *jar, *version, *out); err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
 		os.Exit(1)
 	}
 }
 
 // build writes the image of the static binary and, unless binary is "", the deb and the rpm.
-func build(binary, static, version, out string) error {
+func build(binary, static, jar, version, out string) error {
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
 	version = release(version)
 	if binary != "" {
-		if err := systemPackages(binary, version, out); err != nil {
+		if err := systemPackages(binary, jar, version, out); err != nil {
 			return err
 		}
 	}
@@ -84,7 +85,7 @@ var printed = map[string]string{
 }
 
 // systemPackages makes the deb and the rpm.
-func systemPackages(binary, version, out string) error {
+func systemPackages(binary, jar, version, out string) error {
 	contents := files.Contents{
 		{Source: binary, Destination: "/usr/bin/dfs", FileInfo: &files.ContentFileInfo{Mode: 0o755}},
 		{Source: "/usr/bin/dfs", Destination: "/usr/sbin/mount.dfs", Type: files.TypeSymlink},
@@ -94,6 +95,9 @@ func systemPackages(binary, version, out string) error {
 		{Source: "packages/files/sysusers.conf", Destination: "/usr/lib/sysusers.d/dfs.conf"},
 		{Destination: "/etc/dfs", Type: files.TypeDir},
 		{Destination: "/var/lib/dfs", Type: files.TypeDir},
+	}
+	if _, err := os.Stat(jar); !os.IsNotExist(err) {
+		contents = append(contents, &files.Content{Source: jar, Destination: "/usr/share/java/dfs-hadoop.jar", FileInfo: &files.ContentFileInfo{Mode: 0o644}})
 	}
 	dir, err := os.MkdirTemp("", "dfs-packages-")
 	if err != nil {

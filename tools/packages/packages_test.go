@@ -268,7 +268,7 @@ func testDeb(t *testing.T, program string) {
 	if err := os.WriteFile(small, []byte("#!/bin/sh\nexec "+program+" \"$@\"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := systemPackages(small, release(testVersion), out); err != nil {
+	if err := systemPackages(small, small, release(testVersion), out); err != nil {
 		t.Fatal(err)
 	}
 	debs, err := filepath.Glob(filepath.Join(out, "dfs_1.2.3+4.gabc_*.deb"))

@@ -1,0 +1,161 @@
+package fusefs
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"bazil.org/fuse"
+
+	"dfs/client"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+// This file serves the Hadoop adapter (docs/design/hadoop.md). Java reads only extended attributes
+// in the user namespace, and has neither renameat2(2) nor flock(2). Jars of earlier releases rely
+// on these names and formats.
+
+// The mount computes these attributes of files and directories. They are not listed.
+const (
+	layoutName   = "user.dfs.layout"   // the chunk size and the replication factor
+	inheritsName = "user.dfs.inherits" // "true" if there is a default ACL, or "false"
+	hostsPrefix  = "user.dfs.hosts."   // followed by the index of a chunk; see hostLines
+)
+
+// One value of the hosts describes at most hostsChunks chunks, in at most hostsBytes.
+const (
+	hostsChunks = 256
+	hostsBytes  = 16 * dfs.KiB
+)
+
+// flockOffset is the byte whose fcntl(2) lock stands for flock(2). It spells "dfs-lock".
+const flockOffset = 0x6466732d6c6f636b
+
+// noReplaceMark begins the target of a rename that asks for RENAME_NOREPLACE. The real name follows
+// after dfs.NameMax bytes, so no file can have a marked name.
+const noReplaceMark = ".dfs-noreplace-"
+
+// unmark returns the real name of a rename's target, and whether it was marked.
+func unmark(name string) (_ string, marked bool) {
+	if len(name) > dfs.NameMax && strings.HasPrefix(name, noReplaceMark) {
+		return name[dfs.NameMax:], true
+	}
+	return name, false
+}
+
+// anchorName returns the name of an unlisted directory in /.dfs that no other mount has. A path
+// that passes through it stops working when the mount ends, but survives a restart.
+func (s *Server) anchorName() string {
+	return fmt.Sprintf("%s-%d", s.identity(), s.saved.mountedAt.UnixNano())
+}
+
+// identity names what is mounted: the cluster, and the directory unless that is the root.
+func (s *Server) identity() string {
+	var cluster client.ClusterID
+	if b, ok := s.backend.(*sdk); ok {
+		cluster = b.c.ClusterID()
+	}
+	if s.root == dfs.RootInode {
+		return cluster.String()
+	}
+	return fmt.Sprintf("%s-%d", cluster, s.root)
+}
+
+// mountXattr returns an attribute of the virtual directories, which describes the whole mount.
+func (s *Server) mountXattr(ctx context.Context, name string) ([]byte, error) {
+	b, ok := s.backend.(*sdk)
+	if !ok {
+		return nil, dfserr.ErrNoAttr
+	}
+	switch name {
+	case "user.dfs.mount": // the anchor, and then the authorities of URLs that mean this mount
+		names := []string{s.anchorName(), s.identity()}
+		if s.root == dfs.RootInode {
+			for _, addr := range b.c.Masters() {
+				names = append(names, addr, strings.TrimSuffix(addr, ":7400"))
+			}
+		}
+		return []byte(strings.Join(names, " ")), nil
+	case "user.dfs.commit": // This takes no real directory's error away from its fsync.
+		if err := b.SyncDir(ctx, virtualDir); err != nil {
+			return nil, err
+		}
+		fallthrough
+	case "user.dfs.lost":
+		return fmt.Append(nil, b.LastLoss()), nil
+	case "user.dfs.trash-minutes": // rounded up, because 0 turns the trash off
+		interval, err := b.c.Admin().TrashInterval(ctx)
+		return fmt.Append(nil, int64((interval+time.Minute-1)/time.Minute)), err
+	}
+	return nil, dfserr.ErrNoAttr
+}
+
+func isComputedXattr(name string) bool {
+	return name == layoutName || name == inheritsName || strings.HasPrefix(name, hostsPrefix)
+}
+
+// GetXattr adds the computed attributes, for which the kernel has checked the read permission.
+func (s *sdk) GetXattr(ctx context.Context, who client.Caller, inode dfs.InodeID, name string) ([]byte, error) {
+	if !isComputedXattr(name) {
+		return s.Inodes.GetXattr(ctx, who, inode, name)
+	}
+	a, err := s.Inodes.GetAttr(ctx, inode)
+	switch {
+	case err != nil:
+		return nil, err
+	case name == inheritsName:
+		return strconv.AppendBool(nil, a.DefaultACL != ""), nil
+	case !a.Mode.IsRegular():
+		return nil, dfserr.ErrNoAttr
+	case name == layoutName:
+		return fmt.Append(nil, a.ChunkSize, a.Replication), nil
+	}
+	first, err := strconv.ParseInt(strings.TrimPrefix(name, hostsPrefix), 10, 64)
+	if err != nil || first < 0 {
+		return nil, dfserr.ErrNoAttr
+	}
+	if first >= a.Chunks {
+		return hostLines(nil, 0), nil
+	}
+	f, _, err := s.OpenFile(ctx, who, inode, true, false)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	chunks, err := f.Locate(ctx, first, hostsChunks)
+	return hostLines(chunks, first), err
+}
+
+// hostLines returns a line for each of some chunks from the index first on, without a final
+// newline. A line has /RACK/HOST:PORT of each live replica or data fragment, separated by tabs.
+func hostLines(chunks []client.ChunkInfo, first int64) []byte {
+	places := map[int64][]string{}
+	for _, k := range chunks {
+		for i, r := range k.Replicas {
+			if r.State == client.ReplicaValid && (!k.Coded() || i < k.DataFragments) {
+				rack := strings.Join(strings.Fields(strings.TrimPrefix(r.Rack, "/")), " ")
+				places[k.Index] = append(places[k.Index], "/"+cmp.Or(rack, "default-rack")+"/"+r.Addr)
+			}
+		}
+	}
+	out := []byte(strings.Join(places[first], "\t"))
+	for i := first + 1; i < first+hostsChunks; i++ {
+		line := "\n" + strings.Join(places[i], "\t")
+		if len(out)+len(line) > hostsBytes {
+			break
+		}
+		out = append(out, line...)
+	}
+	return out
+}
+
+// readsUncached reports whether an open has O_RSYNC, which is O_SYNC on a read-only descriptor.
+// Java 8 has no O_DIRECT, and later versions demand aligned reads with it.
+func readsUncached(flags fuse.OpenFlags) bool {
+	return flags.IsReadOnly() && flags&syscall.O_SYNC == syscall.O_SYNC
+}

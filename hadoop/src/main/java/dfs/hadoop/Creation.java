@@ -1,0 +1,117 @@
+package dfs.hadoop;
+
+import static java.nio.file.StandardOpenOption.CREATE_NEW;
+import static java.nio.file.StandardOpenOption.WRITE;
+
+import java.io.IOException;
+import java.nio.channels.FileChannel;
+import java.nio.file.AccessDeniedException;
+import java.nio.file.AccessMode;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.nio.file.attribute.FileAttribute;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.util.EnumSet;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.permission.FsCreateModes;
+import org.apache.hadoop.fs.permission.FsPermission;
+
+/** Creates files and directories. As in HDFS, a default ACL or Hadoop's umask limits the mode. */
+final class Creation {
+  private interface Maker {
+    void make(FileAttribute<?> mode) throws IOException;
+  }
+
+  private final Mount mount;
+  private final FsPermission umask;
+  private FileChannel opened;
+
+  Creation(Mount mount, Configuration conf) {
+    this.mount = mount;
+    this.umask = FsPermission.getUMask(conf);
+  }
+
+  /** Creates a directory and its parents, unless they exist. */
+  void directory(Entry dir, FsPermission permission) throws IOException {
+    if (dir.isDirectory()) {
+      return;
+    }
+    parentOf(dir, permission);
+    try {
+      make(dir.path, permission, mode -> Files.createDirectory(dir.path, mode));
+    } catch (java.nio.file.FileAlreadyExistsException e) {
+      if (!mount.entry(dir.path).isDirectory()) {
+        throw e;
+      }
+    }
+  }
+
+  /** Creates and commits a file. Those who have an overwritten file open keep the old one. */
+  FileChannel file(Entry file, FsPermission permission, boolean overwrite, boolean parents)
+      throws IOException {
+    try {
+      return mount.commit(m -> {
+        if (parents && !file.exists()) {
+          parentOf(file, FsPermission.getDirDefault());
+        }
+        while (opened == null) {
+          try {
+            make(file.path, permission,
+                mode -> opened = FileChannel.open(file.path, EnumSet.of(CREATE_NEW, WRITE), mode));
+          } catch (java.nio.file.FileAlreadyExistsException e) {
+            if (!overwrite || !unlink(mount.entry(file.path))) {
+              throw e;
+            }
+          }
+        }
+        return Output.lock(opened, file.path);
+      });
+    } catch (IOException e) {
+      if (opened != null) {
+        opened.close();
+      }
+      throw e;
+    }
+  }
+
+  /** Removes a file that the user may overwrite. It returns false for a directory. */
+  private static boolean unlink(Entry old) throws IOException {
+    try {
+      if (old.isDirectory()) {
+        return false;
+      } else if (old.isFile()) {
+        old.checkAccess(AccessMode.WRITE);
+      }
+      Files.delete(old.path);
+      return true;
+    } catch (NoSuchFileException e) {
+      return true;
+    }
+  }
+
+  private void parentOf(Entry child, FsPermission permission) throws IOException {
+    FsPermission modes = FsCreateModes.applyUMask(permission, umask);
+    FsPermission usable = FsCreateModes.create(new FsPermission((short) (modes.toShort() | 0300)),
+        new FsPermission((short) (modes.getUnmasked().toShort() | 0300)));
+    directory(mount.entry(child.path.getParent()), usable);
+  }
+
+  private void make(Path path, FsPermission permission, Maker maker) throws IOException {
+    FsPermission modes = FsCreateModes.applyUMask(permission, umask);
+    boolean inherits = true;
+    try {
+      inherits = Boolean.parseBoolean(Mount.attribute(path.getParent(), "inherits"));
+      modes = inherits ? modes.getUnmasked() : modes;
+    } catch (AccessDeniedException ignored) {
+      // The directory is unreadable and may have a default ACL, so every limit applies.
+    }
+    String bits = new FsPermission((short) (modes.toShort() & 0777)).toString();
+    maker.make(PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString(bits)));
+    Entry made = mount.entry(path);
+    if (made.isFile() || made.isDirectory()) { // Undo the process's umask, and add the sticky bit.
+      int mode = inherits ? made.mode & 0777 | modes.toShort() & Entry.STICKY : modes.toShort();
+      made.setPermission(new FsPermission((short) mode));
+    }
+  }
+}

@@ -1,0 +1,217 @@
+package dfs.hadoop;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
+
+import java.io.FileNotFoundException;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.AccessDeniedException;
+import java.nio.file.DirectoryNotEmptyException;
+import java.nio.file.FileSystemException;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.nio.file.Paths;
+import java.nio.file.StandardCopyOption;
+import java.nio.file.attribute.UserDefinedFileAttributeView;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.LinkedList;
+import java.util.List;
+import java.util.Map;
+import java.util.UUID;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.FileAlreadyExistsException;
+import org.apache.hadoop.fs.ParentNotDirectoryException;
+import org.apache.hadoop.fs.PathIsNotEmptyDirectoryException;
+import org.apache.hadoop.security.AccessControlException;
+
+/** One mount of a cluster, until it is unmounted. fusefs/hadoop.go is the other side. */
+final class Mount {
+  /** Work on a mount. */
+  interface Call<T> {
+    T on(Mount mount) throws IOException;
+  }
+
+  private static final int MAX_LINKS = 40;
+  private static final int MAX_ATTRIBUTE_BYTES = 16 << 10;
+
+  /** The cluster's id, followed by "-INODE" if only a directory of the cluster is mounted. */
+  final String id;
+  /** The mounted directory, by way of the anchor, so that no path works after an unmount. */
+  final Path root;
+  /** A directory that no other mount has. */
+  private final Path anchor;
+  private final List<String> names;
+  private final Object device;
+
+  private Mount(String dir) throws IOException {
+    Path virtual = Paths.get(dir.startsWith("/") ? "/" : ".");
+    for (String name : (dir + "/.dfs").split("/")) {
+      virtual = Names.child(virtual, name);
+    }
+    if (!Files.isDirectory(virtual)) {
+      throw new IOException("not the top directory of a working dfs mount that this user may use");
+    }
+    try {
+      names = new ArrayList<>(Arrays.asList(attribute(virtual, "mount").split(" ")));
+    } catch (FileSystemException e) {
+      throw new IOException("the mount has died, or its release is too old (upgrade dfs, and run"
+          + " 'dfs mount --restart'): " + e.getReason(), e);
+    }
+    anchor = virtual.resolve(names.remove(0));
+    root = anchor.resolve("../..");
+    id = names.get(0);
+    device = Files.getAttribute(root, "unix:dev");
+  }
+
+  /** Finds a mount by its id or a master's address. With null, all mounts must have one id. */
+  static Mount find(Configuration conf, String cluster) throws IOException {
+    List<String> dirs = new ArrayList<>(conf.getTrimmedStringCollection("fs.dfs.mount"));
+    List<String> seen = new ArrayList<>();
+    List<Mount> mounts = new ArrayList<>();
+    for (String dir : dirs.isEmpty() ? mountPoints() : dirs) {
+      try {
+        Mount mount = new Mount(dir);
+        if (mount.names.stream().anyMatch(name -> name.equalsIgnoreCase(cluster))) {
+          return mount;
+        }
+        mounts.add(mount);
+        seen.add(dir + ": cluster " + mount.id);
+      } catch (IOException e) {
+        seen.add(dir + ": " + e.getMessage());
+      }
+    }
+    if (cluster == null && mounts.size() == seen.size()
+        && mounts.stream().map(mount -> mount.id).distinct().count() == 1) {
+      return mounts.get(0);
+    }
+    throw new IOException(cluster == null
+        ? "dfs:/// needs exactly one mounted cluster, but found " + seen + "; set fs.dfs.mount"
+        : "no mount of the cluster " + cluster + " is among " + seen + "; mount it, or set"
+            + " fs.dfs.mount to its mount point and fs.dfs.cluster." + cluster + " to its id");
+  }
+
+  private static List<String> mountPoints() throws IOException {
+    String table = new String(Files.readAllBytes(Paths.get("/proc/self/mounts")), UTF_8);
+    return Stream.of(table.split("\n")).map(line -> line.split(" "))
+        .filter(fields -> fields[2].equals("fuse.dfs"))
+        .map(fields -> fields[1].replace("\\040", " ").replace("\\134", "\\"))
+        .collect(Collectors.toList());
+  }
+
+  /** Reads the extended attribute user.dfs.NAME, for which Java opens the file. */
+  static String attribute(Path path, String name) throws IOException {
+    ByteBuffer value = ByteBuffer.allocate(MAX_ATTRIBUTE_BYTES);
+    int n = Files.getFileAttributeView(path, UserDefinedFileAttributeView.class, NOFOLLOW_LINKS)
+        .read("dfs." + name, value);
+    return new String(value.array(), 0, n, UTF_8);
+  }
+
+  /** Reads a numeric attribute of the mount itself. */
+  long number(String name) throws IOException {
+    return Long.parseLong(attribute(anchor, name));
+  }
+
+  boolean isMounted() {
+    return Files.isDirectory(anchor);
+  }
+
+  void checkMounted() throws IOException {
+    if (!isMounted()) {
+      throw new IOException("the mount on " + anchor.getParent().getParent() + " has ended");
+    }
+  }
+
+  /** Makes changes, and returns once the masters have committed them. */
+  <T> T commit(Call<T> changes) throws IOException {
+    long lostBefore = number("lost");
+    T result = changes.on(this);
+    long lost = number("commit");
+    if (lost != 0 && lost != lostBefore) {
+      throw new IOException("the mount has lost directory changes, perhaps this one; see its log");
+    }
+    return result;
+  }
+
+  /** Describes an entry, which may be missing, without following it if it is a link. */
+  Entry entry(Path path) throws IOException {
+    try {
+      Map<String, Object> stat = Files.readAttributes(path, "unix:mode,uid,dev", NOFOLLOW_LINKS);
+      if (!device.equals(stat.get("dev"))) {
+        throw new AccessControlException("another file system is mounted on " + path.normalize());
+      }
+      return new Entry(path, (Integer) stat.get("mode"), (Integer) stat.get("uid"));
+    } catch (NoSuchFileException e) {
+      checkMounted();
+      return new Entry(path, 0, 0);
+    }
+  }
+
+  /** Resolves a path of the cluster. The kernel would follow links and ".." to the local disk. */
+  Entry resolve(String path, boolean followLast) throws IOException {
+    LinkedList<String> rest = new LinkedList<>(Arrays.asList(path.split("/")));
+    Entry at = entry(root);
+    int links = 0;
+    while (!rest.isEmpty()) {
+      String name = rest.remove();
+      if (name.isEmpty() || name.equals(".")) {
+        continue;
+      } else if (at.exists() && !at.isDirectory()) {
+        throw new ParentNotDirectoryException("a parent of " + path + " is not a directory");
+      } else if (at.path.equals(root) && (name.equals("..") || name.equals(".dfs"))) {
+        throw new AccessControlException(path + " leads out of the cluster's files");
+      }
+      at = entry(name.equals("..") ? at.path.getParent() : Names.child(at.path, name));
+      if (at.isLink() && (followLast || !rest.isEmpty())) {
+        String target = Names.text(Files.readSymbolicLink(at.path));
+        if (++links > MAX_LINKS || target.startsWith("/") && id.contains("-")) {
+          throw new AccessControlException(path + " has links that loop or leave the mount");
+        }
+        rest.addAll(0, Arrays.asList(target.split("/")));
+        at = entry(target.startsWith("/") ? root : at.path.getParent());
+      }
+    }
+    return at;
+  }
+
+  /** Renames in one step. Without replace, the marked name makes the mount refuse a taken one. */
+  void rename(Path from, Path to, boolean replace) throws IOException {
+    String mark = replace ? "" : String.format("%-255s", ".dfs-noreplace-" + UUID.randomUUID());
+    Path target = Names.child(to.getParent(), mark + Names.text(to.getFileName()));
+    Files.move(from, target, StandardCopyOption.ATOMIC_MOVE);
+    Files.exists(to, NOFOLLOW_LINKS); // The kernel learns a directory's real name by a lookup.
+  }
+
+  /** Converts an error of java.nio to the one that Hadoop's callers expect. */
+  IOException translate(String path, FileSystemException e) throws IOException {
+    checkMounted();
+    IOException result;
+    if (e instanceof NoSuchFileException) {
+      result = new FileNotFoundException(path + ": No such file or directory");
+    } else if (e instanceof java.nio.file.FileAlreadyExistsException) {
+      result = new FileAlreadyExistsException(path + " already exists");
+    } else if (e instanceof DirectoryNotEmptyException) {
+      return new PathIsNotEmptyDirectoryException(path);
+    } else if (e instanceof AccessDeniedException || isNotPermitted(e)) {
+      result = new AccessControlException("Permission denied: " + path);
+    } else {
+      result = new IOException(path + ": " + (e.getReason() == null ? e : e.getReason()));
+    }
+    result.initCause(e);
+    return result;
+  }
+
+  /** Java shows EPERM only as a text in the locale's language. The anchor supplies a sample. */
+  private boolean isNotPermitted(FileSystemException e) throws IOException {
+    try {
+      Files.setAttribute(anchor, "unix:mode", 0);
+      return false;
+    } catch (FileSystemException sample) {
+      return e.getReason() != null && e.getReason().equals(sample.getReason());
+    }
+  }
+}

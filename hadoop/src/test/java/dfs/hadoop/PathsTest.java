@@ -1,0 +1,98 @@
+package dfs.hadoop;
+
+import static org.apache.hadoop.test.LambdaTestUtils.intercept;
+import static org.junit.Assert.assertArrayEquals;
+import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertFalse;
+import static org.junit.Assert.assertTrue;
+
+import java.io.FileNotFoundException;
+import java.io.IOException;
+import java.net.URI;
+import java.util.stream.Stream;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.FSDataOutputStream;
+import org.apache.hadoop.fs.FileContext;
+import org.apache.hadoop.fs.FileSystem;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.security.AccessControlException;
+import org.junit.Test;
+
+/** A path leads to the right cluster, or nowhere. */
+public class PathsTest extends Rig {
+  @Test
+  public void authorities() throws Exception {
+    String id = sh("sed -n 's/^cluster = \"\\(.*\\)\"/\\1/p' $M/a/.dfs/config");
+    String master = sh("grep -o '127[0-9.]*:[0-9]*' $M/a/.dfs/config | head -1");
+    sh("mkdir $M/local $M/sub; touch f; $DFS mount -d -o subdir=" + dir + " $M/sub");
+    Configuration conf = conf("local," + MOUNTS + "sub," + MOUNTS + "a");
+    conf.set("fs.dfs.cluster.prod", id);
+    conf.set("fs.dfs.cluster.other", "0123456789abcdef");
+    for (String authority : new String[] {id, master, "prod", "PROD"}) {
+      Path file = new Path("dfs", authority, dir + "/f");
+      assertEquals(file, file.getFileSystem(conf).listStatus(file.getParent())[0].getPath());
+      assertTrue(FileContext.getFileContext(file.toUri(), conf).util().exists(file));
+    }
+    for (String url : new String[] {"dfs://other/", "dfs://unknown/", "dfs:///"}) {
+      intercept(IOException.class, id, () -> FileSystem.get(URI.create(url), conf));
+    }
+    intercept(IOException.class, "not the top directory", () -> on("local"));
+    intercept(IOException.class, "not the top directory", () -> on("a" + dir));
+    assertTrue(on("sub").exists(new Path("/f")));
+  }
+
+  @Test
+  public void mountRestartsVanishesAndReturns() throws Exception {
+    sh("mkdir $M/c; $DFS mount -d $M/c");
+    FileSystem c = on("c");
+    Mount mount = Mount.find(conf("c"), null);
+    try (FSDataOutputStream out = c.create(path("f"))) {
+      sh("$DFS mount --restart $M/c");
+      out.write('x');
+    }
+    Entry resolved = mount.resolve("/new/dir", true);
+    sh("$DFS umount $M/c");
+    intercept(IOException.class, "no mount", () -> c.exists(path("f")));
+    intercept(IOException.class, "no mount", () -> c.delete(path("f"), true));
+    intercept(IOException.class, "no mount", () -> c.create(path("g")));
+    // This call has passed all checks before the unmount.
+    intercept(IOException.class, "has ended",
+        () -> new Creation(mount, conf("c")).directory(resolved, FsPermission.getDirDefault()));
+    assertEquals("", sh("ls -A $M/c"));
+    sh("$DFS mount -d -o subdir=" + dir + " $M/c");
+    intercept(IOException.class, "no mount", () -> c.exists(path("f")));
+    sh("$DFS umount $M/c; $DFS mount -d $M/c");
+    assertEquals("x", get(c, path("f")));
+  }
+
+  @Test
+  public void linksAndDotsStayInside() throws Exception {
+    sh("mkdir $WORK/out d kept; touch $WORK/out/f kept/f; cd d; ln -s $WORK/out absolute;"
+        + "ln -s ../../..//../out/ up; ln -s loop loop; ln -s " + dir + "/kept good; mkfifo pipe");
+    for (String name : new String[] {"../../../out/g", "d/up/g", "d/loop/g", "../.dfs/g"}) {
+      intercept(AccessControlException.class, () -> fs.create(path(name)));
+    }
+    assertFalse(fs.exists(path("d/absolute/f")));
+    assertTrue(fs.exists(path("d/good/f")));
+    intercept(FileNotFoundException.class, () -> fs.open(path("d/pipe")));
+    assertEquals(5, fs.listStatus(path("d")).length);
+    assertTrue(fs.delete(path("d"), true));
+    assertEquals("f\nf", sh("ls $WORK/out; ls kept"));
+  }
+
+  @Test
+  public void namesAreUtf8InEveryLocale() throws Exception {
+    String[] names = {"a:b %41?#", String.format("%255s", "").replace(' ', 'n'), "é", "日本 😀"};
+    for (String name : names) {
+      put(fs, path("tmp"), name);
+      assertTrue(fs.rename(path("tmp"), path(name)));
+    }
+    assertArrayEquals(names,
+        Stream.of(fs.listStatus(path(""))).map(status -> status.getPath().getName()).toArray());
+    assertEquals("é", sh("cat $'\\xc3\\xa9'; ln -s ./$'\\xc3\\xa9' link; touch $'\\xe9'"));
+    assertEquals("é", get(fs, path("link")));
+    intercept(IOException.class, "not UTF-8", () -> fs.listStatus(path("")));
+    assertTrue(fs.delete(path(""), true));
+  }
+}
