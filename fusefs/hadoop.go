@@ -77,7 +77,7 @@ func (s *Server) mountXattr(ctx context.Context, name string) ([]byte, error) {
 		names := []string{s.anchorName(), s.identity()}
 		if s.root == dfs.RootInode {
 			for _, addr := range b.c.Masters() {
-				names = append(names, addr, strings.TrimSuffix(addr, ":7400"))
+				names = append(names, addr, strings.TrimSuffix(addr, ":7400")) // a URL may omit the default port
 			}
 		}
 		return []byte(strings.Join(names, " ")), nil

@@ -120,6 +120,12 @@
           <scope>test</scope>
         </dependency>
         <dependency>
+          <groupId>org.eclipse.jetty</groupId>
+          <artifactId>jetty-util</artifactId>
+          <version>9.4.57.v20241219</version>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
           <groupId>com.puppycrawl.tools</groupId>
           <artifactId>checkstyle</artifactId>
           <version>9.3</version>

@@ -140,6 +140,9 @@ func TestDirWriteBackLost(t *testing.T) {
 					t.Errorf("the directory's sync: %v", err)
 				}
 				w.must(w.a.SyncDir(w.ctx, dir)) // the loss is reported only once
+				if last := w.a.LastLoss(); (last != 0) != c.lost {
+					t.Errorf("the last loss is %d", last)
+				}
 				if err := f.Close(); (err != nil) != c.lost {
 					t.Errorf("closing the file that was written: %v", err)
 				}

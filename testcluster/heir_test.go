@@ -427,6 +427,9 @@ func TestHeirReportsEarlierLosses(t *testing.T) {
 		if p := l.Inodes().Pending(); p.Lost != 1 || p.LostFiles != 1 {
 			t.Errorf("%d directories and %d files count as lost", p.Lost, p.LostFiles)
 		}
+		if l.Inodes().LastLoss() == 0 {
+			t.Error("the restart hides the loss from LastLoss")
+		}
 		wantErr(t, "SyncDir", l.Inodes().SyncDir(l.ctx, dir), client.ErrBehindLost)
 		l.restart()
 		check(t, l.Inodes().SyncDir(l.ctx, dir))

@@ -278,6 +278,9 @@ func testDeb(t *testing.T, program string) {
 	if text, err := exec.Command(dpkg, "-x", debs[0], root).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, text)
 	}
+	if _, err := os.Stat(filepath.Join(root, "usr/share/java/dfs-hadoop.jar")); err != nil {
+		t.Error(err)
+	}
 	for words, path := range printed {
 		want, err := exec.Command(program, strings.Fields(words)...).Output()
 		if err != nil {

@@ -366,6 +366,7 @@ public final class DfsFileSystem extends FileSystem {
     return call(uri, mount -> {
       long capacity = mount.root.toFile().getTotalSpace();
       long free = mount.root.toFile().getUsableSpace();
+      mount.checkMounted(); // Both return 0 instead of an error.
       return new FsStatus(capacity, capacity - free, free);
     });
   }
@@ -381,12 +382,14 @@ public final class DfsFileSystem extends FileSystem {
   }
 
   @Override
-  public long getDefaultBlockSize(Path path) {
+  @SuppressWarnings("deprecation") // Its successor calls it.
+  public long getDefaultBlockSize() {
     return Layout.DEFAULT.chunkSize;
   }
 
   @Override
-  public short getDefaultReplication(Path path) {
+  @SuppressWarnings("deprecation") // Its successor calls it.
+  public short getDefaultReplication() {
     return Layout.DEFAULT.replication;
   }
 

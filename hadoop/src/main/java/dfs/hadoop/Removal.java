@@ -5,6 +5,7 @@ import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
 import java.io.IOException;
 import java.nio.file.AccessDeniedException;
 import java.nio.file.AccessMode;
+import java.nio.file.DirectoryNotEmptyException;
 import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
@@ -15,9 +16,25 @@ import java.nio.file.attribute.BasicFileAttributeView;
 
 /** Deletes a tree, after checking that permissions allow all of it. It follows no links. */
 final class Removal {
+  /** Tasks that are being killed may still add files to the tree. */
+  private static final int MAX_PASSES = 5;
+
   private Removal() {}
 
   static void tree(Mount mount, Entry top) throws IOException {
+    for (int pass = 1; ; pass++) {
+      try {
+        checkAndRemove(mount, top);
+        return;
+      } catch (DirectoryNotEmptyException e) {
+        if (pass == MAX_PASSES) {
+          throw e;
+        }
+      }
+    }
+  }
+
+  private static void checkAndRemove(Mount mount, Entry top) throws IOException {
     int uid = (Integer) Files.getAttribute(Paths.get("/proc/self"), "unix:uid");
     check(mount, uid, mount.entry(top.path.getParent()), top);
     try (DirectoryStream<Path> dir = Files.newDirectoryStream(top.path)) {

@@ -1,11 +1,14 @@
 package dfs.hadoop;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.apache.hadoop.test.LambdaTestUtils.intercept;
 import static org.junit.Assert.assertEquals;
 import static org.junit.Assert.assertTrue;
 
 import io.delta.storage.HDFSLogStore;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Paths;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -102,6 +105,19 @@ public class CommitsTest extends Rig {
     }
     assertTrue(fs.truncate(path("f"), 2));
     assertEquals("12", get(other, path("f")));
+  }
+
+  /** A local directory plays the mount, which loses write-back during the call. */
+  @Test
+  public void lostChangesFailTheCall() throws Exception {
+    java.nio.file.Path anchor = Files.createDirectories(Paths.get(MOUNTS, "fake/.dfs/anchor"));
+    intercept(IOException.class, "too old", () -> on("fake"));
+    Files.setAttribute(anchor.getParent(), "user:dfs.mount", "anchor id".getBytes(UTF_8));
+    Files.setAttribute(anchor, "user:dfs.lost", new byte[] {'1'});
+    Files.setAttribute(anchor, "user:dfs.commit", new byte[] {'1'});
+    assertTrue(on("fake").mkdirs(new Path("/")));
+    Files.setAttribute(anchor, "user:dfs.commit", new byte[] {'2'});
+    intercept(IOException.class, "has lost", () -> on("fake").mkdirs(new Path("/")));
   }
 
   @Test

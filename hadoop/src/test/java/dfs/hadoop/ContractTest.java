@@ -37,6 +37,7 @@ import org.junit.runner.RunWith;
 public class ContractTest {
   private static AbstractFSContract contract() {
     Configuration conf = Rig.conf("a");
+    conf.setBoolean("fs.dfs.ignore-hadoop-user", true); // GetEnclosingRoot acts as "foo".
     for (String option : ("test.root-tests-enabled is-case-sensitive supports-append"
         + " supports-atomic-rename supports-block-locality supports-seek rejects-seek-past-eof"
         + " supports-strict-exceptions supports-unix-permissions supports-settimes"

@@ -17,7 +17,7 @@ public class Unprivileged extends FSMainOperationsBaseTest {
   private static final String DIR = System.getProperty("dir");
 
   public Unprivileged() {
-    super(DIR + "/operations");
+    super(System.getProperty("user.dir") + "/data"); // The suite also uses it on the local disk.
   }
 
   @Override

@@ -20,6 +20,7 @@ public class UsersTest extends Rig {
   public void asNobody() throws Exception {
     sh("mkdir -p {closed,sticky}/z dropbox; touch {closed,sticky}/{a,z/f}; seq 9999 >secret;"
         + "chown nobody . closed sticky; chmod 1777 sticky/z; chmod 733 dropbox; chmod 600 secret;"
+        + "install -d -o nobody $M/a$WORK/jars;"
         + "mkdir $WORK/jars; cd $WORK/jars; IFS=:; jars='" + System.getProperty("java.class.path")
         + "'; cp -r $jars .; chown -R nobody .; setpriv --reuid nobody --regid 65534 --clear-groups"
         + " java -XX:TieredStopAtLevel=1 -cp 'test-classes:classes:*' -Ddir=" + dir
