@@ -124,7 +124,8 @@ public class CommitsTest extends Rig {
   public void commitSurvivesTheMachine() throws Exception {
     String pids = sh("mkdir $M/dies; $DFS mount -d -o close=async $M/dies >/dev/null;"
         + "echo $(sed -n 's/.*pid = //p' $M/dies/.dfs/config)");
-    Process killer = new ProcessBuilder("bash", "-c", "read; kill -STOP $0; kill -9 $0", pids).start();
+    Process killer =
+        new ProcessBuilder("bash", "-c", "read; kill -STOP $0; kill -9 $0", pids).start();
     FileSystem dying = on("dies");
     put(dying, path("d/tmp"), "x");
     assertTrue(dying.rename(path("d/tmp"), path("d/commit")));

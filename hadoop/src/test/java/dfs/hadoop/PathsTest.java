@@ -9,6 +9,8 @@ import static org.junit.Assert.assertTrue;
 import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.net.URI;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
 import java.util.stream.Stream;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FSDataOutputStream;
@@ -56,7 +58,8 @@ public class PathsTest extends Rig {
     intercept(IOException.class, "no mount", () -> c.exists(path("f")));
     intercept(IOException.class, "no mount", () -> c.delete(path("f"), true));
     intercept(IOException.class, "no mount", () -> c.create(path("g")));
-    // This call has passed all checks before the unmount.
+    // These calls have passed all checks before the unmount.
+    intercept(NoSuchFileException.class, () -> Files.createDirectory(resolved.path.getParent()));
     intercept(IOException.class, "has ended",
         () -> new Creation(mount, conf("c")).directory(resolved, FsPermission.getDirDefault()));
     assertEquals("", sh("ls -A $M/c"));
