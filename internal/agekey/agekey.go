@@ -39,7 +39,8 @@ func (r Recipients) Parse() ([]age.Recipient, error) {
 	}
 	var keys []age.Recipient
 	for i, word := range words(strings.ToLower(string(r))) {
-		key, err := age.ParseRecipients(strings.NewReader(word)) //nolint:staticcheck // older age programs have only X25519 keys
+		//lint:ignore SA1019 older age programs have only X25519 keys
+		key, err := age.ParseRecipients(strings.NewReader(word))
 		if err != nil {
 			return nil, fmt.Errorf("key %d is mistyped, or is not a public key from age-keygen (age1...); SSH and plugin keys are not supported", i+1)
 		}

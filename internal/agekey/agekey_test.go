@@ -9,7 +9,8 @@ import (
 )
 
 func TestKeysAsPeopleGiveThem(t *testing.T) {
-	classic, err1 := age.GenerateX25519Identity() //nolint:staticcheck // older age programs make these
+	//lint:ignore SA1019 older age programs make these
+	classic, err1 := age.GenerateX25519Identity()
 	hybrid, err2 := age.GenerateHybridIdentity()
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
