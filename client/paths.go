@@ -127,7 +127,7 @@ func (c *Client) readPages(ctx context.Context, r *dfsv1.Ref, after []byte) <-ch
 	go func() {
 		defer close(pages)
 		for limit := uint32(listPage); ; limit = longListPage {
-			p := c.readDirPage(ctx, r, after, limit)
+			p := c.readDirPage(ctx, r, after, min(limit, cmp.Or(c.cfg.ListPage, limit)))
 			select {
 			case pages <- p:
 			case <-ctx.Done():

@@ -54,11 +54,12 @@ type Config struct {
 	Boot    *boottime.Clock
 	Logger  hclog.Logger
 
-	Name       string // the client's name in the masters' listings
-	ClusterID  dfs.ClusterID
-	NearServer dfs.ServerID
-	Rack       string
-	Caller     *dfsv1.Caller // the default caller of changes
+	Name        string // the client's name in the masters' listings
+	ClusterID   dfs.ClusterID
+	SameCluster bool // even the masters at Addrs must belong to the first cluster that has answered
+	NearServer  dfs.ServerID
+	Rack        string
+	Caller      *dfsv1.Caller // the default caller of changes
 
 	OpTimeout   time.Duration // bounds one operation
 	CallTimeout time.Duration // bounds one attempt of a call
