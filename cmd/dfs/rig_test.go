@@ -55,16 +55,17 @@ func (r *rig) start() *testcluster.Cluster {
 func (r *rig) dial(ctx context.Context, at cli.Target) (*client.Client, error) {
 	network := r.start().Net.Host(testcluster.ClientHost(0))
 	if r.hook != nil || r.tamper != nil {
-		network = r.newRelay(network)
+		network, at.SameCluster = r.newRelay(network), false // the relay has no cluster id
 	}
 	return r.dialAs(ctx, network, at, client.Caller{UID: r.env.IDs.UID, GID: r.env.IDs.GID})
 }
 
 func (r *rig) dialAs(ctx context.Context, network rpc.Network, at cli.Target, who client.Caller) (*client.Client, error) {
-	return client.Dial(ctx, client.Config{
-		Masters: r.cluster.Masters(), Network: network, Caller: &who, Umask: uint32(at.Umask), OpTimeout: cli.OpTimeout,
-		LoginDir: cmp.Or(r.login, filepath.Join(r.config.Dir, "no-logins")), MachineDir: filepath.Join(r.config.Dir, "no-mounts"),
-	})
+	at.Masters, at.RunDir = r.cluster.Masters(), filepath.Join(r.config.Dir, "no-mounts")
+	at.LoginDir = cmp.Or(r.login, filepath.Join(r.config.Dir, "no-logins"))
+	cfg := at.Config(network)
+	cfg.Caller, cfg.Logger = &who, nil
+	return client.Dial(ctx, cfg)
 }
 
 // logIn starts the cluster with certificates, and makes the commands use that of one member.
@@ -214,6 +215,9 @@ func (y *relay) stream(desc *grpc.StreamDesc, down grpc.ServerStream) error {
 	}()
 	for err == nil {
 		if err = up.RecvMsg(reply); err == nil {
+			if y.tamper != nil && desc.StreamName == "DiffSnapshots" {
+				y.tamper(reply)
+			}
 			err = down.SendMsg(reply)
 		}
 	}

@@ -149,10 +149,11 @@ func TestSyncInEveryDirection(t *testing.T) {
 	r.syncsAround("Copied 0 files (0 B), updated 0, deleted 0, skipped 14, failed 0")
 
 	r.local("src/ro/f", "another size")
-	r.succeed(os.Chmod("src/A", 0o600), os.Chtimes("src/big", time.Time{}, recordedAt), os.Remove("src/link"), os.Symlink("a", "src/link"))
+	// A round time, with a change time that is round by chance, would suggest a coarse file system.
+	r.succeed(os.Chmod("src/A", 0o600), os.Chtimes("src/big", time.Time{}, recordedAt.Add(1)), os.Remove("src/link"), os.Symlink("a", "src/link"))
 	r.syncsAround("Copied 3 files")
 
-	r.succeed(os.Chtimes("src/big", time.Time{}, recordedAt.Add(1)))
+	r.succeed(os.Chtimes("src/big", time.Time{}, recordedAt.Add(2)))
 	r.syncsAround("Copied 1 file ")
 
 	r.succeed(os.Chmod("src/ro", 0o755), os.RemoveAll("src/ro"), os.RemoveAll("src/x"), os.Remove("src/a"))
@@ -175,7 +176,7 @@ func TestSyncRequests(t *testing.T) {
 		return n
 	}
 	put, first := r.callsOf("put", "src", "/put"), r.callsOf("sync", "file://src", "/a")
-	if lookups := 4; total(first) > total(put)+dirs+lookups { // one more for the attributes of each directory
+	if lookups, claim := 4, 3; total(first) > total(put)+dirs+lookups+claim { // one more for the attributes of each directory
 		t.Errorf("a new tree takes %v, and put takes %v", first, put)
 	}
 	r.ok("sync", "/a", "file://c")
@@ -483,8 +484,8 @@ func TestSyncRefusesMistakenDestinations(t *testing.T) {
 	r.expectAll(
 		typed{"sync --delete /p/.snapshot/1/a/site /p/a", 1, "the destination contains the source"},
 		typed{"sync --delete /p/a/.snapshot/1 /p", 1, "the destination contains the source"},
-		typed{"sync --delete " + other + "/p /copy", 1, "`/copy': would be looked up in the cluster " + other},
-		typed{"sync --delete /p " + other + "/copy", 1, "`/p': would be looked up"},
+		typed{"sync --delete " + other + "/p/a /p", 1, "the destination contains the source"},
+		typed{"sync --delete /p " + other + "/p", 1, "are identical"},
 		typed{"-D fs.defaultFS=hdfs://prod rm hdfs://prod/p/a/other " + other + "/x", 1, "must be in the same cluster"},
 		typed{"cat /p/a/other", 0, "x"},
 		typed{"sync /p/.snapshot/1/a/site /p/a/site", 0, "Copied 1 file"},

@@ -31,6 +31,8 @@ type Target struct {
 	RunDir      string      // as in Env
 	LoginDir    string      // "" means the user's login directory
 	Umask       fs.FileMode // applied to new inodes, unless a default ACL decides their mode
+	SameCluster bool        // as in client.Config
+	Limit       *Limiter    // nil: the traffic has no limit
 }
 
 // DialError adds the cluster's address, and the source of that address, to a dial error.

@@ -8,19 +8,31 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
+	"dfs/internal/rpc"
 )
 
 // OpTimeout is how long the client retries an operation while servers are unavailable. It exceeds
 // the time of a failover or a restart, and is still short enough for a user to wait.
 const OpTimeout = 30 * time.Second
 
+// Config returns the configuration of a client that reaches the cluster over a network.
+func (t Target) Config(network rpc.Network) client.Config {
+	cfg := client.Config{
+		Masters: t.Masters, SameCluster: t.SameCluster, Network: network, LoginDir: t.LoginDir, MachineDir: t.RunDir,
+		OpTimeout: OpTimeout, Umask: uint32(t.Umask),
+	}
+	if t.logLevel != "" && t.logLevel != "off" {
+		cfg.Logger = hclog.New(&hclog.LoggerOptions{Name: "client", Level: hclog.LevelFromString(t.logLevel), Output: os.Stderr})
+	}
+	if t.Limit != nil {
+		t.Limit.configure(&cfg)
+	}
+	return cfg
+}
+
 // Dial connects to a cluster. Its errors name the addresses and their source.
 func Dial(ctx context.Context, where Target) (*client.Client, error) {
-	cfg := client.Config{Masters: where.Masters, LoginDir: where.LoginDir, MachineDir: where.RunDir, OpTimeout: OpTimeout, Umask: uint32(where.Umask)}
-	if where.logLevel != "" && where.logLevel != "off" {
-		cfg.Logger = hclog.New(&hclog.LoggerOptions{Name: "client", Level: hclog.LevelFromString(where.logLevel), Output: os.Stderr})
-	}
-	c, err := client.Dial(ctx, cfg)
+	c, err := client.Dial(ctx, where.Config(rpc.TCP()))
 	if err != nil {
 		return nil, where.DialError(err)
 	}

@@ -97,17 +97,17 @@ func Describe(err error) string {
 		return "Permission denied"
 	case IsGone(err):
 		return "No such file or directory"
-	case errors.Is(err, fs.ErrExist):
-		return "File exists"
 	case errors.Is(err, dfserr.ErrNotDir):
 		return "Is not a directory"
 	case errors.Is(err, dfserr.ErrIsDir):
 		return "Is a directory"
-	case errors.Is(err, dfserr.ErrNotEmpty):
+	case errors.Is(err, dfserr.ErrNotEmpty), errors.Is(err, dfserr.Errno(dfserr.ErrNotEmpty)):
 		if words := dfserr.Words(Cause(err)); words != "" && words[0] != '"' { // more than the directory's quoted name
 			return "Directory is not empty: " + words
 		}
 		return "Directory is not empty"
+	case errors.Is(err, fs.ErrExist): // the kernel's error for the previous case matches this too
+		return "File exists"
 	case errors.Is(err, dfserr.ErrNameTooLong):
 		return "File name too long"
 	case errors.Is(err, dfserr.ErrQuota):

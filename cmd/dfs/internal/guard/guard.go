@@ -25,15 +25,28 @@ import (
 
 // Guard answers for one command. It is safe for concurrent use.
 type Guard struct {
-	sh    *shell.Shell
-	roots sync.Map // the real paths of operands
+	sh     *shell.Shell
+	system fileSystem // the cluster of sh
+	roots  sync.Map   // the real paths of operands
 
 	mu      sync.Mutex
 	devices map[uint64]fileSystem // guarded by mu
 }
 
 // New returns the Guard of a command that has a session.
-func New(sh *shell.Shell) *Guard { return &Guard{sh: sh, devices: map[uint64]fileSystem{}} }
+func New(sh *shell.Shell) *Guard {
+	return &Guard{sh: sh, system: ownCluster(), devices: map[uint64]fileSystem{}}
+}
+
+// For returns the Guard for paths in the cluster of a second shell, which is not for local paths.
+// The IDs of both can be compared, even if the two addresses lead to one cluster.
+func (g *Guard) For(second *shell.Shell) *Guard {
+	other := New(second)
+	if id := second.FS.ClusterID(); id != g.sh.FS.ClusterID() {
+		other.system.cluster = id
+	}
+	return other
+}
 
 // Intent says what a copy may do to its destination.
 type Intent struct {

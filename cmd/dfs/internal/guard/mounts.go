@@ -33,6 +33,9 @@ type ID struct {
 // ClusterInode returns the ID of an inode of the command's cluster.
 func ClusterInode(inode client.InodeID) ID { return ID{ownCluster(), uint64(inode)} }
 
+// InodeID returns the ID of an inode of g's cluster.
+func (g *Guard) InodeID(inode client.InodeID) ID { return ID{g.system, uint64(inode)} }
+
 // Inode returns the inode's number in the command's cluster, or 0 if it is elsewhere.
 func (id ID) Inode() uint64 {
 	if id.system != ownCluster() {

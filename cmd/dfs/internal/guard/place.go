@@ -37,9 +37,9 @@ type Place struct {
 // InCluster locates an operand, whose last name may be missing. The lineage of a path in a snapshot
 // is that of its live path, without that path itself, which is the destination of a rollback.
 func (g *Guard) InCluster(ctx context.Context, o shell.Operand) (Place, error) {
-	p := Place{Shown: o.Shown, Lineage: map[ID]bool{}, system: ownCluster(), clusterPath: o.Path}
+	p := Place{Shown: o.Shown, Lineage: map[ID]bool{}, system: g.system, clusterPath: o.Path}
 	if o.Exists() {
-		p.ID = ClusterInode(o.Info.Inode)
+		p.ID = g.InodeID(o.Info.Inode)
 	}
 	if o.Exists() && client.InSnapshot(o.Info.Inode) {
 		return p, cli.WithPath(o.Shown, g.addSnapshotLineage(ctx, &p, o.Path))
@@ -50,7 +50,7 @@ func (g *Guard) InCluster(ctx context.Context, o shell.Operand) (Place, error) {
 func (g *Guard) addLineage(ctx context.Context, p *Place, dir string) error {
 	inodes, err := Ancestors(ctx, g.sh, dir)
 	for inode := range inodes {
-		p.Lineage[ClusterInode(client.InodeID(inode))] = true
+		p.Lineage[g.InodeID(client.InodeID(inode))] = true
 	}
 	if errors.Is(err, dfserr.ErrNameTooLong) {
 		p.partial, err = true, nil

@@ -60,6 +60,9 @@ func (w *Writer) end() error {
 	return w.f.Truncate(w.ctx, w.at)
 }
 
+// Flush returns when the replicas have the data that was written so far.
+func (w *Writer) Flush() error { return w.w.Flush(w.ctx) }
+
 // Sync puts the written data on stable storage on every replica, which Close does not do.
 func (w *Writer) Sync() error {
 	if err := w.end(); err != nil {

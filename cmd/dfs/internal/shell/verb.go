@@ -48,6 +48,8 @@ type Verb struct {
 	PrefersAdmin bool
 	// NoSession means that the verb contacts the masters by itself, and Shell.FS stays nil.
 	NoSession bool
+	// Connects means that the verb calls Shell.Connect by itself.
+	Connects bool
 	// Timeout bounds the whole verb. Zero means no limit.
 	Timeout time.Duration
 	// OnUnreachable, if set, reports in the verb's own format that no cluster is reachable, and
@@ -231,6 +233,7 @@ type Shell struct {
 	// stored, if not nil, says what the verb has stored so far, for the message after an interrupt.
 	Stored func() string
 
+	second      *Shell       // see Second
 	umask       fs.FileMode  // of new inodes in the cluster
 	namedUser   bool         // userVariable has set the user of Env
 	processUser cli.Identity // the user without that variable, if namedUser
@@ -292,7 +295,7 @@ func Run(ctx context.Context, env *cli.Env, v *Verb, as string, args []string) i
 		defer cancel()
 	}
 	var usage *cli.UsageError
-	switch err = sh.connect(ctx, operands); {
+	switch err = sh.prepare(ctx, operands); {
 	case errors.As(err, &usage):
 	case err == nil:
 		err = v.Run(ctx, sh, operands)
@@ -302,8 +305,11 @@ func Run(ctx context.Context, env *cli.Env, v *Verb, as string, args []string) i
 	if flushErr := sh.Out.Flush(); err == nil && flushErr != nil {
 		err = fmt.Errorf("writing to standard output: %w", flushErr)
 	}
-	if sh.FS != nil {
-		if closeErr := sh.FS.Close(); err == nil && closeErr != nil {
+	for one := sh; one != nil; one = one.second {
+		if one.FS == nil {
+			continue
+		}
+		if closeErr := one.FS.Close(); err == nil && closeErr != nil {
 			sh.Env.Debugf("closing the session: %v", closeErr)
 		}
 	}
@@ -331,11 +337,32 @@ func Run(ctx context.Context, env *cli.Env, v *Verb, as string, args []string) i
 	return cli.ExitDone
 }
 
-// connect applies the generic options, selects the cluster, and opens the verb's session.
-func (sh *Shell) connect(ctx context.Context, operands []string) (err error) {
-	if err := sh.configure(); err != nil {
+// prepare applies the generic options, and connects unless the verb does that.
+func (sh *Shell) prepare(ctx context.Context, operands []string) error {
+	if err := sh.configure(); err != nil || sh.Verb.Connects {
 		return err
 	}
+	return sh.Connect(ctx, Link{}, operands...)
+}
+
+// Second returns a shell that can connect to another cluster, with that cluster's login. It is
+// closed with sh, and must not print. A verb calls it at most once.
+func (sh *Shell) Second() *Shell {
+	sh.second = &Shell{
+		Env: sh.Env, Verb: sh.Verb, Opts: sh.Opts, As: sh.As, Properties: sh.Properties,
+		umask: sh.umask, namedUser: sh.namedUser, processUser: sh.processUser,
+	}
+	return sh.second
+}
+
+// Link has the options of Connect.
+type Link struct {
+	SameCluster    bool  // as in client.Config
+	BytesPerSecond int64 // limits the traffic with the cluster; 0 means no limit
+}
+
+// Connect selects the cluster of the operands, and opens the verb's session.
+func (sh *Shell) Connect(ctx context.Context, link Link, operands ...string) (err error) {
 	admin := sh.Verb.Parent == "admin" || sh.Verb.Parent == "quota" || sh.Verb.Parent == "policy"
 	if admin && !sh.Verb.ForAnyUser {
 		if err := sh.RequireSuperuser(); err != nil {
@@ -352,6 +379,7 @@ func (sh *Shell) connect(ctx context.Context, operands []string) (err error) {
 	if sh.Verb.NoSession {
 		return nil
 	}
+	sh.At.SameCluster, sh.At.Limit = link.SameCluster, cli.NewLimiter(link.BytesPerSecond)
 	if err := sh.dial(ctx); err != nil {
 		return err
 	}

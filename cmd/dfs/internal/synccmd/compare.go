@@ -53,18 +53,37 @@ func (s *syncJob) suspect(dir *syncedDir, src transfer.Source) bool {
 
 // sameAttributes reports whether dst has the attributes that a copy of src would get.
 func (s *syncJob) sameAttributes(ctx context.Context, src transfer.Source, dst transfer.DestEntry) (bool, error) {
-	from, to := src.Info(), dst.Info()
-	switch {
-	case !s.sameTime(from.Mtime, dst),
-		from.Mode&fs.ModeSymlink == 0 && cli.ModeBits(s.Keep.ModeOf(from)) != cli.ModeBits(to.Mode),
-		s.Keep.Owner && (from.UID != to.UID || from.GID != to.GID):
-		return false, nil
-	case !s.Keep.Xattrs:
-		return true, nil
+	if same := s.sameListing(src, dst); !same || !s.Keep.Xattrs {
+		return same, nil
 	}
 	want, srcErr := s.XattrsOf(ctx, src.(transfer.Inspected))
 	have, dstErr := s.XattrsOf(ctx, dst)
 	return maps.Equal(want, have), cmp.Or(srcErr, dstErr)
+}
+
+// sameListing is sameAttributes for those that a listing has, which take no further call.
+func (s *syncJob) sameListing(src transfer.Source, dst transfer.DestEntry) bool {
+	from, to := src.Info(), dst.Info()
+	return s.sameTime(from.Mtime, dst) &&
+		(from.Mode&fs.ModeSymlink != 0 || cli.ModeBits(s.Keep.ModeOf(from)) == cli.ModeBits(to.Mode)) &&
+		(!s.Keep.Owner || from.UID == to.UID && from.GID == to.GID)
+}
+
+// checkNotNewer refuses to replace a newer file in the copy of another source. That source may be
+// lost, and src a part of an older tree that has taken its place.
+func (s *syncJob) checkNotNewer(ctx context.Context, dir *syncedDir, src transfer.Source, dst transfer.DestEntry) error {
+	if !s.otherSource || !dst.Exists() || dst.Info().Mtime.Sub(src.Info().Mtime) <= s.window {
+		return nil
+	}
+	if same, err := s.sameContents(ctx, dir, src, dst); same && err == nil {
+		return nil
+	}
+	err := cli.Failuref(dst.Shown(), "is newer than its source, and the destination is a copy of another directory; "+
+		"list such files with --plan, save them, and then use -f once")
+	if s.silent {
+		s.abort(err)
+	}
+	return err
 }
 
 func (s *syncJob) sameTime(mtime time.Time, dst transfer.DestEntry) bool {

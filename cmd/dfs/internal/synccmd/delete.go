@@ -90,7 +90,7 @@ func (s *syncJob) deleteDir(ctx context.Context, parent *syncedDir, e transfer.D
 	if !e.ID().SharesFileSystem(parent.Self().ID()) { // this includes a subvolume of btrfs
 		return false, mountedError(e.Shown())
 	}
-	if err := s.checkKeepsSettings(ctx, e); err != nil {
+	if err := s.checkKeepsSettings(ctx, parent, e); err != nil {
 		return false, err
 	}
 	if s.trashWhole(ctx, parent, e) {
@@ -172,7 +172,7 @@ func (s *syncJob) openTrash(ctx context.Context) error {
 // discardEntry removes e or, with --trash, moves it there. It removes incomplete copies, and the
 // emptied directories that trashWhole could not move.
 func (s *syncJob) discardEntry(ctx context.Context, e transfer.DestEntry) error {
-	if o, ok := transfer.InCluster(e); ok && s.trash != nil && !isDir(e) && !temporaryEnd.MatchString(e.Base()) {
+	if o, ok := transfer.InCluster(e); ok && s.trash != nil && !isDir(e) && !transfer.IsTemporary(e.Base()) {
 		switch to, err := s.trash.Put(s.sh.PinnedContext(ctx, o), o.Path); {
 		case err != nil:
 			return &cli.OperandError{Path: e.Shown(), Text: "cannot be moved to the trash: " + cli.Describe(err), Err: err}

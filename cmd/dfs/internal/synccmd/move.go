@@ -21,10 +21,11 @@ import (
 type move struct {
 	from, to string
 	kind     fs.FileMode
-	change   *change // of the new name
-	shown    string  // the old name in the destination
-	parked   string  // its name in the temporary directory
-	arrived  bool    // it has its new name
+	change   *change  // of the new name
+	shown    string   // the old name in the destination
+	parent   guard.ID // of that name; zero until the run tries to park it
+	parked   string   // its name in the temporary directory
+	arrived  bool     // it has its new name
 }
 
 // entryID identifies a name in the destination.
@@ -83,6 +84,7 @@ func (s *syncJob) parkOne(ctx context.Context, root transfer.DestEntry, m *move)
 	// The walk visits both directories, and restores their modes.
 	makeWritable(ctx, dir.Self())
 	makeWritable(ctx, e)
+	m.parent = dir.Self().ID()
 	err = e.MoveTo(ctx, s.stagingDir.Within(m.parked))
 	return err == nil, err
 }
@@ -142,26 +144,75 @@ func (s *syncJob) createLot(ctx context.Context, root transfer.DestEntry) error 
 	return err
 }
 
-// removeLot removes the temporary directory. After a failure it may have entries; it then stays,
-// and the next run deletes it.
-func (s *syncJob) removeLot(ctx context.Context, src transfer.Source, root transfer.DestEntry) error {
+// closeLot ends the use of the temporary directory, also after a failure or an interrupt. If an
+// entry cannot leave it, it stays until the next run deletes it.
+func (s *syncJob) closeLot(ctx context.Context, src transfer.Source) error {
 	if s.stagingDir == nil {
 		return nil
 	}
 	defer s.stagingDir.Close()
-	if ctx.Err() != nil || s.totals.failed.Load() > 0 {
+	if ctx.Err() == nil && s.totals.failed.Load() == 0 {
+		return s.removeLot(ctx, func(root transfer.DestEntry) error { return root.Update(ctx, src) })
+	}
+	if !s.putBackAll(ctx) {
 		return nil
 	}
-	dir, e, err := reach(ctx, root, path.Base(s.stagingDir.Self().Shown()))
+	ctx, cancel := transfer.CleanupContext(ctx)
+	defer cancel()
+	return s.removeLot(ctx, func(transfer.DestEntry) error { return nil }) // the source may be gone
+}
+
+// removeLot removes the empty temporary directory. It then passes the root to finish.
+func (s *syncJob) removeLot(ctx context.Context, finish func(root transfer.DestEntry) error) error {
+	dir, e, err := reach(ctx, s.root, path.Base(s.stagingDir.Self().Shown()))
 	if err != nil {
-		return cli.WithPath(root.Shown(), err)
+		return cli.WithPath(s.root.Shown(), err)
 	}
 	defer dir.Close()
 	makeWritable(ctx, dir.Self())
 	if err := e.Remove(ctx); err != nil {
 		return cli.WithPath(e.Shown(), err)
 	}
-	return cli.WithPath(root.Shown(), dir.Self().Update(ctx, src))
+	return cli.WithPath(s.root.Shown(), finish(dir.Self()))
+}
+
+// putBackAll returns the parked entries to their old names, parents first. It names those that
+// stay, and reports whether there are none.
+func (s *syncJob) putBackAll(ctx context.Context) (empty bool) {
+	var unreachable error
+	empty = true
+	for _, m := range slices.Backward(s.renames) {
+		if m.arrived || m.parent == (guard.ID{}) {
+			continue
+		}
+		err := unreachable
+		if err == nil {
+			ctx, cancel := transfer.CleanupContext(ctx)
+			err, unreachable = s.putBack(ctx, m), ctx.Err()
+			cancel()
+		}
+		if err != nil {
+			empty = false
+			s.notify(m.shown, "cannot be put back, and is now "+s.stagingDir.Within(m.parked).Shown())
+		}
+	}
+	return empty
+}
+
+func (s *syncJob) putBack(ctx context.Context, m *move) error {
+	parked, err := s.stagingDir.Within(m.parked).Refreshed(ctx)
+	if err != nil || !parked.Exists() { // an interrupted rename may or may not have happened
+		return err
+	}
+	dir, old, err := reach(ctx, s.root, m.from)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if dir.Self().ID() != m.parent { // another directory may admit other users
+		return fs.ErrNotExist
+	}
+	return parked.MoveTo(ctx, old)
 }
 
 // arrive gives a parked entry its new name dst, in place of what is there, and returns the result.

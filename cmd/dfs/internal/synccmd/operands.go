@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"dfs/cmd/dfs/internal/cli"
@@ -19,22 +18,6 @@ import (
 // This file looks up the two operands of a sync, and has them checked.
 
 const localScheme = "file://"
-
-// checkOneCluster refuses a path without an address if the other path names a cluster other than
-// the current one. Both would be looked up there, although the user expects a copy between the two.
-func checkOneCluster(sh *shell.Shell, args []string) error {
-	current, err := sh.Properties.FindCluster(sh.Env, sh.Opts, nil)
-	if hasCurrent := err == nil; !hasCurrent || slices.Equal(current.Masters, sh.At.Masters) {
-		return nil
-	}
-	for _, arg := range args {
-		if authority, _, _ := cli.SplitURI(arg); authority == "" && !strings.HasPrefix(arg, localScheme) {
-			return cli.Failuref(arg, "would be looked up in the cluster %s%s too; give both paths that address, or reach one of two clusters through its mount",
-				cli.Scheme, strings.Join(sh.At.Masters, ","))
-		}
-	}
-	return nil
-}
 
 // operands looks up SRC and DST. It follows symbolic links in both. The caller must call closeDst
 // when it no longer needs dst.
@@ -89,7 +72,7 @@ func (s *syncJob) findSource(ctx context.Context, arg string) (transfer.Source, 
 		}
 		return src, s.Guard.Local(ctx, path), nil
 	}
-	items, err := guard.Expand(ctx, s.sh, arg, true)
+	items, err := guard.Expand(ctx, s.source, arg, true)
 	switch {
 	case err != nil:
 		return nil, guard.Place{}, err
@@ -102,7 +85,7 @@ func (s *syncJob) findSource(ctx context.Context, arg string) (transfer.Source, 
 			return nil, guard.Place{}, err
 		}
 	}
-	place, err := s.Guard.InCluster(ctx, items[0])
+	place, err := s.SourceGuard.InCluster(ctx, items[0])
 	return s.ClusterSource(items[0]), place, err
 }
 
@@ -155,4 +138,15 @@ func (s *syncJob) entryIn(ctx context.Context, parent transfer.DestEntry, name s
 		return nil, nil, cli.WithPath(dst.Shown(), err)
 	}
 	return dst, dir.Close, nil
+}
+
+// operandOf finds an existing entry of dir in the command's own cluster, even if the destination is
+// on a mount.
+func (s *syncJob) operandOf(ctx context.Context, dir *syncedDir, e transfer.DestEntry) (o shell.Operand, ok bool) {
+	if o, ok = transfer.InCluster(e); ok {
+		return o, true
+	}
+	o.Path = s.Guard.PathInOwnCluster(ctx, s.to, dir.pathOf(e.Base()))
+	ok = o.Path != "" && s.sh.Fill(ctx, &o, false) == nil && o.Exists() && guard.ClusterInode(o.Info.Inode) == e.ID()
+	return o, ok
 }

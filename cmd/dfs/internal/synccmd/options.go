@@ -12,23 +12,25 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/exclude"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/conf"
 	"dfs/internal/dfs"
 )
 
 // syncOptions says what a run of sync must do.
 type syncOptions struct {
-	src, dst      string // as on the command line
-	plan, verbose bool
-	deletes       bool
-	toTrash       bool
-	forced        bool
-	preserves     bool
-	byChecksum    bool
-	incremental   bool // --since or --incremental
-	since         string
-	window        time.Duration // modification times that differ by no more than this are equal
-	excluded      *exclude.List
-	maxDelete     int64
+	src, dst       string // as on the command line
+	plan, verbose  bool
+	deletes        bool
+	toTrash        bool
+	forced         bool
+	preserves      bool
+	byChecksum     bool
+	incremental    bool // --since or --incremental
+	since          string
+	window         time.Duration // modification times that differ by no more than this are equal
+	excluded       *exclude.List
+	maxDelete      int64
+	bytesPerSecond int64 // 0: no limit
 
 	rollback    bool // the run is part of `dfs snapshot rollback`
 	onlyDeletes bool // it neither compares nor copies files
@@ -65,6 +67,13 @@ func parseSync(ctx context.Context, sh *shell.Shell, args []string) (o syncOptio
 	}
 	if o.maxDelete, err = parseMaxDelete(opts); err != nil {
 		return o, err
+	}
+	if text, ok := opts["bwlimit"]; ok {
+		var rate conf.Size
+		err := rate.UnmarshalText([]byte(strings.TrimSuffix(strings.ToLower(text), "/s")))
+		if o.bytesPerSecond = int64(rate); err != nil || rate != 0 && rate < cli.MinLimit {
+			return o, cli.Usagef("Option --bwlimit needs bytes per second from 64K up, such as 500K or 20M, or 0 for no limit, not %q", text)
+		}
 	}
 	o.excluded, err = parseExclusions(ctx, sh)
 	return o, err

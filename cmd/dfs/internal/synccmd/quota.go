@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfs"
@@ -112,15 +111,14 @@ func (s *syncJob) maySetOwner(src transfer.SourceInfo) bool {
 // fitsInPlace reports whether the quotas certainly have room for a file of size bytes once dst is
 // removed. Only the command's own cluster can tell, because a mount does not show replication.
 func (s *syncJob) fitsInPlace(ctx context.Context, dir *syncedDir, dst transfer.DestEntry, size int64) bool {
-	old, replication := shell.Operand{}, 0
-	if o, ok := transfer.InCluster(dst); ok {
+	old, ok := s.operandOf(ctx, dir, dst)
+	if !ok {
+		return false
+	}
+	replication := 0
+	if _, direct := transfer.InCluster(dst); direct {
 		layout, _ := s.sh.Properties.Layout() // Start has checked it
-		old, replication = o, layout.Replication
-	} else {
-		old.Path = s.Guard.PathInOwnCluster(ctx, s.to, dir.pathOf(dst.Base()))
-		if old.Path == "" || s.sh.Fill(ctx, &old, false) != nil || !old.Exists() || guard.ClusterInode(old.Info.Inode) != dst.ID() {
-			return false
-		}
+		replication = layout.Replication
 	}
 	q, err := s.sh.FS.QuotaAt(s.sh.PinnedContext(ctx, old), shell.ParentOf(old.Path))
 	return err == nil && q.FitsInPlaceOf(&old.Info.Attr, size, cmp.Or(replication, q.Replication, dfs.DefaultReplication))

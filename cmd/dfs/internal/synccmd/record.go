@@ -31,7 +31,13 @@ type record struct {
 	Options  string `json:"options,omitempty"` // a digest of the options that decide what is copied
 	// Last identifies the snapshot from which the latest run has copied, even if it did not finish.
 	Last string `json:"last,omitempty"`
+	// Former is the Source of an earlier record, for as long as the runs from another directory may
+	// have left files of it. The other fields are then empty.
+	Former string `json:"former,omitempty"`
 }
+
+// origin identifies the directory from which the destination's files have come, or is empty.
+func (r record) origin() string { return cmp.Or(r.Source, r.Former) }
 
 // withoutSnapshot returns what is still true of a destination while a run changes it.
 func (r record) withoutSnapshot() record {
@@ -47,10 +53,10 @@ func (r record) mirrors(target record) bool {
 
 // recordFor returns the record of a complete copy of a snapshot. It includes times, because another
 // cluster, or a restored master, uses the same numbers for other things.
-func (s *syncJob) recordFor(of client.Snapshot) record {
+func (s *syncJob) recordFor(src transfer.Source, of client.Snapshot) record {
 	patterns := slices.Sorted(slices.Values(s.excluded.Patterns()))
 	r := record{
-		Source:   fmt.Sprintf("%d-%d", s.sh.FS.Inodes().LiveInode(of.Info.Attr.Inode), of.Info.Attr.Btime.UnixNano()),
+		Source:   s.sourceKey(src),
 		Snapshot: snapshotKey(of),
 		Last:     snapshotKey(of),
 		Options:  digestOf("%t %q", s.Keep.Owner, patterns),
@@ -59,6 +65,15 @@ func (s *syncJob) recordFor(of client.Snapshot) record {
 		r.Excluded = digestOf("%q", patterns)
 	}
 	return r
+}
+
+// sourceKey returns the same text for a directory and its snapshots, and "" for a local one.
+func (s *syncJob) sourceKey(src transfer.Source) string {
+	o, ok := transfer.InCluster(src)
+	if !ok {
+		return ""
+	}
+	return fmt.Sprintf("%d-%d", s.source.FS.Inodes().LiveInode(o.Info.Inode), o.Info.Btime.UnixNano())
 }
 
 func snapshotKey(of client.Snapshot) string { return fmt.Sprintf("%d-%d", of.ID, of.Time.UnixNano()) }
@@ -144,6 +159,8 @@ func (s *syncJob) openRecord(ctx context.Context, dst transfer.DestEntry) error 
 	switch {
 	case s.plan:
 		return nil
+	case s.otherSource:
+		return s.writeRecord(ctx, dst, record{Former: s.recorded.origin()})
 	case s.recorded.mirrors(s.targetRecord):
 		return s.writeRecord(ctx, dst, s.targetRecord.withoutSnapshot())
 	}
@@ -154,12 +171,12 @@ func (s *syncJob) openRecord(ctx context.Context, dst transfer.DestEntry) error 
 func (s *syncJob) closeRecord(ctx context.Context, dst transfer.DestEntry) error {
 	reached := s.targetRecord
 	switch {
-	case s.plan || reached == record{}:
+	case s.plan || reached == record{} && !s.otherSource:
 		return nil
 	case s.totals.extra.Load() && s.incremental:
 		return cli.Failuref(dst.Shown(), "has files that the snapshot lacks, and is not known as a copy of its directory; run the command once with --delete to remove them")
 	case s.totals.extra.Load():
-		return s.writeRecord(ctx, dst, record{})
+		return s.writeRecord(ctx, dst, record{Former: s.recorded.Former})
 	case s.totals.assumed.Load() && !s.skipEqual, s.expiry != "": // the rule may be gone by the next run
 		reached = reached.withoutSnapshot()
 	}

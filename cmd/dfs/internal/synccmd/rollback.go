@@ -21,7 +21,7 @@ func DeleteNewer(ctx context.Context, sh *shell.Shell, src, dst string) (deleted
 	if o.maxDelete, err = parseMaxDelete(sh.Opts); err != nil {
 		return 0, err
 	}
-	s, err := o.run(ctx, sh)
+	s, err := o.run(ctx, clusters{sh, sh})
 	if err != nil {
 		return 0, err
 	}
@@ -41,26 +41,4 @@ func (s *syncJob) checkRestorable(ctx context.Context, src transfer.Source, dst 
 		return cli.WithPath(src.Shown(), err)
 	}
 	return f.Close()
-}
-
-// checkKeepsSettings fails in the plan of a rollback if a directory that would be deleted has a
-// quota or a storage policy, because snapshots have neither.
-func (s *syncJob) checkKeepsSettings(ctx context.Context, e transfer.DestEntry) error {
-	if !s.rollback || !s.plan {
-		return nil
-	}
-	o, _ := transfer.InCluster(e)
-	ctx = s.sh.PinnedContext(ctx, o)
-	sums, _, err := s.sh.FS.Sums(ctx, o.Path)
-	if err != nil {
-		return cli.WithPath(e.Shown(), err)
-	}
-	if sums.Quota.IsSet() {
-		return cli.Failuref(e.Shown(), "would be deleted with its quota; move it back to where the snapshot has it, or clear the quota")
-	}
-	p, err := s.sh.FS.Admin().PolicyAt(ctx, o.Path)
-	if p != nil && !p.Inherited {
-		return cli.Failuref(e.Shown(), "would be deleted with its storage policy; move it back to where the snapshot has it, or unset the policy")
-	}
-	return cli.WithPath(e.Shown(), err)
 }

@@ -11,6 +11,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/transfer"
+	"dfs/internal/dfs"
 )
 
 // An incremental sync is the ordinary walk, guided by the diff of two snapshots. It enters only the
@@ -57,7 +58,7 @@ func (c *change) entry(name string) *change {
 // prepare reads the record of dst, and decides how much of the trees the run must compare.
 func (s *syncJob) prepare(ctx context.Context, src transfer.Source, dst transfer.DestEntry) (err error) {
 	// After an attack or a fault, a file may have the size and time of its earlier version.
-	rollsBack := dst.Exists() && dst.ID() == guard.ClusterInode(s.sh.FS.Inodes().LiveInode(client.InodeID(s.InodeOf(src))))
+	rollsBack := dst.Exists() && dst.ID() == s.SourceGuard.InodeID(s.source.FS.Inodes().LiveInode(client.InodeID(s.InodeOf(src))))
 	s.byChecksum = s.byChecksum || rollsBack
 	if !src.Info().Mode.IsDir() && !s.incremental {
 		return nil
@@ -72,7 +73,7 @@ func (s *syncJob) prepare(ctx context.Context, src transfer.Source, dst transfer
 		}
 		at = -1 // a live directory gets no record
 	case at >= 0:
-		s.targetRecord = s.recordFor(snapshots[at])
+		s.targetRecord = s.recordFor(src, snapshots[at])
 	case s.incremental:
 		return cli.Failuref(src.Shown(), "is not a snapshot; an incremental copy needs a source of the form DIR/%s/NAME", client.SnapshotDirName)
 	}
@@ -82,7 +83,13 @@ func (s *syncJob) prepare(ctx context.Context, src transfer.Source, dst transfer
 	if last, ok := s.recorded.last(); ok && at >= 0 && s.recorded.Source == s.targetRecord.Source && !s.forced {
 		exists := slices.ContainsFunc(snapshots, func(one client.Snapshot) bool { return snapshotKey(one) == s.recorded.Last })
 		history := guard.History{Source: snapshots[at], Last: last, LastExists: exists, Unattended: s.incremental && s.since == ""}
-		if err := s.Guard.CheckHistory(dst.Shown(), history); err != nil {
+		if err := s.SourceGuard.CheckHistory(dst.Shown(), history); err != nil {
+			return err
+		}
+	}
+	s.otherSource = s.recorded.origin() != "" && s.recorded.origin() != s.sourceKey(src) && !rollsBack && !s.forced
+	if s.otherSource && !s.plan {
+		if _, err := s.rehearse(ctx, s.clusters); err != nil {
 			return err
 		}
 	}
@@ -109,11 +116,11 @@ func (s *syncJob) findSnapshot(ctx context.Context, src transfer.Source) (dir st
 	if !ok || !client.InSnapshot(remote.Info.Inode) {
 		return "", nil, -1, nil
 	}
-	in, ok, err := s.sh.FS.LocateSnapshot(ctx, remote.Path)
+	in, ok, err := s.source.FS.LocateSnapshot(ctx, remote.Path)
 	if !ok || in.Rest != "" {
 		return "", nil, -1, err
 	}
-	all, _, err = s.sh.FS.Snapshots(ctx, in.Dir)
+	all, _, err = s.source.FS.Snapshots(ctx, in.Dir)
 	return in.Dir, all, slices.IndexFunc(all, func(one client.Snapshot) bool { return one.Info.Attr.Inode == remote.Info.Inode }), err
 }
 
@@ -138,10 +145,9 @@ func (s *syncJob) loadChanges(ctx context.Context, dir string, all []client.Snap
 	case since != "" && since != all[base].Name && all[base].ID != to.ID:
 		why = "is a copy of the snapshot " + all[base].Name + ", not of " + since
 	default:
-		diff, err := s.sh.FS.DiffSnapshots(ctx, dir, all[base].Name, to.Name)
+		diff, err := s.source.FS.DiffSnapshots(ctx, dir, all[base].Name, to.Name)
 		if err == nil && diff.From == all[base].ID && diff.To == to.ID {
-			s.noteChanges(diff.Changes)
-			return nil
+			return s.noteChanges(diff.Changes)
 		}
 		if why = "cannot use the diff, because a snapshot has just been deleted or renamed"; errors.Is(err, fs.ErrPermission) {
 			why = "cannot use the diff, because you may not list all directories that have changed"
@@ -154,7 +160,7 @@ func (s *syncJob) loadChanges(ctx context.Context, dir string, all []client.Snap
 	return nil
 }
 
-func (s *syncJob) noteChanges(all []client.SnapshotChange) {
+func (s *syncJob) noteChanges(all []client.SnapshotChange) error {
 	s.changes, s.skipEqual = &change{}, true
 	for _, one := range all {
 		switch one.Kind {
@@ -162,6 +168,11 @@ func (s *syncJob) noteChanges(all []client.SnapshotChange) {
 		case client.DiffModified:
 			s.changes.at(one.NewPath).modified = true
 		case client.DiffRenamed:
+			for name := range strings.SplitSeq(one.OldPath+"/"+one.NewPath, "/") { // a rename must stay in the destination
+				if err := dfs.CheckName([]byte(name)); err != nil {
+					return cli.Failuref(s.from.Shown, "its diff has an invalid path: %s", cli.Sentence(err))
+				}
+			}
 			c := s.changes.at(one.NewPath)
 			c.whole = true // unless the move succeeds
 			s.renames = append(s.renames, &move{from: one.OldPath, to: one.NewPath, kind: one.Type, change: c})
@@ -169,4 +180,5 @@ func (s *syncJob) noteChanges(all []client.SnapshotChange) {
 			s.changes.at(one.NewPath).whole = true
 		}
 	}
+	return nil
 }

@@ -20,12 +20,13 @@ import (
 type syncJob struct {
 	*transfer.Job
 	syncOptions
-	sh *shell.Shell
+	clusters
 
 	// These describe a source that is a snapshot. They do not change during the walk.
 	targetRecord record  // of a complete copy; zero for any other source
 	recorded     record  // what the destination has
 	mirrors      bool    // an incremental run has found that the destination is a copy of the same directory
+	otherSource  bool    // the destination is a copy of another directory, so its newer files must stay
 	skipEqual    bool    // by the record, files with equal size and time are the same
 	expiry       string  // the directory of a rule that deletes files in the destination of an incremental run
 	changes      *change // of the root; nil unless the run follows a diff
@@ -57,10 +58,11 @@ func runSync(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := checkOneCluster(sh, args); err != nil {
+	in, err := o.connect(ctx, sh)
+	if err != nil {
 		return err
 	}
-	s, err := o.run(ctx, sh)
+	s, err := o.run(ctx, in)
 	if err == nil {
 		s.printTotals()
 	}
@@ -69,11 +71,9 @@ func runSync(ctx context.Context, sh *shell.Shell, args []string) error {
 
 // run runs a sync, unless it would delete more than its limit. It reports the failures of entries
 // by itself.
-func (o syncOptions) run(ctx context.Context, sh *shell.Shell) (*syncJob, error) {
+func (o syncOptions) run(ctx context.Context, in clusters) (*syncJob, error) {
 	if (o.maxDelete != noDeleteLimit || o.rollback) && !o.plan {
-		count := o
-		count.plan, count.onlyDeletes, count.silent = true, true, true
-		counted, err := count.run(ctx, sh)
+		counted, err := o.rehearse(ctx, in)
 		if err != nil {
 			return nil, err
 		}
@@ -81,8 +81,8 @@ func (o syncOptions) run(ctx context.Context, sh *shell.Shell) (*syncJob, error)
 			return nil, cli.Failuref(o.dst, "nothing was changed, because the rollback could not restore everything")
 		}
 	}
-	s := &syncJob{syncOptions: o, sh: sh, hidden: map[entryID]bool{}}
-	if err := s.execute(ctx, sh); err != nil {
+	s := &syncJob{syncOptions: o, clusters: in, hidden: map[entryID]bool{}}
+	if err := s.execute(ctx); err != nil {
 		return nil, err
 	}
 	if o.plan {
@@ -91,13 +91,21 @@ func (o syncOptions) run(ctx context.Context, sh *shell.Shell) (*syncJob, error)
 	return s, nil
 }
 
-func (s *syncJob) execute(ctx context.Context, sh *shell.Shell) error {
-	all := s.preserves
+// rehearse walks both trees without a change or a message, to find reasons to refuse the whole run.
+func (o syncOptions) rehearse(ctx context.Context, in clusters) (*syncJob, error) {
+	defer func(stored func() string) { in.sh.Stored = stored }(in.sh.Stored)
+	o.plan, o.onlyDeletes, o.silent = true, true, true
+	return o.run(ctx, in)
+}
+
+func (s *syncJob) execute(ctx context.Context) error {
+	sh, all := s.sh, s.preserves
 	keep := transfer.Preserved{Times: true, Mode: true, Owner: all, Xattrs: all, ACL: all, Basic: !all}
 	c, work, err := transfer.Start(ctx, sh, keep, !strings.HasPrefix(s.dst, localScheme))
 	if err != nil {
 		return err
 	}
+	c.SetSource(s.source)
 	c.Force, c.Durable = true, true // -f means something else here
 	if s.Job = c; !s.plan {
 		s.walkers = make(async.Slots, 2*c.Threads())
@@ -118,7 +126,7 @@ func (s *syncJob) execute(ctx context.Context, sh *shell.Shell) error {
 
 	stop := s.showSyncProgress(work, src)
 	if src.Info().Mode.IsDir() {
-		s.fail(work, s.syncTree(work, src, dst))
+		s.syncTree(work, src, dst)
 	} else {
 		s.fail(work, s.syncFile(work, nil, src, dst))
 	}

@@ -38,6 +38,9 @@ func (s *syncJob) trashWhole(ctx context.Context, parent *syncedDir, e transfer.
 // or cannot be listed.
 func (s *syncJob) appendDeletions(ctx context.Context, all []action, parent *syncedDir, e transfer.DestEntry) (_ []action, ok bool) {
 	if isDir(e) {
+		if setting, err := s.settingOf(ctx, parent, e); !s.forced && (setting != "" || err != nil) {
+			return nil, false
+		}
 		dir, entries, err := s.open(ctx, parent, e)
 		if err != nil {
 			return nil, false

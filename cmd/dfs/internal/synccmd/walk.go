@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"io/fs"
-	"regexp"
 	"slices"
 	"sync"
 
@@ -154,19 +153,20 @@ func (s *syncJob) open(ctx context.Context, parent *syncedDir, dst transfer.Dest
 }
 
 // syncTree makes the root dst a copy of the directory src.
-func (s *syncJob) syncTree(ctx context.Context, src transfer.Source, dst transfer.DestEntry) (err error) {
+func (s *syncJob) syncTree(ctx context.Context, src transfer.Source, dst transfer.DestEntry) {
 	if s.root = dst; len(s.renames) > 0 {
-		defer func() { err = cmp.Or(err, s.removeLot(ctx, src, s.root)) }()
-		if err := s.park(ctx, dst); err != nil {
-			return cli.WithPath(dst.Shown(), err)
+		defer func() { s.fail(ctx, s.closeLot(ctx, src)) }()
+		err := s.park(ctx, dst)
+		if err == nil {
+			dst, err = dst.Refreshed(ctx)
 		}
-		if dst, err = dst.Refreshed(ctx); err != nil {
-			return cli.WithPath(dst.Shown(), err)
+		if err != nil {
+			s.fail(ctx, cli.WithPath(dst.Shown(), err))
+			return
 		}
 	}
 	s.fail(ctx, s.syncDir(ctx, nil, src, dst))
 	s.retryRefused(ctx, src, dst)
-	return nil
 }
 
 // syncDir makes dst, which is an entry of parent, a copy of the directory src.
@@ -212,6 +212,9 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src transfer.S
 		dir.changes = parent.changes.entry(src.Base())
 	}
 	dir.only = only
+	if parent == nil && !s.plan && !s.retrying {
+		s.Claim(ctx, dir.Self())
+	}
 	if !s.plan && dir.mountPoint != "" && isDir(dst) && !dst.ID().SharesFileSystem(parent.Self().ID()) {
 		s.noteMount(dst.Shown())
 	}
@@ -219,7 +222,7 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src transfer.S
 	switch {
 	case s.retrying:
 	case !s.deletes:
-		s.noteLeftovers(dir, extra)
+		s.noteLeftovers(ctx, dir, extra)
 	case complete:
 		s.deleteEntries(ctx, dir, extra)
 	case len(extra) > 0:
@@ -246,6 +249,9 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src transfer.S
 // createDir creates dst, in place of a file or link if there is one.
 func (s *syncJob) createDir(ctx context.Context, parent *syncedDir, src transfer.Source, dst transfer.DestEntry) (*syncedDir, error) {
 	dir := parent.subdir(dst.Base(), dst.Removed().PlannedDir())
+	if err := s.checkNotNewer(ctx, parent, src, dst); err != nil {
+		return nil, err
+	}
 	if dst.Exists() {
 		if err := s.deleteOne(ctx, parent, dst); err != nil {
 			return nil, err
@@ -343,7 +349,7 @@ func (s *syncJob) syncFile(ctx context.Context, dir *syncedDir, src transfer.Sou
 		}
 		dst = dst.Removed()
 	}
-	if err := s.checkRestorable(ctx, src, dst); err != nil || s.onlyDeletes {
+	if err := cmp.Or(s.checkNotNewer(ctx, dir, src, dst), s.checkRestorable(ctx, src, dst)); err != nil || s.onlyDeletes {
 		return err
 	}
 	a := action{Action: "link", Path: dst.Shown()}
@@ -351,6 +357,11 @@ func (s *syncJob) syncFile(ctx context.Context, dir *syncedDir, src transfer.Sou
 		a.Action, a.Bytes = "copy", info.Size
 	}
 	same, err := s.sameContents(ctx, dir, src, dst)
+	if same && err == nil && s.changes != nil && !s.suspect(dir, src) && s.sameListing(src, dst) {
+		s.Progress.Skipped(a.Bytes)
+		s.totals.skipped.Add(1)
+		return nil // the diff would have it if its extended attributes had changed
+	}
 	if same && err == nil && dst.Info().Linked { // new attributes would also go to its other names
 		same, err = s.sameAttributes(ctx, src, dst)
 	}
@@ -364,7 +375,9 @@ func (s *syncJob) syncFile(ctx context.Context, dir *syncedDir, src transfer.Sou
 		}
 		return err
 	}
-	s.firstCopy()
+	if s.firstCopy(); dir == nil && !s.plan {
+		s.prepareSingleFile(ctx, src, dst)
+	}
 	return s.change(ctx, dir, a, func() error { return s.store(ctx, dir, src, dst) })
 }
 
@@ -374,20 +387,4 @@ func (s *syncJob) syncAttributes(ctx context.Context, src transfer.Source, dst t
 		return err == nil, err
 	}
 	return false, s.change(ctx, nil, action{Action: "update", Path: dst.Shown()}, func() error { return dst.Update(ctx, src) })
-}
-
-// temporaryEnd matches the end of a name from TemporaryName.
-var temporaryEnd = regexp.MustCompile(regexp.QuoteMeta(transfer.TemporaryMark) + `[0-9a-f]{12}$`)
-
-// noteLeftovers notes the entries of dir that have no source, and points out the temporary files
-// among them. It leaves those, because another process may still be writing them.
-func (s *syncJob) noteLeftovers(dir *syncedDir, entries []transfer.DestEntry) {
-	for _, e := range entries {
-		if !s.excluded.Match(dir.path, e.Base(), isDir(e)) {
-			s.totals.extra.Store(true)
-		}
-		if temporaryEnd.MatchString(e.Base()) {
-			s.notify(e.Shown(), "is an incomplete copy from another run; --delete removes it")
-		}
-	}
 }

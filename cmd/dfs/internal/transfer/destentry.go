@@ -201,7 +201,7 @@ func (d localDest) Xattrs(_ context.Context, keeps func(string) bool) (map[strin
 
 func (d localDest) Store(ctx context.Context, src Source) error {
 	if src.Info().Mode.IsRegular() {
-		return d.job.downloadFile(ctx, src, d.at, localTarget{perm: 0o600, replace: true, syncsLater: true})
+		return d.job.downloadFile(ctx, src, d.at, localTarget{perm: 0o600, replace: true, tag: d.job.claim.tag(), syncsLater: true})
 	}
 	return d.job.downloadLink(ctx, src, d.at)
 }

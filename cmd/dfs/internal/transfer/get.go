@@ -185,7 +185,7 @@ func (j *Job) replaceByLink(target string, to localEntry) error {
 	if err != nil {
 		return err
 	}
-	temp := to.tempSibling()
+	temp := to.tempSibling(j.claim.tag())
 	if err := temp.symlink(target); err != nil {
 		return err
 	}
@@ -205,7 +205,7 @@ func (j *Job) downloadFile(ctx context.Context, src Source, to localEntry, t loc
 			return err
 		}
 		defer f.Close()
-		_, err = transfer(ctx, progressWriter{ctx, w, &j.Progress}, f, src.Shown())
+		_, err = j.copier(src, nil).transfer(ctx, progressWriter{ctx, w, &j.Progress}, f, src.Shown())
 		return err
 	})
 	if err == nil {
@@ -291,6 +291,7 @@ func (w *localWriter) end() error {
 type localTarget struct {
 	perm    fs.FileMode
 	replace bool
+	tag     string                                  // for the temporary name
 	finish  func(temp localEntry, f *os.File) error // sets attributes before the file gets its name
 	// syncsLater means that the caller syncs many files at once afterwards. A file that replaces
 	// another is still synced immediately.
@@ -310,7 +311,7 @@ func storeLocal(ctx context.Context, sh *shell.Shell, to localEntry, t localTarg
 			return err
 		}
 	}
-	temp := to.tempSibling()
+	temp := to.tempSibling(t.tag)
 	f, err := temp.open(os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return cli.WithPath(to.shown, err)

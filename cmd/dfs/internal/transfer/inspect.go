@@ -39,6 +39,6 @@ func (s localSource) Digest(ctx context.Context) (digest.Sum, error) {
 
 func digestByReading(ctx context.Context, r io.Reader, shown string) (digest.Sum, error) {
 	w := digest.NewWriter()
-	_, err := transfer(ctx, w, r, shown)
+	_, err := copyFunc(CopyFrames).transfer(ctx, w, r, shown)
 	return w.Sum(), err
 }

@@ -202,8 +202,8 @@ func (e localEntry) chmod(mode fs.FileMode) error {
 }
 
 // tempSibling returns an entry with a temporary name in the same directory.
-func (e localEntry) tempSibling() localEntry {
-	name := TemporaryName(filepath.Base(e.name))
+func (e localEntry) tempSibling(tag string) localEntry {
+	name := temporaryName(filepath.Base(e.name), tag)
 	return localEntry{dir: e.dir, name: filepath.Join(filepath.Dir(e.name), name), shown: filepath.Join(filepath.Dir(e.shown), name)}
 }
 

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -12,8 +13,11 @@ import (
 
 // This file makes the two sides of a sync from the operands of its command line.
 
+// SetSource makes ClusterSource use the cluster of another shell.
+func (j *Job) SetSource(sh *shell.Shell) { j.source, j.SourceGuard = sh, j.Guard.For(sh) }
+
 // ClusterSource returns an existing operand as a source.
-func (j *Job) ClusterSource(o shell.Operand) Source { return remoteSource{j.sh, o} }
+func (j *Job) ClusterSource(o shell.Operand) Source { return remoteSource{j.source, o} }
 
 // ClusterDest returns an operand as a destination.
 func (j *Job) ClusterDest(o shell.Operand) DestEntry { return remoteDest{remoteSource{j.sh, o}, j} }
@@ -37,6 +41,20 @@ func (j *Job) LocalDest(path string) (_ DestEntry, err error) {
 	return dst, err
 }
 
+// ParentOf opens the directory of a destination.
+func (j *Job) ParentOf(ctx context.Context, dst DestEntry) (DestDir, error) {
+	o, ok := InCluster(dst)
+	if !ok {
+		return localDest{at: entryForPath(filepath.Dir(dst.Shown())), job: j}.OpenDir()
+	}
+	dir := shell.ParentOf(o.Path)
+	info, err := j.sh.FS.Stat(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	return j.ClusterDest(shell.Operand{Shown: dir, Path: dir, Info: &info}).OpenDir()
+}
+
 // InCluster returns the operand of a Source or a DestEntry, or false if it is on this machine.
 func InCluster(entry interface{ Shown() string }) (shell.Operand, bool) {
 	switch e := entry.(type) {
@@ -53,5 +71,5 @@ func (j *Job) IDOf(src Source) guard.ID {
 	if local, ok := src.(localSource); ok {
 		return j.Guard.LocalID(local.info)
 	}
-	return guard.ClusterInode(src.(remoteSource).o.Info.Inode)
+	return j.SourceGuard.InodeID(src.(remoteSource).o.Info.Inode)
 }

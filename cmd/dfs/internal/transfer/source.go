@@ -383,6 +383,9 @@ func (s remoteSource) Open(ctx context.Context) (sourceFile, error) {
 	if err != nil {
 		return nil, cli.WithPath(s.o.Shown, err)
 	}
+	if s.sh.At.Limit != nil && !s.o.Info.Inline { // an inline file has come with the reply
+		return withoutReadAhead(r, s.o.Info.Holes > 0), nil
+	}
 	if s.o.Info.Holes > 0 {
 		return sparseRemote{r}, nil
 	}

@@ -33,13 +33,7 @@ func CopyFrames(ctx context.Context, w io.Writer, r io.Reader) (int64, error) {
 		if err := ctx.Err(); err != nil {
 			return n, err
 		}
-		m := 0
-		var err error
-		for m < len(buf) && err == nil {
-			var got int
-			got, err = r.Read(buf[m:])
-			m += got
-		}
+		m, err := fillBuffer(buf, r)
 		if m > 0 {
 			written, writeErr := w.Write(buf[:m])
 			n += int64(written)
@@ -54,6 +48,16 @@ func CopyFrames(ctx context.Context, w io.Writer, r io.Reader) (int64, error) {
 			return n, err
 		}
 	}
+}
+
+// fillBuffer is like io.ReadFull, but returns the error of r unchanged.
+func fillBuffer(buf []byte, r io.Reader) (n int, err error) {
+	for n < len(buf) && err == nil {
+		var got int
+		got, err = r.Read(buf[n:])
+		n += got
+	}
+	return n, err
 }
 
 // sparseFile is an open file that can list its data extents, as client.File.EachData does.
@@ -92,11 +96,14 @@ func (zeros) Read(p []byte) (int, error) {
 // errShorter means that a file shrank while it was being read.
 var errShorter = errors.New("the file was truncated during the copy")
 
-// transfer is like CopyFrames, but preserves the holes of r. shown is r's name for messages.
-func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int64, error) {
+// copyFunc is CopyFrames or a function like it.
+type copyFunc func(ctx context.Context, w io.Writer, r io.Reader) (int64, error)
+
+// transfer is like copyData, but preserves the holes of r. shown is r's name for messages.
+func (copyData copyFunc) transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int64, error) {
 	file, ok := r.(sparseFile)
 	if !ok {
-		return CopyFrames(ctx, w, &namedReader{r: r, shown: shown})
+		return copyData(ctx, w, &namedReader{r: r, shown: shown})
 	}
 	length, err := file.Length(ctx)
 	if err != nil {
@@ -113,7 +120,7 @@ func transfer(ctx context.Context, w io.Writer, r io.Reader, shown string) (int6
 			return failed
 		}
 		var n int64
-		n, failed = CopyFrames(ctx, w, &namedReader{io.LimitReader(file, to-from), shown, from})
+		n, failed = copyData(ctx, w, &namedReader{io.LimitReader(file, to-from), shown, from})
 		if at += n; failed == nil && at < to {
 			failed = errShorter
 		}

@@ -3,8 +3,6 @@ package transfer
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -34,13 +32,16 @@ const (
 	smallFactor   = 4
 )
 
-// cleanupTimeout bounds the removal of a temporary file after an interrupt.
-const cleanupTimeout = 5 * time.Second
+// CleanupContext returns the context for one step of cleaning up, which outlasts an interrupt.
+func CleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+}
 
 // Job is one put, get, cp or sync. The goroutines of group copy the files, and the goroutine
 // that walks the source creates the directories.
 type Job struct {
 	sh            *shell.Shell
+	source        *shell.Shell // sh, unless the sources are in a second cluster
 	group         *errgroup.Group
 	Progress      Progress
 	stallReporter sync.WaitGroup // the goroutine of reportStalls
@@ -50,7 +51,9 @@ type Job struct {
 	large         chan struct{} // semaphore that limits concurrent uploads of large files
 	smallFiles    *commitGroups
 	Guard         *guard.Guard
-	lastAncestors struct { // caches the last lookup of isInside
+	SourceGuard   *guard.Guard // for source
+	claim         *claim       // nil unless Claim has succeeded
+	lastAncestors struct {     // caches the last lookup of isInside
 		path   string
 		inodes map[uint64]bool
 	}
@@ -98,6 +101,9 @@ func Start(ctx context.Context, sh *shell.Shell, keep Preserved, upload bool) (*
 	if _, err := sh.Properties.Layout(); err != nil && upload { // fail once, not for each file
 		return nil, nil, err
 	}
+	if sh.At.Limit != nil {
+		workers = min(workers, sh.At.Limit.Threads())
+	}
 	g, work := errgroup.WithContext(ctx)
 	g.SetLimit(workers)
 	if upload {
@@ -107,6 +113,7 @@ func Start(ctx context.Context, sh *shell.Shell, keep Preserved, upload bool) (*
 		sh: sh, group: g, Force: sh.Opts.On("f"), Keep: keep, large: make(chan struct{}, workers), smallFiles: newCommitGroups(sh.FS.Commit),
 		targetDirs: map[uint64]bool{}, Guard: guard.New(sh),
 	}
+	j.source, j.SourceGuard = sh, j.Guard
 	sh.Stored = j.Progress.Stored
 	if upload {
 		j.stallReporter.Go(func() { j.reportStalls(work) })
@@ -159,6 +166,7 @@ func namesSnapshots(err error) bool {
 func (j *Job) Wait(ctx context.Context) error {
 	err := j.group.Wait() // this also cancels the copy's context
 	j.stallReporter.Wait()
+	j.claim.release(ctx)
 	if err != nil {
 		return err
 	}
@@ -219,20 +227,6 @@ func (j *Job) recordStored(src Source) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.stored = append(j.stored, s)
-}
-
-// TemporaryMark is part of the name of a file that is being written, as in HDFS.
-const TemporaryMark = "._COPYING_"
-
-// TemporaryName returns a unique name derived from base, at most dfs.NameMax bytes long.
-func TemporaryName(base string) string {
-	var random [6]byte
-	rand.Read(random[:]) //nolint:errcheck // crypto/rand never fails
-	suffix := TemporaryMark + hex.EncodeToString(random[:])
-	if len(base)+len(suffix) > dfs.NameMax {
-		base = base[:dfs.NameMax-len(suffix)]
-	}
-	return base + suffix
 }
 
 // upload copies src recursively to target in the cluster. fresh means that this copy created the
@@ -371,7 +365,7 @@ func (j *Job) uploadLink(ctx context.Context, src Source, target shell.Operand) 
 	err = j.sh.FS.Symlink(into, to, target.Path)
 	if errors.Is(err, fs.ErrExist) && j.Force {
 		// Create the link under a temporary name and rename it, so that the name always exists.
-		temp := tempSibling(target)
+		temp := j.tempSibling(target)
 		if err = j.sh.FS.Symlink(into, to, temp); err == nil {
 			if err = j.sh.FS.Rename(into, temp, target.Path, true); err != nil {
 				j.discard(into, temp)
@@ -484,7 +478,7 @@ func (j *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin [
 	if err := j.checkQuota(into, src.Info().Size, target); err != nil {
 		return err
 	}
-	temp := tempSibling(target)
+	temp := j.tempSibling(target)
 	w, err := j.sh.FS.Create(into, temp, j.filePerm(src), !src.Info().sparse)
 	if err != nil {
 		if !errors.Is(err, dfserr.ErrReadOnly) { // the removal would be refused too
@@ -504,9 +498,9 @@ func (j *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin [
 	out := progressWriter{ctx, w, &j.Progress}
 	var total int64
 	if len(begin) > 0 {
-		total, err = CopyFrames(ctx, out, &namedReader{r: io.MultiReader(bytes.NewReader(begin), f), shown: src.Shown()})
+		total, err = j.copier(src, w)(ctx, out, &namedReader{r: io.MultiReader(bytes.NewReader(begin), f), shown: src.Shown()})
 	} else {
-		total, err = transfer(ctx, out, f, src.Shown())
+		total, err = j.copier(src, w).transfer(ctx, out, f, src.Shown())
 	}
 	if err != nil {
 		return cli.WithPath(target.Shown, err)
@@ -536,7 +530,7 @@ func (j *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin [
 // discard removes a temporary file, even after an interrupt. It returns false if the file was
 // already gone.
 func (j *Job) discard(ctx context.Context, temp string) (there bool) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	ctx, cancel := CleanupContext(ctx)
 	defer cancel()
 	err := j.sh.FS.Remove(ctx, temp)
 	if err != nil && !cli.IsGone(err) {
@@ -548,6 +542,8 @@ func (j *Job) discard(ctx context.Context, temp string) (there bool) {
 // preserveAttributes copies the attributes that the options select from src to the path at, which
 // is target or will be renamed to it.
 func (j *Job) preserveAttributes(ctx context.Context, src Source, target shell.Operand, at string) error {
+	// A context pins directories by path, so the target's would misdirect calls to another cluster.
+	unpinned := ctx
 	ctx, info := j.sh.PinnedContext(ctx, target), src.Info()
 	if done, err := j.commitAttributes(ctx, info, at); done || err != nil {
 		return cli.WithPath(target.Shown, err)
@@ -564,7 +560,7 @@ func (j *Job) preserveAttributes(ctx context.Context, src Source, target shell.O
 		}
 		if j.Keep.Xattrs || j.Keep.ACL { // after the owner, because a change of owner drops file capabilities
 			target.Path, target.Info = at, &now
-			if err := j.copyXattrs(ctx, src, remoteDest{remoteSource{j.sh, target}, j}); err != nil {
+			if err := j.copyXattrs(unpinned, src, remoteDest{remoteSource{j.sh, target}, j}); err != nil {
 				return err
 			}
 		}
@@ -588,6 +584,6 @@ func (j *Job) preserveAttributes(ctx context.Context, src Source, target shell.O
 }
 
 // tempSibling returns a temporary path in o's directory.
-func tempSibling(o shell.Operand) string {
-	return strings.TrimRight(shell.ParentOf(o.Path), "/") + "/" + TemporaryName(o.Base())
+func (j *Job) tempSibling(o shell.Operand) string {
+	return strings.TrimRight(shell.ParentOf(o.Path), "/") + "/" + temporaryName(o.Base(), j.claim.tag())
 }

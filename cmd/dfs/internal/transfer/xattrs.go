@@ -35,7 +35,7 @@ func (j *Job) keepsXattr(name string) bool {
 	}
 	space, _, _ := strings.Cut(name, ".")
 	privileged := space == "trusted" || space == "security" && name != "security.selinux"
-	return j.Keep.Xattrs && (space == "user" || privileged && j.sh.FS.IDs.UID == 0)
+	return j.Keep.Xattrs && (space == "user" || privileged && j.sh.FS.IDs.UID == 0 && j.source.FS.IDs.UID == 0)
 }
 
 // XattrsOf returns the attributes that a copy keeps. It keeps none of a symbolic link.
