@@ -1,17 +1,12 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
-	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"dfs/client/masters"
-	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -282,106 +277,6 @@ func (c *Client) Unlink(ctx context.Context, path string) error {
 // Rmdir removes an empty directory.
 func (c *Client) Rmdir(ctx context.Context, path string) error {
 	return pathErr("rmdir", path, c.remove(ctx, path, dfsv1.RemoveRequest_DIRECTORY))
-}
-
-// RemoveAll removes path and everything below it. Space is reclaimed in the background. It succeeds
-// if path does not exist. As with rm -r, the caller needs permission to remove everything in the
-// tree. Otherwise nothing is removed, and the error is ErrPermission or ErrNotPermitted. The
-// exception is a large tree removed by a caller other than root: the leader checks and removes it
-// in parts, and stops at the first part that must stay.
-func (c *Client) RemoveAll(ctx context.Context, path string) error {
-	parent, name, err := parentRef(ctx, path)
-	if err == nil {
-		err = removal{c, make(async.Slots, removalsAtOnce)}.tree(ctx, parent, name)
-	}
-	return pathErr("removeall", path, err)
-}
-
-// removalsAtOnce bounds the parts of a tree that are removed concurrently.
-const removalsAtOnce = 16
-
-// removal is one call of RemoveAll.
-type removal struct {
-	c     *Client
-	slots async.Slots
-}
-
-// tree removes a name and everything below it, in one step if the leader can check all permissions
-// at once. Otherwise it removes the contents first, by inode, so that no symbolic link can redirect
-// it.
-func (r removal) tree(ctx context.Context, parent *dfsv1.Ref, name []byte) error {
-	for vanished := false; ; {
-		err := r.c.removeName(ctx, parent, name, dfsv1.RemoveRequest_TREE)
-		switch {
-		case errors.Is(err, dfserr.ErrNotExist):
-			return nil
-		case !errors.Is(err, dfserr.ErrTooBig):
-			return err
-		}
-		some, inner := r.below(ctx, parent, name)
-		switch {
-		case !vanished && (errors.Is(inner, dfserr.ErrNotExist) || errors.Is(inner, dfserr.ErrStaleInode)):
-			vanished = true // another client removed it first
-		case inner != nil:
-			return inner
-		case !some:
-			return err
-		}
-	}
-}
-
-// below removes a directory's subdirectories. If there are none, it removes the files: the
-// directory is then sticky, and the leader could not check all their owners at once. It reports
-// whether it found anything to remove.
-func (r removal) below(ctx context.Context, parent *dfsv1.Ref, name []byte) (some bool, err error) {
-	a, err := r.c.getAttr(ctx, &dfsv1.Ref{Inode: parent.GetInode(), Path: slices.Concat(parent.GetPath(), []byte("/"), name), NoFollow: true})
-	if err != nil {
-		return false, err
-	}
-	dir := dfs.InodeID(a.GetInode())
-	r.c.masters.Permits.Keep(dir)
-	defer r.c.masters.Permits.Drop(dir)
-	some, err = r.entries(ctx, inodeRef(dir), true)
-	if !some && err == nil {
-		some, err = r.entries(ctx, inodeRef(dir), false)
-	}
-	return some, err
-}
-
-// entries removes a directory's subdirectories if dirs is set, and otherwise its other entries. It
-// stops at the first error.
-func (r removal) entries(ctx context.Context, dir *dfsv1.Ref, dirs bool) (some bool, err error) {
-	g, ctx := errgroup.WithContext(ctx)
-	defer func() { err = cmp.Or(g.Wait(), err) }()
-	for after := []byte(nil); ; {
-		p := r.c.readDirPage(ctx, dir, after, longListPage)
-		if p.err != nil {
-			return some, p.err
-		}
-		for _, e := range p.entries {
-			name := []byte(e.name)
-			after = name
-			if e.IsDir() != dirs {
-				continue
-			}
-			some = true
-			one := func() error {
-				if dirs {
-					return r.tree(ctx, dir, name)
-				}
-				if err := r.c.removeName(ctx, dir, name, dfsv1.RemoveRequest_FILE); !errors.Is(err, dfserr.ErrNotExist) {
-					return err
-				}
-				return nil
-			}
-			if err := r.slots.Run(g.Go, one); err != nil {
-				return some, err
-			}
-		}
-		if p.last {
-			return some, nil
-		}
-	}
 }
 
 func (c *Client) remove(ctx context.Context, path string, what dfsv1.RemoveRequest_What) error {

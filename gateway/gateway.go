@@ -229,8 +229,12 @@ func (g *Gateway) open(ctx context.Context) (err error) {
 
 // accept serves the connections of a listener until the server is closed.
 func (g *Gateway) accept(ctx context.Context, server *http.Server, l net.Listener) {
+	l = shortQueues{l}
 	if g.certificates != nil {
-		l = tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: g.certificates.current})
+		l = tls.NewListener(l, &tls.Config{
+			MinVersion: tls.VersionTLS12, GetCertificate: g.certificates.current,
+			DynamicRecordSizingDisabled: true, // Hadoop's positioned read takes only the first record
+		})
 	}
 	server.BaseContext = func(net.Listener) context.Context { return ctx }
 	if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {

@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/internal/auth"
+	"dfs/internal/conf"
 	"dfs/internal/dfserr"
 )
 
@@ -78,10 +79,19 @@ func fits(cert *x509.Certificate, names []string) bool {
 	return time.Until(cert.NotAfter) > 30*24*time.Hour && !slices.ContainsFunc(names, func(name string) bool { return cert.VerifyHostname(name) != nil })
 }
 
+// readPEM reads a file that an editor may have saved in UTF-16, or with a byte order mark.
+func readPEM(path string) ([]byte, error) {
+	data, err := os.ReadFile(path)
+	if text, notText := conf.PlainText(data); notText == nil { // PEM allows any bytes between its blocks.
+		data = text
+	}
+	return data, err
+}
+
 // loadLocked reads the files and installs their key pair if it has changed.
 func (c *certificates) loadLocked() error {
-	cert, certErr := os.ReadFile(c.certFile)
-	key, keyErr := os.ReadFile(c.keyFile)
+	cert, certErr := readPEM(c.certFile)
+	key, keyErr := readPEM(c.keyFile)
 	read := slices.Concat(cert, key)
 	if c.good != nil && bytes.Equal(read, c.read) {
 		return nil

@@ -53,6 +53,7 @@ type download struct {
 	proceed func(context.Context) error
 
 	off, end int64      // file offsets of the bytes still to be sent
+	sent     int64      // bytes
 	ahead    []*fetched // consecutive pieces, of which the first contains off
 	fetches  sync.WaitGroup
 	relay    []byte
@@ -84,6 +85,7 @@ func (d *download) run(ctx context.Context, each func([]byte) error) error {
 			return err
 		}
 		d.off += int64(len(p))
+		d.sent += int64(len(p))
 		idle.Reset(idleAfter)
 		if err = each(p); err != nil {
 			cancel() // The timer may be waiting for fetches.
@@ -111,7 +113,7 @@ func (d *download) next(ctx context.Context) ([]byte, error) {
 	}
 	t := d.ahead[0]
 	if d.off == t.from {
-		for len(d.ahead) < maxPiecesPerUser && d.ahead[len(d.ahead)-1].to < d.end && d.tryPipeline() {
+		for len(d.ahead) < d.depth() && d.ahead[len(d.ahead)-1].to < d.end && d.tryPipeline() {
 			d.fetch(ctx, d.ahead[len(d.ahead)-1].to)
 		}
 		if <-t.done; t.err != nil {
@@ -127,6 +129,15 @@ func (d *download) next(ctx context.Context) ([]byte, error) {
 	}
 	d.relay = append(d.relay[:0], p[:min(int64(len(p)), relayBytes-d.off%relayBytes)]...)
 	return d.relay, nil
+}
+
+// depth returns how many pieces the download may hold. It triples with each round trip, because many
+// clients ask for the rest of a file, take a little, and hang up.
+func (d *download) depth() int {
+	if total := d.sent + d.end - d.off; total <= 2*pieceBytes {
+		return maxPiecesPerUser
+	}
+	return int(min(1+2*(d.sent/pieceBytes), maxPiecesPerUser))
 }
 
 // fetch begins to read the piece that starts at from.

@@ -80,7 +80,11 @@ func (p *Principal) ServeFile(w http.ResponseWriter, r *http.Request, h Headers,
 			return err
 		}
 		if !begun {
-			begin()
+			// Hadoop's positioned read takes one TLS record and hangs up. Beside the headers, that
+			// record would have less than 4 KiB of the file.
+			if begin(); n > relayBytes {
+				_ = http.NewResponseController(w).Flush() // Write reports a failure.
+			}
 		}
 		_, err := w.Write(piece)
 		return err

@@ -138,6 +138,7 @@ type uploading struct {
 }
 
 func (u *uploading) all(form *multipart.Reader) error {
+	defer u.HoldIfInBucket(u.r.Context(), u.path, u.dir)()
 	for {
 		part, err := form.NextRawPart()
 		if err == io.EOF { // not errors.Is: a wrapped EOF means a truncated form

@@ -52,5 +52,8 @@ func (q *request) changeACL(ctx context.Context, how aclspec.How) (err error) {
 	case q.aboveKey():
 		return client.ErrOutside
 	}
-	return q.done(change.Apply(ctx, q.FS, q.path, a))
+	if err := change.Apply(ctx, q.FS, q.path, a); err != nil {
+		return err
+	}
+	return q.done(q.restoreSetgid(ctx, a))
 }

@@ -21,7 +21,10 @@ func (q *request) setPermission(ctx context.Context) error {
 	if info.IsDir() { // clients can neither see nor set this bit
 		mode |= info.Mode() & fs.ModeSetgid
 	}
-	return q.done(q.FS.Chmod(ctx, q.path, mode))
+	if err := q.FS.Chmod(ctx, q.path, mode); err != nil {
+		return err
+	}
+	return q.done(q.restoreSetgid(ctx, &info.Attr))
 }
 
 func (q *request) setOwner(ctx context.Context) error {
@@ -31,7 +34,7 @@ func (q *request) setOwner(ctx context.Context) error {
 		}
 		n, ok := find(q.params.Get(param))
 		if !ok {
-			q.refuse(invalid(param, "%q does not exist on the gateway's machine; use the numeric id instead", q.params.Get(param)))
+			q.refuse(invalid(param, "%q does not exist on the gateway's machine; create it there, with the id that it has on the other machines", q.params.Get(param)))
 		}
 		return int(n)
 	}

@@ -31,8 +31,9 @@ type request struct {
 	headers frontend.Headers
 	// paramErr is the error of the first invalid parameter. An operation parses all its parameters
 	// and then checks this field.
-	paramErr error
-	file     *client.File // opened by the operation; closed after the response
+	paramErr   error
+	file       *client.File // opened by the operation; closed after the response
+	releaseDir func()       // ends the hold on the directory of file; may be nil
 }
 
 func (q *request) parse() (err error) {
@@ -240,5 +241,7 @@ func (q *request) closeFile() {
 	ctx, cancel := frontend.WithMasterTimeout(context.WithoutCancel(q.r.Context()))
 	defer cancel()
 	_ = q.file.WithContext(ctx).Close()
-	q.file = nil
+	if q.file = nil; q.releaseDir != nil {
+		q.releaseDir()
+	}
 }

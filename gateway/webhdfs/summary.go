@@ -6,22 +6,11 @@ import (
 	"errors"
 	"math"
 	"sync"
-	"time"
 
 	"dfs/client"
 	"dfs/gateway/frontend"
 	"dfs/internal/onclient/hdfspolicy"
 )
-
-// longTaskTimeout bounds operations that process a whole tree or file before they respond. Hadoop's
-// client waits for one minute.
-const longTaskTimeout = 50 * time.Second
-
-// longContext returns the context for such an operation. instead is the advice for the user after a
-// timeout.
-func (q *request) longContext(ctx context.Context, instead string) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, longTaskTimeout, refused.errorf("%s of %s timed out after %v: %s", q.op, q.path, longTaskTimeout, instead))
-}
 
 func (q *request) contentSummary(ctx context.Context) error {
 	ec, _ := hdfspolicy.ECAt(ctx, q.FS.Admin(), q.path) // first, because a walk outlasts ctx; summarize reports any error

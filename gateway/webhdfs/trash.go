@@ -22,10 +22,10 @@ func (q *request) trashCan() *trashcan.Can {
 
 // mkdirAll creates the request's path, whose end rest does not exist. Hadoop's client creates the
 // trash's own directories in this way, so private ones below Current get trash.Mark.
-func (q *request) mkdirAll(ctx context.Context, rest string, mode fs.FileMode) error {
+func (q *request) mkdirAll(ctx context.Context, existing *client.FileInfo, rest string, mode fs.FileMode) error {
 	current := q.trashCan().Root + "/" + trash.Current + "/"
 	if mode != 0o700 || !strings.HasPrefix(q.path, current) {
-		return q.FS.MkdirAll(ctx, q.path, mode)
+		return q.mkdirSetgid(ctx, q.path, existing, rest, mode)
 	}
 	dir := strings.TrimSuffix(q.path, rest)
 	for name := range strings.SplitSeq(strings.Trim(rest, "/"), "/") {

@@ -51,7 +51,7 @@ func (q *request) parent(ctx context.Context, create bool) (*client.FileInfo, er
 	if existing.Mode()&fs.ModeSticky != 0 {
 		m.Masked &^= 0o022
 	}
-	if err := q.FS.MkdirAll(ctx, dir, m.In(existing)); err != nil {
+	if err := q.mkdirSetgid(ctx, dir, existing, rest, m.In(existing)); err != nil {
 		return nil, err
 	}
 	return q.FS.Peek(ctx, dir, false)
@@ -69,7 +69,7 @@ func (q *request) mkdirs(ctx context.Context) error {
 		err = alreadyExists.errorf("Path is not a directory: %s", q.path)
 	case rest != "":
 		if err = q.checkNew(q.path, rest); err == nil {
-			err = q.mkdirAll(ctx, rest, m.In(existing))
+			err = q.mkdirAll(ctx, existing, rest, m.In(existing))
 		}
 	}
 	if err != nil {
@@ -231,9 +231,8 @@ func (q *request) delete(quick context.Context) error {
 		if err := q.checkNotTrash(quick); err != nil {
 			return err
 		}
-		ctx, cancel := q.longContext(q.r.Context(), "repeat the request")
-		defer cancel()
-		if err = withCause(ctx, q.FS.RemoveAll(ctx, q.path)); err != nil && !absent(err) {
+		err = q.longChange("use dfs rm -r", func(ctx context.Context) error { return withCause(ctx, q.FS.RemoveAll(ctx, q.path)) })
+		if err != nil && !absent(err) && !errors.Is(err, fs.ErrPermission) {
 			e := q.explain(err)
 			if errors.Is(err, client.ErrNotEmpty) { // nothing else keeps a tree
 				return badSnapshot.errorf("The directory %s cannot be deleted since it, or a directory below it, has snapshots", q.path)

@@ -89,12 +89,25 @@ func (q *request) begin(ctx context.Context, c *creation) error {
 	if err != nil {
 		return err
 	}
-	dir, err := q.parent(ctx, c.parents)
-	if err == nil {
-		q.file, err = c.Begin(ctx, dir)
+	for range beginTries {
+		var dir *client.FileInfo
+		if dir, err = q.parent(ctx, c.parents); err == nil {
+			release := q.HoldIfInBucket(ctx, path.Dir(q.path), dir)
+			if q.file, err = c.Begin(ctx, dir); err == nil {
+				q.releaseDir = release
+				return nil
+			}
+			release()
+		}
+		if !errors.Is(err, client.ErrNotExist) && !errors.Is(err, client.ErrStaleInode) {
+			break
+		}
 	}
 	return err
 }
+
+// beginTries bounds how often a CREATE looks for its directory, which S3 can prune until it is held.
+const beginTries = 8
 
 // withRequestPath puts the request's path into the error of an unnamed file, which names only the
 // directory.

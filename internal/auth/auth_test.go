@@ -65,6 +65,10 @@ func TestToken(t *testing.T) {
 	for name, pasted := range map[string]string{
 		"as printed": text, "with a line end": text + "\r\n", "broken over lines": text[:half] + "\n  " + text[half:], "in quotes": `"` + text + `"`,
 		"in capitals": strings.ToUpper(text), "with a byte order mark": "\ufeff" + text,
+		"in its command": "dfs login dfs1-master-a,dfs1-master-b " + text + "\n", "between notes": "For ws1:\n" + text + "\nIt ends soon",
+		"in JSON":     `{"command":"dfs login m ` + text + `","token":"` + text + `"}`,
+		"in UTF-16LE": "\xff\xfe" + strings.Join(strings.Split(text+"\r\n", ""), "\x00") + "\x00",
+		"in UTF-16BE": "\x00" + strings.Join(strings.Split(text, ""), "\x00"),
 	} {
 		if got, err := ParseToken(pasted); err != nil || got != token {
 			t.Errorf("%s: %v, %v", name, got, err)
@@ -77,6 +81,7 @@ func TestToken(t *testing.T) {
 	for name, bad := range map[string]string{
 		"empty": "", "other text": "hello", "cut": text[:len(text)-1], "longer": text + "a", "one letter changed": text[:half] + string(other) + text[half+1:],
 		"another role": strings.Replace(text, "client", "admin", 1), "no role": strings.Replace(text, "client", "machine", 1),
+		"two tokens": text + "\n" + NewToken(Admin, token.CA, ends).String(),
 	} {
 		if _, err := ParseToken(bad); !errors.Is(err, dfserr.ErrInvalid) || len(bad) > 20 && strings.Contains(err.Error(), bad[20:]) {
 			t.Errorf("%s: %v", name, err)

@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode"
 
+	"dfs/internal/conf"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -71,21 +72,49 @@ func tokenSum(role Role, b []byte) uint32 {
 	return dfs.UpdateCRC(dfs.CRC([]byte(role)), b)
 }
 
-// ParseToken parses a pasted token, ignoring white space, quotes and case. Errors wrap ErrInvalid
-// and do not contain the token.
+// ParseToken finds the token in a pasted or saved text, such as the command that 'dfs admin token'
+// prints. It ignores white space and case, and accepts the encodings of conf.PlainText. Errors wrap
+// ErrInvalid and do not contain the token.
 func ParseToken(text string) (Token, error) {
-	text = strings.Map(func(r rune) rune {
-		if unicode.IsSpace(r) || strings.ContainsRune("\"'`\ufeff", r) {
-			return -1
-		}
-		return unicode.ToLower(r)
-	}, text)
-	parts := strings.Split(text, "-")
-	if len(parts) != 3 || parts[0] != tokenPrefix || !slices.Contains(TokenRoles(), Role(parts[1])) {
-		return Token{}, dfserr.Errorf(dfserr.ErrInvalid, "this is not a token: expected %s-…, as printed by 'dfs admin token'", tokenPrefix)
+	plain, err := conf.PlainText([]byte(text))
+	if err != nil {
+		return Token{}, dfserr.Errorf(dfserr.ErrInvalid, "this is not a token: %v", err)
 	}
-	b, err := letters().DecodeString(strings.ToUpper(parts[2]))
-	role := Role(parts[1])
+	err = dfserr.Errorf(dfserr.ErrInvalid, "this is not a token: expected %s-…, as printed by 'dfs admin token'", tokenPrefix)
+	var found Token
+	for _, rest := range strings.Split(strings.ToLower(string(plain)), tokenPrefix+"-")[1:] { // A host's name may begin so too.
+		name, rest, _ := strings.Cut(rest, "-")
+		role := Role(strings.Join(strings.Fields(name), ""))
+		if !slices.Contains(TokenRoles(), role) {
+			continue
+		}
+		var t Token
+		if t, err = decodeToken(role, leadingLetters(rest)); err != nil {
+			continue
+		}
+		if found.Role != "" && found != t {
+			return Token{}, dfserr.Errorf(dfserr.ErrInvalid, "the text has several tokens; pass only one")
+		}
+		found = t
+	}
+	if found.Role == "" {
+		return Token{}, err
+	}
+	return found, nil
+}
+
+// leadingLetters joins the first words of a text until they have the length of a token's letters.
+func leadingLetters(text string) (joined string) {
+	for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }) {
+		if joined += word; len(joined) >= letters().EncodedLen(tokenBytes) {
+			break
+		}
+	}
+	return joined
+}
+
+func decodeToken(role Role, encoded string) (Token, error) {
+	b, err := letters().DecodeString(strings.ToUpper(encoded))
 	if err != nil || len(b) != tokenBytes || tokenSum(role, b[:tokenBytes-4]) != binary.BigEndian.Uint32(b[tokenBytes-4:]) {
 		return Token{}, dfserr.Errorf(dfserr.ErrInvalid, "the token is damaged: part of it is missing or was changed; copy it again")
 	}

@@ -44,6 +44,7 @@ public class HadoopDay {
       shell();
       streams();
       job();
+      positionedReads();
       distcp();
       contract();
       if (!KEY.isEmpty()) tokens();
@@ -147,6 +148,24 @@ public class HadoopDay {
     same(sh("-cat", "@/job/out/part-*").lines().count(), 25_000L);
   }
 
+  // For each of these reads, Hadoop asks for the rest of a file of 60 MiB, and hangs up.
+  static void positionedReads() throws Exception {
+    Path p = at("/positioned");
+    try (OutputStream out = fs.create(p)) {
+      for (int i = 0; i < 12; i++) {
+        out.write(big);
+      }
+    }
+    try (FSDataInputStream in = fs.open(p)) {
+      byte[] part = new byte[4096];
+      for (int i = 0; i < 100; i++) {
+        int off = i * 50_000;
+        in.readFully(i % 12 * big.length + off, part);
+        check(Arrays.equals(part, Arrays.copyOfRange(big, off, off + part.length)), "a positioned read has the file's bytes");
+      }
+    }
+  }
+
   static void distcp() throws Exception {
     Configuration own = new Configuration(conf);
     own.setBoolean("dfs.webhdfs.oauth2.enabled", false);
@@ -173,6 +192,12 @@ public class HadoopDay {
       same(fs.getAclStatus(copy).getEntries(), hdfs.getAclStatus(first).getEntries());
       same(fs.getXAttr(copy, "user.k")[0], (byte) 1);
       same(fs.getFileStatus(copy).getModificationTime(), hdfs.getFileStatus(first).getModificationTime());
+
+      // The second run skips every part, and still asks to join them.
+      for (int run = 0; run < 2; run++) {
+        distcp("-pb", "-update", "-blocksperchunk", "2", from, DIR + "/joined");
+        same(fs.getFileChecksum(at("/joined/d/" + big.length)), fs.getFileChecksum(at("/copy/d/" + big.length)));
+      }
 
       // -update finds other bytes of the same length, and leaves the rest alone.
       try (OutputStream out = hdfs.create(first, true, 4096, (short) 1, MIB)) {

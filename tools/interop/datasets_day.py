@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 
 import duckdb
 import fsspec
+import numpy
 import pandas
 import polars
 
@@ -54,6 +55,17 @@ frame = polars.scan_parquet(f"{url}/webhdfs/v1{top}/source.parquet?op=OPEN&{proo
 print(f"Polars: {len(frame)} rows from an OPEN URL")
 same(frame["n"].to_list(), list(range(100, 200)))
 same(polars.read_parquet(f"{url}/webhdfs/v1{top}/source.parquet?op=OPEN&{proof}")["n"].to_list(), list(range(100, 200)))
+
+# Three of 20 columns are 9 of 61 MiB.
+wide = pandas.DataFrame(numpy.random.default_rng(1).integers(1 << 62, size=(400_000, 20))).add_prefix("c")
+wide.to_parquet(local / "wide.parquet", use_dictionary=False)
+three = ["c2", "c9", "c16"]
+for frame in (
+    pandas.read_parquet(f"{top}/wide.parquet", filesystem=fs, columns=three),
+    duckdb.read_parquet(f"webhdfs://{top}/wide.parquet").select(*three).df(),
+    polars.scan_parquet(f"{url}/webhdfs/v1{top}/wide.parquet?op=OPEN&{proof}").select(three).collect().to_pandas(),
+):
+    same(frame.equals(wide[three]), True)
 
 fs.rm(top + "/days", recursive=True)
 same(fs.exists(top + "/old/part.parquet"), True)

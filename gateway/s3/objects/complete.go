@@ -253,7 +253,7 @@ func (u *Upload) completeByCopy(ctx context.Context, d *draft) (o Object, err er
 	if d.record.size > client.MaxSmallFile {
 		size = -1
 	}
-	if d.file, err = u.b.createFile(ctx, u.Key, d.conditions, size); err != nil {
+	if d.file, _, err = u.b.createFile(ctx, u.Key, d.conditions, size); err != nil {
 		return o, err
 	}
 	defer closeFile(ctx, d.file)

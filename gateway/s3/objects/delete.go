@@ -4,11 +4,8 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"slices"
-	"strings"
 
 	"dfs/client"
-	"dfs/gateway/frontend"
 )
 
 // Delete removes an object, and prunes the directories that it leaves empty. Without conditions it
@@ -71,74 +68,10 @@ func (r route) removeChecked(ctx context.Context, key string, c Conditions) (boo
 	case e.isLink:
 		return false, errThroughLink(key)
 	default: // The keys below it stay.
-		batch.Setxattr(e.path, recordAttr, (&record{implicit: true}).encode())
+		batch.Setxattr(e.path, recordAttr, (&record{implicit: true, origin: e.origin}).encode())
 	}
 	if !e.isLink { // The condition on a link concerns its target, so the master must follow it.
 		ctx = r.pin(ctx)
 	}
 	return true, retryable(r.b.commit(ctx, &batch))
-}
-
-// pruneImplicit prunes a directory and its ancestors as far as PUTs have created them, and reports
-// whether the directory is gone.
-func (b Bucket) pruneImplicit(ctx context.Context, dirKey string) bool {
-	r, err := b.routeTo(ctx, dirKey)
-	return err == nil && r.prune(ctx, false)
-}
-
-// prune removes the route's directories from the bottom, as far as they are unused, and reports
-// whether it has removed any. Unless the caller has just emptied the last one, it removes only
-// implicit directories. It ignores errors: a directory that stays is listed, and can be deleted.
-func (r route) prune(ctx context.Context, emptied bool) (some bool) {
-	for !r.linked && len(r.dirs) > 1 {
-		key := r.keys[len(r.dirs)-1]
-		r.dirs = r.dirs[:len(r.dirs)-1]
-		if !r.b.removeIfUnused(r.pin(ctx), key, r.dirs[len(r.dirs)-1], emptied) {
-			break
-		}
-		some = true
-	}
-	return some
-}
-
-// removeIfUnused removes an empty directory if nothing is lost with it, and reports whether it is
-// gone.
-func (b Bucket) removeIfUnused(ctx context.Context, dirKey string, parent *client.FileInfo, emptied bool) bool {
-	path := b.path(dirKey)
-	page, err := b.readDir(ctx, path, "", 1)
-	if err != nil || len(page.Entries) > 0 {
-		return false
-	}
-	r, attr := decodeRecord(page.Dir.Value), &page.Dir.Attr
-	plain := r.implicit && len(r.Tags) == 0 && attr.Xattrs == 1 || emptied && attr.Xattrs == 0
-	if !plain || !isAsNew(attr, parent, b.caller()) || b.isConfigured(ctx, dirKey) {
-		return false
-	}
-	var batch client.Batch
-	batch.If(client.Unchanged(path, page.Dir.FileInfo))
-	batch.Remove(path)
-	return b.commit(ctx, &batch) == nil
-}
-
-// isConfigured reports whether a directory may have a quota, a storage policy, settings for
-// snapshots, an expiry rule, or a key of the user that is confined to it.
-func (b Bucket) isConfigured(ctx context.Context, dirKey string) bool {
-	ctx, cancel := frontend.WithMasterTimeout(ctx)
-	defer cancel()
-	if sums, _, err := b.FS.Sums(ctx, b.path(dirKey)); err != nil || sums.Quota.IsSet() {
-		return true
-	}
-	if p, err := b.FS.Admin().PolicyAt(ctx, b.path(dirKey)); err != nil || p != nil && !p.Inherited {
-		return true
-	}
-	if _, about, err := b.FS.Snapshots(ctx, b.path(dirKey)); err != nil || about.Allowed || len(about.Rules) > 0 {
-		return true
-	}
-	if clauses, err := b.expiryOf(ctx, dirKey); err != nil || len(clauses) > 0 {
-		return true
-	}
-	// A key's path has no links, but the root of the buckets may.
-	belowRoot := strings.TrimPrefix(b.path(dirKey), b.Root)
-	keys, err := b.Unlimited.AccessKeys().List(ctx, client.ListKeysOptions{})
-	return err != nil || slices.ContainsFunc(keys, func(k client.Key) bool { return strings.HasSuffix(k.Path, belowRoot) })
 }

@@ -49,6 +49,7 @@ type entry struct {
 	isLink bool
 	object *Object // nil unless info is the key's object
 	empty  bool    // info is a directory without entries; set only for the key of a directory
+	origin string  // from the record of such a directory
 }
 
 // lookUp finds out what is at a key.
@@ -76,7 +77,7 @@ func (b Bucket) lookUp(ctx context.Context, key string) (e entry, err error) {
 		} else if err != nil {
 			return e, err
 		}
-		e.info, e.empty = page.Dir.FileInfo, len(page.Entries) == 0
+		e.info, e.empty, e.origin = page.Dir.FileInfo, len(page.Entries) == 0, decodeRecord(page.Dir.Value).origin
 		if o, ok := dirObject(key, &page); ok {
 			e.object = &o
 		}

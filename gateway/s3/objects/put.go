@@ -28,10 +28,14 @@ func (b Bucket) Put(ctx context.Context, key string, body Body, meta Metadata, c
 	}
 	d := &draft{key: key, conditions: c, limit: body.readers}
 	defer func() { closeFile(ctx, d.file) }()
+	var to destination
 	var err error
 	if body.isSmall() {
 		d.data, err = body.readSmall()
-	} else if d.file, err = b.createFile(ctx, key, c, body.Size); err == nil {
+	} else if d.file, to, err = b.createFile(ctx, key, c, body.Size); err == nil {
+		if !b.survivesPruning(ctx, &to) {
+			defer b.Hold(ctx, b.path(to.dirKey), to.dir)()
+		}
 		if body.Size < 0 {
 			body.Size, err = b.Receive(d.file, body, -1)
 		} else {
@@ -119,9 +123,9 @@ func (b Bucket) checkReplace(ctx context.Context, key string, d *destination) er
 
 // createFile creates an unnamed file with the group and the ACL that it would get at a key. size is
 // 0 if the file may be inline, and -1 if it is large. Any other size must fit into the quotas.
-func (b Bucket) createFile(ctx context.Context, key string, c Conditions, size int64) (f *client.File, err error) {
-	err = b.retry(ctx, func() error {
-		to, err := b.examine(ctx, key, c)
+func (b Bucket) createFile(ctx context.Context, key string, c Conditions, size int64) (f *client.File, to destination, err error) {
+	err = b.retry(ctx, func() (err error) {
+		to, err = b.examine(ctx, key, c)
 		if err == nil && size > 0 {
 			err = b.checkQuota(ctx, b.path(to.dirKey), size, to.newNames())
 		}
@@ -133,7 +137,7 @@ func (b Bucket) createFile(ctx context.Context, key string, c Conditions, size i
 			return err
 		}))
 	})
-	return f, err
+	return f, to, err
 }
 
 func (d *destination) newNames() int {
@@ -218,6 +222,9 @@ func (b Bucket) tryPublish(ctx context.Context, d *draft) error {
 	d.record.mtime = now.UnixNano()
 	switch {
 	case isDirKey(d.key):
+		if d.record.origin = to.origin; to.info == nil {
+			d.record.origin = originOf(d.key, to.dirKey, to.dir)
+		}
 		if to.info == nil && d.access == Private {
 			batch.Mkdir(to.path, 0o700)
 		} else if to.info == nil {
@@ -280,7 +287,6 @@ const dirsPerCommit = 100
 // addDirs adds the missing directories to an empty batch. If there are too many, it commits the
 // upper ones itself.
 func (b Bucket) addDirs(ctx context.Context, batch *client.Batch, to *destination) error {
-	implicit := record{implicit: true}
 	for i, key := range to.missing {
 		if i > 0 && i%dirsPerCommit == 0 {
 			if err := b.commit(ctx, batch); err != nil {
@@ -288,6 +294,7 @@ func (b Bucket) addDirs(ctx context.Context, batch *client.Batch, to *destinatio
 			}
 			*batch = client.Batch{}
 		}
+		implicit := record{implicit: true, origin: originOf(key, to.dirKey, to.dir)}
 		batch.Mkdir(b.path(key), to.dirMode())
 		batch.Setxattr(b.path(key), recordAttr, implicit.encode())
 	}

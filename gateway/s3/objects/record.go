@@ -10,13 +10,14 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/gateway/frontend"
 	"dfs/gateway/s3/payload"
 	"dfs/internal/dfs"
 )
 
 // The extended attributes of objects. docs/format/s3.md describes them.
 const (
-	recordAttr   = "user.s3"
+	recordAttr   = frontend.RecordAttr
 	partsAttr    = "user.s3.parts"
 	partSumsAttr = "user.s3.part-checksums"
 )
@@ -44,6 +45,7 @@ type record struct {
 	Metadata
 
 	implicit bool   // on a directory: it exists only for the keys below it
+	origin   string // on a directory that a PUT has created: see originOf
 	upload   string // on an object: the id of the upload that made it
 	inSlot   bool   // on a part: its bytes are in the upload's data file
 
@@ -55,7 +57,7 @@ type record struct {
 func (r *record) encode() []byte {
 	v := url.Values{}
 	for name, value := range map[string]string{
-		"etag": r.etag, "algorithm": string(r.checksum.Algorithm), "checksum": r.checksum.Value,
+		"etag": r.etag, "algorithm": string(r.checksum.Algorithm), "checksum": r.checksum.Value, "origin": r.origin,
 		"upload": r.upload, "key": r.key, "checksum-type": r.checksumType, "acl": string(r.Access), "readers": string(r.readers),
 	} {
 		if value != "" {
@@ -87,7 +89,7 @@ func decodeRecord(value []byte) record {
 	r := record{
 		implicit: v.Has("implicit"), upload: v.Get("upload"), inSlot: v.Has("slot"), key: v.Get("key"), checksumType: v.Get("checksum-type"),
 	}
-	r.Access, r.readers = Access(v.Get("acl")), readers(v.Get("readers"))
+	r.Access, r.readers, r.origin = Access(v.Get("acl")), readers(v.Get("readers")), v.Get("origin")
 	r.size, _ = strconv.ParseInt(v.Get("size"), 10, 64)
 	r.mtime, _ = strconv.ParseInt(v.Get("mtime"), 10, 64)
 	if etag := v.Get("etag"); strings.Trim(etag, "0123456789abcdef-") == "" {
@@ -181,7 +183,7 @@ func dirObject(key string, page *client.XattrPage) (_ Object, ok bool) {
 		if len(page.Entries) > 0 {
 			return Object{}, false
 		}
-		r = record{mtime: page.Dir.ModTime().UnixNano(), etag: emptyETag}
+		r = record{mtime: page.Dir.ModTime().UnixNano(), etag: emptyETag, origin: r.origin}
 	}
 	r.size = 0
 	return r.object(key, page.Dir.Attr.UID), true

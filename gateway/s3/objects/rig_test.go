@@ -43,6 +43,8 @@ type rig struct {
 	loseReply atomic.Bool  // of the gateways' next batch
 	written   atomic.Int64 // bytes, to the chunkserver's disk
 	copied    atomic.Int64
+
+	beforeCall atomic.Pointer[func(number int64)]
 }
 
 func withRig(t *testing.T, test func(*rig)) {
@@ -81,7 +83,9 @@ func withRig(t *testing.T, test func(*rig)) {
 
 func (g *rig) observe(_ context.Context, _, method string) rpc.Fault {
 	if strings.Contains(method, ".Master/") {
-		g.calls.Add(1)
+		if n, before := g.calls.Add(1), g.beforeCall.Load(); before != nil {
+			(*before)(n)
+		}
 	}
 	return rpc.Fault{DropReply: strings.HasSuffix(method, "/Batch") && g.loseReply.Swap(false)}
 }

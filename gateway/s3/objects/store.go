@@ -17,7 +17,7 @@ import (
 type Store struct {
 	*frontend.Principal
 	// Unlimited acts as the user without the limits of the key. It is used only to list the user's
-	// keys, to read the link that is a bucket, to examine the directories above a copy and its
+	// keys, to read the links that are buckets, to examine the directories above a copy and its
 	// source, and in uploadsDir.open.
 	Unlimited *client.Client
 	// Anonymous confines reads to the bucket's own tree, and to the permissions of "others". The

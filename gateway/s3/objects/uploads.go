@@ -76,13 +76,18 @@ func (b Bucket) CreateUpload(ctx context.Context, key string, meta Metadata, alg
 	if isDirKey(key) {
 		return nil, s3err.New(s3err.DirectoryObjectContainsData, "A key that ends with a slash is a directory, so it cannot be uploaded in parts.")
 	}
-	data, err := b.createFile(ctx, key, Conditions{}, 0)
+	data, to, err := b.createFile(ctx, key, Conditions{}, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer closeFile(ctx, data)
 	// The highest directory that the user may change is the least likely to be removed meanwhile.
+	// The upload keeps it from being pruned, and the user must be able to create those below again.
+	highest := b.lastClosedDepth(ctx, &to) + 1
 	for depth, home := range ancestorKeys(key) {
+		if depth < highest {
+			continue
+		}
 		now := b.now()
 		u := &Upload{Key: key, ID: newUploadID(now, depth), Initiated: now, Algorithm: algorithm, ChecksumType: checksumType, b: b, meta: meta}
 		u.uploadsDir = uploadsDir{home, b.caller().UID}

@@ -2,7 +2,7 @@
 // chunk belongs to one file for life.
 //
 // No source is removed before its bytes are on stable storage in the target, and the target is cut
-// back only while every source is known to exist. If the process dies, some bytes may therefore
+// back only by the bytes of sources that it has not removed. If the process dies, some bytes may
 // exist twice, but none is lost. The package has no locks or goroutines of its own.
 package concat
 
@@ -13,6 +13,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path"
 	"slices"
 	"time"
 
@@ -42,6 +43,8 @@ type source struct {
 // regular files, and no other client may have the target open for writing. After any error but
 // Unfinished, the files have their former contents. A lock of another program on the target gives
 // client.ErrWouldBlock.
+//
+// If a quota has no space for a copy of all sources, Files removes each before it copies the next.
 func Files(ctx context.Context, c *client.Client, target string, paths []string) error {
 	sources, err := lookUp(ctx, c, target, paths)
 	if err != nil {
@@ -57,21 +60,58 @@ func Files(ctx context.Context, c *client.Client, target string, paths []string)
 		return BadOperand(target + " has been replaced by one of the sources")
 	}
 	// A writer that takes no lock would lose what it appends during the copy.
-	if _, otherWriters, err := c.Inodes().GetAttrShared(held, f.Inode()); err != nil {
+	attr, otherWriters, err := c.Inodes().GetAttrShared(held, f.Inode())
+	if err != nil {
 		return err
 	} else if otherWriters {
 		return BadOperand("another client may have " + target + " open for writing; try again when it has closed the file")
 	}
+	if !fitOnlyOneByOne(held, c, target, attr.Replication, sources) {
+		return move(held, c, lock, target, sources)
+	}
+	for i, s := range sources {
+		if err := move(held, c, lock, target, sources[i:i+1]); err != nil && i > 0 {
+			return Unfinished(fmt.Sprintf("the sources before %s were appended to %s and removed; of the others: %v", s.path, target, err))
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fitOnlyOneByOne reports whether the target's quota has too little space for all sources, but
+// enough if each is removed after its copy.
+func fitOnlyOneByOne(ctx context.Context, c *client.Client, target string, replication int, sources []source) bool {
+	q, err := c.QuotaAt(ctx, target)
+	if err != nil || q.SpaceLimit == client.NoLimit || q.Counting {
+		return false
+	}
+	free := q.SpaceLimit - q.Space
+	var copied, freed int64
+	for _, s := range sources {
+		if copied += s.info.Size() * int64(replication); copied > free+freed {
+			return false
+		}
+		if s.info.Attr.Nlink == 1 && path.Dir(s.path) == path.Dir(target) { // Others may free nothing there.
+			freed += s.info.Size() * int64(s.info.Attr.Replication)
+		}
+	}
+	return copied > free
+}
+
+// move appends sources to the locked target, and then removes them. held is the lock's context.
+func move(held context.Context, c *client.Client, lock *client.Lock, target string, sources []source) error {
+	f := lock.File().WithContext(held)
 	before, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
 		return err
 	}
 	if err := appendAll(held, c, f, sources); err != nil {
-		return cutBack(ctx, c, f, before, err)
+		return cutBack(held, c, f, before, err)
 	}
 	if err := checkSoleWriter(held, c, f, before, sources); err != nil {
 		// Cutting the target back could remove the other writer's bytes.
-		return Unfinished(fmt.Sprintf("%v; no source was removed, but their bytes were appended to %s", err, target))
+		return Unfinished(fmt.Sprintf("%v; no source was removed, but those up to %s were appended to %s", err, sources[len(sources)-1].path, target))
 	}
 	for removed, most := 0, client.MaxBatch-1; removed < len(sources); {
 		part := sources[removed:min(removed+most, len(sources))]
@@ -87,13 +127,14 @@ func Files(ctx context.Context, c *client.Client, target string, paths []string)
 		case len(part) > 1 && errors.Is(err, client.ErrTooBig): // as for small files in a snapshot
 			most = len(part) / 2
 		case removed == 0 && held.Err() == nil && errors.Is(err, client.ErrLocksLost):
-			return cutBack(ctx, c, f, before, BadOperand("the target was replaced, or its lock was lost"))
+			return cutBack(held, c, f, before, BadOperand("the target was replaced, or its lock was lost"))
 		case removed == 0 && errors.Is(err, client.ErrConflict):
-			return cutBack(ctx, c, f, before, BadOperand("a source has changed while it was copied"))
+			return cutBack(held, c, f, before, BadOperand("a source has changed while it was copied"))
 		case removed == 0 && (errors.Is(err, fs.ErrPermission) || errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrTooBig)):
-			return cutBack(ctx, c, f, before, err)
+			return cutBack(held, c, f, before, err)
 		default:
-			return Unfinished(fmt.Sprintf("all sources were appended to %s, but those from %s on may still exist: %v", target, part[0].path, err))
+			return Unfinished(fmt.Sprintf("the sources up to %s were appended to %s, but those from %s on may still exist: %v",
+				sources[len(sources)-1].path, target, part[0].path, err))
 		}
 	}
 	return nil

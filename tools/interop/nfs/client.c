@@ -18,7 +18,7 @@
 #include <nfsc/libnfs-raw.h>
 #include <nfsc/libnfs-raw-nfs.h>
 
-enum { USER = 1000, NAMES = 700, LARGE = 1 << 20 };
+enum { USER = 1000, NAMES = 700, LARGE = 16 << 20 };
 
 static struct nfs_context *nfs; // the connection in use
 static int max_write;           // its largest WRITE
@@ -108,9 +108,10 @@ static void check_tree(int version) {
 			expect(text("/tree/%d/%d", d, f), large + d, 500 * f);
 		}
 	}
-	put("/tree/new", large, LARGE);
+	int size = version == 3 ? LARGE : LARGE / 16; // The writes of NFSv4 are small.
+	put("/tree/new", large, size);
 	CHECK(nfs_rename(nfs, "/tree/new", "/tree/large") == 0);
-	expect("/tree/large", large, LARGE);
+	expect("/tree/large", large, size);
 	struct stat st;
 	CHECK(stat("tree/large", &st) == 0 && st.st_uid == USER);
 

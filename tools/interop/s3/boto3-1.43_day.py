@@ -9,7 +9,7 @@ s3 = boto3.client("s3", config=config)
 B = {"Bucket": "older-boto3"}
 
 s3.create_bucket(**B)
-bodies = [b"", b"text", b"", b"", b"more"]
+bodies = [b"", b"text", b"", b"", b"more" * (5 << 20)]
 for i, body in enumerate(bodies):
     s3.put_object(**B, Key=str(i), Body=body, IfNoneMatch="*")
 assert [s3.get_object(**B, Key=str(i))["Body"].read() for i in range(len(bodies))] == bodies

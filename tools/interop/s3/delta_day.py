@@ -29,3 +29,9 @@ table.create_checkpoint()
 assert content(version=1) == {i: "new" for i in range(200)}
 assert table.vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
 assert content() == {i: "new" if i < 450 else "merged" for i in range(50, 550)}
+
+# Three of 20 columns are 9 of 61 MiB.
+wide = pa.table({f"c{i}": pa.Array.from_buffers(pa.int64(), 400_000, [None, pa.py_buffer(os.urandom(3_200_000))]) for i in range(20)})
+write_deltalake("s3://delta/wide", wide)
+three = ["c2", "c9", "c16"]
+assert DeltaTable("s3://delta/wide").to_pyarrow_table(columns=three).sort_by("c2").equals(wide.select(three).sort_by("c2"))

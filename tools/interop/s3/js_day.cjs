@@ -31,6 +31,10 @@ async function main() {
   await presignedPut(new sdk.PutObjectCommand({ Bucket, Key: "a b+ü" }), "whole");
   assert.equal(await read("a b+ü"), "whole");
 
+  const large = "0123456789".repeat(2 << 20);
+  await s3.send(new sdk.PutObjectCommand({ Bucket, Key: "large", Body: large }));
+  assert.ok((await read("large")) === large);
+
   const upload = { Bucket, Key: "parts" };
   upload.UploadId = (await s3.send(new sdk.CreateMultipartUploadCommand(upload))).UploadId;
   const ETag = await presignedPut(new sdk.UploadPartCommand({ ...upload, PartNumber: 1 }), "part");

@@ -1,6 +1,7 @@
 """A day's work with pyarrow, which uses the AWS SDK for C++."""
 
 import os
+import subprocess
 
 import pyarrow as pa
 import pyarrow.dataset as ds
@@ -35,3 +36,11 @@ assert pq.read_metadata("pyarrow/moved/t.parquet", filesystem=s3).num_rows == ro
 s3.delete_dir("pyarrow/by part")
 assert {f.base_name for f in s3.get_file_info(pa.fs.FileSelector("pyarrow"))} == {"empty", "moved"}
 s3.delete_dir("pyarrow")
+
+# A deleted data set leaves no directory in a bucket that is a link.
+subprocess.run([env["DFS"], "mkdir", "/warehouse"], check=True)
+subprocess.run([env["DFS"], "ln", "-s", "/warehouse", "/s3/linked"], check=True)
+for markers in (False, True):
+    ds.write_dataset(table.slice(0, 100), "linked/t", filesystem=s3, format="parquet", partitioning=["part"], create_dir=markers)
+    s3.delete_dir("linked/t")
+    assert s3.get_file_info("linked/t").type == pa.fs.FileType.NotFound

@@ -3,7 +3,6 @@ package config
 import (
 	"bytes"
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,7 +13,6 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/pelletier/go-toml/v2"
@@ -30,7 +28,7 @@ func (l *Layered) LoadFile(path string) error {
 	if err != nil {
 		return fmt.Errorf("reading the configuration: %w", err)
 	}
-	text, err := PlainText(data)
+	text, err := conf.PlainText(data)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
@@ -70,7 +68,7 @@ func (l *Layered) LoadFile(path string) error {
 		}
 		done[name] = true
 		if err != nil {
-			all = append(all, fmt.Errorf("%s:%s: %w", path, position(text, keyOffset(text, key)), err))
+			all = append(all, fmt.Errorf("%s:%s: %w", path, conf.Position(text, keyOffset(text, key)), err))
 		}
 	}
 	return errors.Join(all...)
@@ -128,37 +126,6 @@ func (l *Layered) setTOML(s conf.Key, value any, path string) error {
 	return nil
 }
 
-// PlainText converts a file's contents to UTF-8 and strips the byte order mark that Windows editors
-// add. It recognizes UTF-16 by that mark, or by the zero bytes between ASCII characters.
-func PlainText(data []byte) ([]byte, error) {
-	var order binary.ByteOrder
-	switch {
-	case bytes.HasPrefix(data, []byte{0xff, 0xfe}), len(data) > 1 && data[1] == 0:
-		order = binary.LittleEndian
-	case bytes.HasPrefix(data, []byte{0xfe, 0xff}), len(data) > 1 && data[0] == 0:
-		order = binary.BigEndian
-	}
-	if order != nil {
-		if len(data)%2 != 0 {
-			return nil, errors.New("the text is UTF-16 and ends in the middle of a character")
-		}
-		units := make([]uint16, len(data)/2)
-		for i := range units {
-			units[i] = order.Uint16(data[2*i:])
-		}
-		data = []byte(string(utf16.Decode(units)))
-	}
-	data = bytes.TrimPrefix(data, []byte("\ufeff"))
-	if !utf8.Valid(data) {
-		i := 0
-		for r, n := utf8.DecodeRune(data); r != utf8.RuneError || n > 1; r, n = utf8.DecodeRune(data[i:]) {
-			i += n
-		}
-		return nil, fmt.Errorf("line %s: the byte 0x%02x is not valid UTF-8; save the file as UTF-8", position(data, i), data[i])
-	}
-	return data, nil
-}
-
 // runeAt returns the character at a line and a byte column, both counted from 1.
 func runeAt(text []byte, row, column int) rune {
 	lines := bytes.SplitN(text, []byte("\n"), row+1)
@@ -176,12 +143,6 @@ func keyOffset(text []byte, key string) int {
 		return len(text)
 	}
 	return m[2]
-}
-
-// position formats an offset as line:column, both counted from 1.
-func position(text []byte, offset int) string {
-	before := text[:offset]
-	return fmt.Sprintf("%d:%d", 1+bytes.Count(before, []byte("\n")), 1+utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:]))
 }
 
 // TOMLText formats a value in TOML syntax.

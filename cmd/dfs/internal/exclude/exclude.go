@@ -14,7 +14,7 @@ import (
 	"strings"
 	"unicode"
 
-	"dfs/cmd/dfs/internal/config"
+	"dfs/internal/conf"
 )
 
 // List is a set of patterns. The zero value excludes nothing.
@@ -86,7 +86,7 @@ var mistakes = []struct {
 
 // AddFile adds the patterns of a text file, which has one on each line.
 func (l *List) AddFile(data []byte) error {
-	text, err := config.PlainText(data)
+	text, err := conf.PlainText(data)
 	if err != nil {
 		return err
 	}

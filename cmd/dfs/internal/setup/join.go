@@ -386,7 +386,7 @@ func readToken(ctx context.Context, env *cli.Env) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("reading the token: %w", err)
 		}
-		if _, err := auth.ParseToken(text); err == nil {
+		if _, err := auth.ParseToken(text); err == nil && lines.Buffered() == 0 { // A file may have a second token.
 			return text, nil
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
+	"dfs/internal/conf"
 	"dfs/internal/join"
 )
 
@@ -57,7 +58,7 @@ func membershipKeys(member *join.Membership) [][2]any {
 func updateConfig(path string, keys [][2]any) error {
 	data, err := os.ReadFile(path)
 	if err == nil {
-		data, err = config.PlainText(data)
+		data, err = conf.PlainText(data)
 	}
 	if err == nil {
 		for _, k := range keys {
