@@ -190,7 +190,7 @@ func testParents(t *testing.T, g *rig, dir string) {
 		do("PUT ./a?op=SETPERMISSION&permission=550", 200),
 		do("PUT ./a/c/l?op=CREATESYMLINK&destination=f&createparent=true&user.name=root", 200),
 		do("GET ./a/c?op=GETFILESTATUS", 200, `"permission":"750"`),
-		do("DELETE ./a?op=DELETE&recursive=true", 403, "AccessControlException", "may have been deleted"),
+		do("DELETE ./a?op=DELETE&recursive=true", 403, "AccessControlException", "!may have been deleted"),
 	)
 }
 
