@@ -8,6 +8,7 @@ table = os.environ["URL"].replace("https", "swebhdfs").replace("http", "webhdfs"
 spark = (
     SparkSession.builder.master("local[2]")
     .config("spark.ui.enabled", "false")
+    .config("spark.ui.showConsoleProgress", "false")
     .config("spark.sql.shuffle.partitions", "2")
     .config("spark.hadoop.parquet.hadoop.vectored.io.enabled", "false")  # as in docs/guide/webhdfs.md
     .getOrCreate()
