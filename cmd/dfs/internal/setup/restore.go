@@ -15,6 +15,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
 	"dfs/internal/agekey"
+	"dfs/internal/conf"
 	"dfs/internal/dfs"
 	"dfs/internal/vfs"
 	"dfs/master"
@@ -93,7 +94,7 @@ func readKeyFile(env *cli.Env, name string) ([]byte, error) {
 		in = f
 	}
 	data, err := io.ReadAll(io.LimitReader(in, dfs.MiB))
-	if text, err := config.PlainText(data); err == nil { // keys are ASCII, so comments may have any encoding
+	if text, err := conf.PlainText(data); err == nil { // keys are ASCII, so comments may have any encoding
 		data = text
 	}
 	return data, err
