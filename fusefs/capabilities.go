@@ -24,8 +24,12 @@ func refused(r fuse.Request, err error) bool {
 }
 
 // needsCapability reports whether a request could silently succeed in part without capabilities:
-// the master clears setgid from a mode if the caller is not in the file's group.
+// the master clears setgid from a mode if the caller is not in the file's group, and obstacle
+// returns a refusal as a value.
 func needsCapability(r fuse.Request) bool {
+	if get, ok := r.(*fuse.GetxattrRequest); ok {
+		return get.Name == obstacleName
+	}
 	set, ok := r.(*fuse.SetattrRequest)
 	return ok && set.Uid != 0 && set.Valid.Mode() && set.Mode&os.ModeSetgid != 0
 }

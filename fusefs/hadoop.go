@@ -23,7 +23,7 @@ import (
 // The mount computes these attributes of files and directories. They are not listed.
 const (
 	layoutName   = "user.dfs.layout"   // the chunk size and the replication factor
-	inheritsName = "user.dfs.inherits" // "true" if there is a default ACL, or "false"
+	obstacleName = "user.dfs.obstacle" // see obstacle
 	hostsPrefix  = "user.dfs.hosts."   // followed by the index of a chunk; see hostLines
 )
 
@@ -36,16 +36,42 @@ const (
 // flockOffset is the byte whose fcntl(2) lock stands for flock(2). It spells "dfs-lock".
 const flockOffset = 0x6466732d6c6f636b
 
-// noReplaceMark begins the target of a rename that asks for RENAME_NOREPLACE. The real name follows
-// after dfs.NameMax bytes, so no file can have a marked name.
-const noReplaceMark = ".dfs-noreplace-"
+// A marked name carries an argument that Java cannot pass. The real name follows after dfs.NameMax
+// bytes, so no file can have a marked name.
+const (
+	markPrefix    = ".dfs-"
+	noReplaceMark = markPrefix + "noreplace-" // of a rename's target: RENAME_NOREPLACE
+	modeMark      = markPrefix + "mode-"      // of a new inode; "MODE-UMASK-" follows, in octal
+)
 
-// unmark returns the real name of a rename's target, and whether it was marked.
-func unmark(name string) (_ string, marked bool) {
-	if len(name) > dfs.NameMax && strings.HasPrefix(name, noReplaceMark) {
+// unmark returns the real name, and whether it had the given mark.
+func unmark(name, mark string) (_ string, marked bool) {
+	if len(name) > dfs.NameMax && strings.HasPrefix(name, mark) {
 		return name[dfs.NameMax:], true
 	}
 	return name, false
+}
+
+// unmarkNode applies a name's modeMark to a new inode. A name that stays marked is too long.
+func unmarkNode(dir fuse.NodeID, name string, node client.NewNode) (string, client.NewNode) {
+	plain, marked := unmark(name, modeMark)
+	if !marked || dir == fuse.RootID && plain == virtualName {
+		return name, node
+	}
+	var mode, umask uint32
+	if _, err := fmt.Sscanf(name, modeMark+"%o-%o-", &mode, &umask); err != nil || mode > 0o1777 {
+		return name, node
+	}
+	node.Masked = mode & umask & 0o777
+	node.Mode = node.Mode&syscall.S_IFMT | mode&^node.Masked
+	return plain, node
+}
+
+// isSelfLink reports whether a name is that of the unlisted link to "." in each directory: the
+// anchor's name, padded to a length that local file systems refuse. A path that passes through it
+// works only if that directory is on this mount.
+func (s *Server) isSelfLink(name string) bool {
+	return len(name) == dfs.NameMax+1 && strings.TrimRight(name, " ") == s.anchorName()
 }
 
 // anchorName returns the name of an unlisted directory in /.dfs that no other mount has. A path
@@ -96,7 +122,7 @@ func (s *Server) mountXattr(ctx context.Context, name string) ([]byte, error) {
 }
 
 func isComputedXattr(name string) bool {
-	return name == layoutName || name == inheritsName || strings.HasPrefix(name, hostsPrefix)
+	return name == layoutName || name == obstacleName || strings.HasPrefix(name, hostsPrefix)
 }
 
 // GetXattr adds the computed attributes, for which the kernel has checked the read permission.
@@ -108,8 +134,9 @@ func (s *sdk) GetXattr(ctx context.Context, who client.Caller, inode dfs.InodeID
 	switch {
 	case err != nil:
 		return nil, err
-	case name == inheritsName:
-		return strconv.AppendBool(nil, a.DefaultACL != ""), nil
+	case name == obstacleName && a.Mode.IsDir():
+		why, err := s.obstacle(ctx, who, a)
+		return []byte(why), err
 	case !a.Mode.IsRegular():
 		return nil, dfserr.ErrNoAttr
 	case name == layoutName:

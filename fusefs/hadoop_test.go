@@ -45,6 +45,30 @@ func TestCallsOfTheHadoopAdapter(t *testing.T) {
 	want("its real name", unix.Access(dir+"/h", unix.F_OK), nil)
 	want("creating a marked name", unix.Mkdir(dir+mark+"i", 0o700), unix.ENAMETOOLONG)
 
+	self := fmt.Sprintf("/%-256s/", strings.TrimPrefix(anchor, "/.dfs/"))
+	want("the self link", unix.Access(dir+self+"f", unix.F_OK), nil)
+	want("another mount's self link", unix.Access(b+self, unix.F_OK), unix.ENAMETOOLONG)
+
+	mode := fmt.Sprintf("/%-255s", ".dfs-mode-1777-4-1")
+	var stat unix.Stat_t
+	must(t, unix.Mkdir(dir+mode+"d", 0))
+	if must(t, unix.Stat(dir+"/d", &stat)); stat.Mode != unix.S_IFDIR|0o1773 {
+		t.Errorf("a marked directory has the mode %o", stat.Mode)
+	}
+	want("a marked mkdir of a taken name", unix.Mkdir(dir+mode+"f", 0), unix.EEXIST)
+	want("a marked mkdir of /.dfs", unix.Mkdir(a+mode+".dfs", 0), unix.ENAMETOOLONG)
+	want("a marked open without O_EXCL", os.WriteFile(dir+mode+"f", nil, 0), unix.ENAMETOOLONG)
+	want("a mark with setgid", unix.Mkdir(fmt.Sprintf("%s/%-255sj", dir, ".dfs-mode-2777-0-"), 0), unix.ENAMETOOLONG)
+	for _, name := range []string{".", "..", strings.Repeat("n", 256)} {
+		_, err := unix.Open(dir+mode+name, unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY, 0)
+		if err == nil || unix.Mkdir(dir+mode+name, 0) == nil || unix.Rename(dir+"/h", dir+mark+name) == nil {
+			t.Errorf("a mark admits the name %q", name)
+		}
+	}
+	if got := attribute(dir, "obstacle"); got != "" {
+		t.Errorf("an ordinary directory has the obstacle %q", got)
+	}
+
 	if got := attribute(file, "layout"); got != "67108864 3" {
 		t.Errorf("the layout is %q", got)
 	}

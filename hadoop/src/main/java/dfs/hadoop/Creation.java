@@ -1,26 +1,29 @@
 package dfs.hadoop;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.nio.file.StandardOpenOption.CREATE_NEW;
 import static java.nio.file.StandardOpenOption.WRITE;
 
 import java.io.IOException;
 import java.nio.channels.FileChannel;
-import java.nio.file.AccessDeniedException;
 import java.nio.file.AccessMode;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
+import java.nio.file.Paths;
 import java.nio.file.attribute.FileAttribute;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.util.EnumSet;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.permission.FsCreateModes;
 import org.apache.hadoop.fs.permission.FsPermission;
 
 /** Creates files and directories. As in HDFS, a default ACL or Hadoop's umask limits the mode. */
 final class Creation {
-  private interface Maker {
-    void make(FileAttribute<?> mode) throws IOException;
+  private interface Maker<T> {
+    T make(Path path, FileAttribute<?> mode) throws IOException;
   }
 
   private final Mount mount;
@@ -39,7 +42,7 @@ final class Creation {
     }
     parentOf(dir, permission);
     try {
-      make(dir.path, permission, mode -> Files.createDirectory(dir.path, mode));
+      make(dir.path, permission, Files::createDirectory);
     } catch (java.nio.file.FileAlreadyExistsException e) {
       if (!mount.entry(dir.path).isDirectory()) {
         throw e;
@@ -57,15 +60,15 @@ final class Creation {
         }
         while (opened == null) {
           try {
-            make(file.path, permission,
-                mode -> opened = FileChannel.open(file.path, EnumSet.of(CREATE_NEW, WRITE), mode));
+            opened = make(file.path, permission,
+                (path, mode) -> FileChannel.open(path, EnumSet.of(CREATE_NEW, WRITE), mode));
           } catch (java.nio.file.FileAlreadyExistsException e) {
             if (!overwrite || !unlink(mount.entry(file.path))) {
               throw e;
             }
           }
         }
-        return Output.lock(opened, file.path);
+        return Output.lock(opened, file.path, true);
       });
     } catch (IOException e) {
       if (opened != null) {
@@ -83,7 +86,7 @@ final class Creation {
       } else if (old.isFile()) {
         old.checkAccess(AccessMode.WRITE);
       }
-      Files.delete(old.path);
+      Files.delete(old.guarded());
       return true;
     } catch (NoSuchFileException e) {
       return true;
@@ -97,21 +100,17 @@ final class Creation {
     directory(mount.entry(child.path.getParent()), usable);
   }
 
-  private void make(Path path, FsPermission permission, Maker maker) throws IOException {
+  /** Sets the mode in the same step. A later chmod could hit another writer's file. */
+  private <T> T make(Path path, FsPermission permission, Maker<T> maker) throws IOException {
     FsPermission modes = FsCreateModes.applyUMask(permission, umask);
-    boolean inherits = true;
-    try {
-      inherits = Boolean.parseBoolean(Mount.attribute(path.getParent(), "inherits"));
-      modes = inherits ? modes.getUnmasked() : modes;
-    } catch (AccessDeniedException ignored) {
-      // The directory is unreadable and may have a default ACL, so every limit applies.
+    int mode = modes.getUnmasked().toShort();
+    String status = new String(Files.readAllBytes(Paths.get("/proc/self/status")), UTF_8);
+    Matcher own = Pattern.compile("\nUmask:\t(\\d+)").matcher(status);
+    if (!own.find() || (mode & 0777 & ~Integer.parseInt(own.group(1), 8)) != modes.toShort()) {
+      path = Names.marked(path, String.format("mode-%o-%o", mode, mode & ~modes.toShort()));
     }
-    String bits = new FsPermission((short) (modes.toShort() & 0777)).toString();
-    maker.make(PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString(bits)));
-    Entry made = mount.entry(path);
-    if (made.isFile() || made.isDirectory()) { // Undo the process's umask, and add the sticky bit.
-      int mode = inherits ? made.mode & 0777 | modes.toShort() & Entry.STICKY : modes.toShort();
-      made.setPermission(new FsPermission((short) mode));
-    }
+    String bits = new FsPermission((short) (mode & 0777)).toString();
+    return maker.make(mount.guard(path),
+        PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString(bits)));
   }
 }

@@ -4,16 +4,14 @@ import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.net.URI;
 import java.nio.channels.FileChannel;
-import java.nio.file.AccessDeniedException;
 import java.nio.file.AccessMode;
 import java.nio.file.DirectoryIteratorException;
-import java.nio.file.DirectoryStream;
+import java.nio.file.DirectoryNotEmptyException;
 import java.nio.file.FileSystemException;
 import java.nio.file.Files;
-import java.nio.file.NoSuchFileException;
+import java.nio.file.LinkOption;
 import java.nio.file.attribute.BasicFileAttributeView;
 import java.nio.file.attribute.FileTime;
-import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.EnumSet;
 import java.util.List;
@@ -36,6 +34,7 @@ import org.apache.hadoop.fs.Options;
 import org.apache.hadoop.fs.ParentNotDirectoryException;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.PathIsNotEmptyDirectoryException;
+import org.apache.hadoop.fs.QuotaUsage;
 import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
@@ -118,9 +117,10 @@ public final class DfsFileSystem extends FileSystem {
     return call(subject, mount -> mount.commit(call));
   }
 
-  private void update(Path path, Update update) throws IOException {
+  /** The shell's -chmod -R and -chown -R enter links, so those calls do not accept anyLink. */
+  private void update(Path path, boolean anyLink, Update update) throws IOException {
     change(path, mount -> {
-      update.of(mount.resolve(absolute(path), true));
+      update.of(mount.resolve(absolute(path), true, anyLink));
       return null;
     });
   }
@@ -129,53 +129,31 @@ public final class DfsFileSystem extends FileSystem {
     return makeQualified(path).toUri().getPath();
   }
 
-  private Path child(Path dir, String name) {
-    return makeQualified(new Path(null, null, absolute(dir) + "/" + name));
-  }
-
   @Override
   public FileStatus getFileStatus(Path path) throws IOException {
-    return read(path, mount -> mount.resolve(absolute(path), true).status(makeQualified(path)));
+    return read(path, mount ->
+        mount.described(mount.resolve(absolute(path), true).path).status(makeQualified(path)));
   }
 
-  /** Lists in the mount's order, which is that of HDFS: by the bytes of the names. */
   @Override
   public FileStatus[] listStatus(Path path) throws IOException {
-    return read(path, mount -> {
-      Entry dir = mount.resolve(absolute(path), true);
-      if (!dir.isDirectory()) {
-        return new FileStatus[] {dir.status(makeQualified(path))};
-      }
-      List<FileStatus> all = new ArrayList<>();
-      try (DirectoryStream<java.nio.file.Path> entries = Files.newDirectoryStream(dir.path)) {
-        for (java.nio.file.Path local : entries) {
-          Path name = child(path, Names.text(local.getFileName()));
-          Entry entry = mount.entry(local);
-          try {
-            all.add((entry.isLink() ? follow(mount, name, entry) : entry).status(name));
-          } catch (NoSuchFileException e) {
-            mount.checkMounted(); // Otherwise another client has removed the entry.
-          }
-        }
-      }
-      return all.toArray(new FileStatus[0]);
-    });
+    return read(path, mount -> Listing.of(mount, makeQualified(path)));
   }
 
-  /** Returns a link's target, or the link itself if it leads nowhere. */
-  private Entry follow(Mount mount, Path name, Entry link) throws IOException {
-    try {
-      Entry target = mount.resolve(absolute(name), true);
-      return target.exists() ? target : link;
-    } catch (AccessControlException | AccessDeniedException | ParentNotDirectoryException e) {
-      return link;
-    }
+  /** The inherited method would report that there is no quota. */
+  @Override
+  public QuotaUsage getQuotaUsage(Path path) {
+    throw new UnsupportedOperationException("dfs:// does not show quotas; run 'dfs quota ls'");
   }
 
   @Override
   public BlockLocation[] getFileBlockLocations(FileStatus file, long start, long length)
       throws IOException {
-    return file == null ? null : getFileBlockLocations(file.getPath(), start, length);
+    try {
+      return file == null ? null : getFileBlockLocations(file.getPath(), start, length);
+    } catch (FileNotFoundException e) { // The caller of a listing would take it for the directory.
+      return new BlockLocation[] {new BlockLocation(null, null, 0, file.getLen())};
+    }
   }
 
   @Override
@@ -247,7 +225,7 @@ public final class DfsFileSystem extends FileSystem {
 
   @Override
   public boolean truncate(Path path, long length) throws IOException {
-    update(path, file -> {
+    update(path, true, file -> {
       try (FileChannel channel = Output.open(file.file())) {
         if (length < 0 || length > channel.size()) {
           throw new HadoopIllegalArgumentException(
@@ -274,7 +252,7 @@ public final class DfsFileSystem extends FileSystem {
       return change(from + " -> " + to, mount -> {
         Entry source = mount.resolve(absolute(from), false);
         boolean into = mount.resolve(absolute(to), true).isDirectory();
-        Entry target = mount.resolve(absolute(into ? child(to, from.getName()) : to), false);
+        Entry target = mount.resolve(absolute(to) + (into ? "/" + from.getName() : ""), false);
         if (target.path.startsWith(source.path)) {
           return source.exists() && target.path.equals(source.path);
         }
@@ -315,10 +293,14 @@ public final class DfsFileSystem extends FileSystem {
             throw new PathIsNotEmptyDirectoryException(path.toString());
           }
           return false;
-        } else if (recursive && entry.isDirectory()) {
+        }
+        try {
+          Files.delete(entry.guarded());
+        } catch (DirectoryNotEmptyException e) {
+          if (!recursive) {
+            throw e;
+          }
           Removal.tree(mount, entry);
-        } else {
-          Files.delete(entry.path);
         }
         return true;
       });
@@ -329,18 +311,19 @@ public final class DfsFileSystem extends FileSystem {
 
   @Override
   public void setPermission(Path path, FsPermission permission) throws IOException {
-    update(path, entry -> entry.setPermission(permission));
+    update(path, false, entry -> entry.setPermission(permission));
   }
 
   @Override
   public void setOwner(Path path, String user, String group) throws IOException {
-    update(path, entry -> entry.setOwner(user, group));
+    update(path, false, entry -> entry.setOwner(user, group));
   }
 
   @Override
   public void setTimes(Path path, long modified, long accessed) throws IOException {
-    update(path, entry -> Files.getFileAttributeView(
-        entry.isDirectory() ? entry.path : entry.file(), BasicFileAttributeView.class)
+    update(path, true, entry -> Files.getFileAttributeView(
+        entry.isDirectory() ? entry.guarded() : entry.file(),
+        BasicFileAttributeView.class, LinkOption.NOFOLLOW_LINKS)
         .setTimes(modified == -1 ? null : FileTime.fromMillis(modified),
             accessed == -1 ? null : FileTime.fromMillis(accessed), null));
   }

@@ -5,6 +5,7 @@ import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
 import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.nio.file.AccessMode;
+import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
@@ -14,6 +15,8 @@ import java.nio.file.attribute.PosixFileAttributeView;
 import java.nio.file.attribute.UserPrincipalLookupService;
 import java.nio.file.attribute.UserPrincipalNotFoundException;
 import java.security.Principal;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.permission.FsPermission;
@@ -28,11 +31,15 @@ final class Entry {
   /** The type and permission bits, or 0 if the entry is missing. */
   final int mode;
   final int uid;
+  private final Mount mount;
+  private final Map<String, Object> stat;
 
-  Entry(Path path, int mode, int uid) {
+  Entry(Mount mount, Path path, Map<String, Object> stat) {
+    this.mount = mount;
     this.path = path;
-    this.mode = mode;
-    this.uid = uid;
+    this.stat = stat;
+    mode = (Integer) stat.getOrDefault("mode", 0);
+    uid = (Integer) stat.getOrDefault("uid", 0);
   }
 
   boolean exists() {
@@ -56,7 +63,28 @@ final class Entry {
     if (exists() && !isFile()) {
       throw new FileNotFoundException("Path is not a file: " + path.normalize());
     }
-    return path;
+    return guarded();
+  }
+
+  Path guarded() {
+    return mount.guard(path);
+  }
+
+  DirectoryStream<Path> list() throws IOException {
+    return Files.newDirectoryStream(mount.guard(path.resolve(".")));
+  }
+
+  List<Path> names() throws IOException {
+    List<Path> names = new ArrayList<>();
+    try (DirectoryStream<Path> children = list()) {
+      children.forEach(child -> names.add(child.getFileName()));
+    }
+    return names;
+  }
+
+  /** Reports whether the path still leads to the same inode. */
+  boolean isCurrent() throws IOException {
+    return exists() && stat.get("ino").equals(mount.entry(path).stat.get("ino"));
   }
 
   void checkAccess(AccessMode... modes) throws IOException {
@@ -66,15 +94,17 @@ final class Entry {
   /** Sets the bits that Hadoop knows. A directory keeps setgid. */
   void setPermission(FsPermission permission) throws IOException {
     int wanted = permission.toShort() | (isDirectory() ? mode & SETGID : 0);
-    if (!exists() || wanted != (mode & ~TYPE)) {
-      Files.setAttribute(path, "unix:mode", wanted);
+    if (exists() && uid == mount.uid && uid != 0 && (mode & 0400) == 0) {
+      Files.setAttribute(guarded(), "unix:mode", wanted); // NOFOLLOW_LINKS needs read permission.
+    } else if (!exists() || wanted != (mode & ~TYPE)) {
+      Files.setAttribute(isDirectory() ? guarded() : file(), "unix:mode", wanted, NOFOLLOW_LINKS);
     }
   }
 
   void setOwner(String user, String group) throws IOException {
     UserPrincipalLookupService accounts = path.getFileSystem().getUserPrincipalLookupService();
     PosixFileAttributeView view =
-        Files.getFileAttributeView(path, PosixFileAttributeView.class, NOFOLLOW_LINKS);
+        Files.getFileAttributeView(guarded(), PosixFileAttributeView.class, NOFOLLOW_LINKS);
     try {
       GroupPrincipal newGroup = group == null ? null : accounts.lookupPrincipalByGroupName(group);
       if (user != null) {
@@ -88,12 +118,11 @@ final class Entry {
     }
   }
 
+  /** Needs an entry from Mount.described. */
   FileStatus status(org.apache.hadoop.fs.Path name) throws IOException {
     if (!exists()) {
       throw new NoSuchFileException(path.toString());
     }
-    Map<String, Object> stat = Files.readAttributes(
-        path, "posix:size,lastModifiedTime,lastAccessTime,owner,group", NOFOLLOW_LINKS);
     Layout layout = isFile() ? Layout.of(path) : new Layout(0, 0);
     String target = isLink() ? Names.text(Files.readSymbolicLink(path)) : null;
     return new FileStatus(isFile() ? (Long) stat.get("size") : 0, isDirectory(),

@@ -5,6 +5,7 @@ import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
 
 import java.io.FileNotFoundException;
 import java.io.IOException;
+import java.io.InterruptedIOException;
 import java.nio.ByteBuffer;
 import java.nio.file.AccessDeniedException;
 import java.nio.file.DirectoryNotEmptyException;
@@ -17,10 +18,18 @@ import java.nio.file.StandardCopyOption;
 import java.nio.file.attribute.UserDefinedFileAttributeView;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.Comparator;
+import java.util.HashMap;
 import java.util.LinkedList;
 import java.util.List;
 import java.util.Map;
-import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.apache.hadoop.conf.Configuration;
@@ -38,11 +47,15 @@ final class Mount {
 
   private static final int MAX_LINKS = 40;
   private static final int MAX_ATTRIBUTE_BYTES = 16 << 10;
+  /** The latest probe of each mount point. A hung mount thus takes only one thread. */
+  private static final Map<String, FutureTask<Mount>> PROBES = new ConcurrentHashMap<>();
 
   /** The cluster's id, followed by "-INODE" if only a directory of the cluster is mounted. */
   final String id;
   /** The mounted directory, by way of the anchor, so that no path works after an unmount. */
   final Path root;
+  /** The process's user. */
+  final int uid = (Integer) Files.getAttribute(Paths.get("/proc/self"), "unix:uid");
   /** A directory that no other mount has. */
   private final Path anchor;
   private final List<String> names;
@@ -70,12 +83,16 @@ final class Mount {
 
   /** Finds a mount by its id or a master's address. With null, all mounts must have one id. */
   static Mount find(Configuration conf, String cluster) throws IOException {
-    List<String> dirs = new ArrayList<>(conf.getTrimmedStringCollection("fs.dfs.mount"));
+    Collection<String> named = conf.getTrimmedStringCollection("fs.dfs.mount");
+    LinkedList<String> dirs = new LinkedList<>(named.isEmpty() ? mountPoints() : named);
+    Map<String, FutureTask<Mount>> probes = new HashMap<>();
     List<String> seen = new ArrayList<>();
     List<Mount> mounts = new ArrayList<>();
-    for (String dir : dirs.isEmpty() ? mountPoints() : dirs) {
+    while (!dirs.isEmpty()) {
+      String dir = dirs.remove();
       try {
-        Mount mount = new Mount(dir);
+        Mount mount = dirs.isEmpty()
+            ? new Mount(dir) : probes.computeIfAbsent(dir, Mount::probe).get(1, TimeUnit.SECONDS);
         if (mount.names.stream().anyMatch(name -> name.equalsIgnoreCase(cluster))) {
           return mount;
         }
@@ -83,6 +100,13 @@ final class Mount {
         seen.add(dir + ": cluster " + mount.id);
       } catch (IOException e) {
         seen.add(dir + ": " + e.getMessage());
+      } catch (ExecutionException e) {
+        seen.add(dir + ": " + e.getCause().getMessage());
+      } catch (TimeoutException e) {
+        dirs.add(dir);
+      } catch (InterruptedException e) {
+        Thread.currentThread().interrupt();
+        throw new InterruptedIOException("interrupted while waiting for the mount on " + dir);
       }
     }
     if (cluster == null && mounts.size() == seen.size()
@@ -95,10 +119,20 @@ final class Mount {
             + " fs.dfs.mount to its mount point and fs.dfs.cluster." + cluster + " to its id");
   }
 
+  private static FutureTask<Mount> probe(String dir) {
+    FutureTask<Mount> fresh = new FutureTask<>(() -> new Mount(dir));
+    FutureTask<Mount> task = PROBES.merge(dir, fresh, (old, next) -> old.isDone() ? next : old);
+    Thread thread = new Thread(task, "dfs probe of " + dir); // A task runs only once.
+    thread.setDaemon(true);
+    thread.start();
+    return task;
+  }
+
   private static List<String> mountPoints() throws IOException {
     String table = new String(Files.readAllBytes(Paths.get("/proc/self/mounts")), UTF_8);
     return Stream.of(table.split("\n")).map(line -> line.split(" "))
         .filter(fields -> fields[2].equals("fuse.dfs"))
+        .sorted(Comparator.comparing(fields -> fields[3].startsWith("ro")))
         .map(fields -> fields[1].replace("\\040", " ").replace("\\134", "\\"))
         .collect(Collectors.toList());
   }
@@ -139,20 +173,40 @@ final class Mount {
 
   /** Describes an entry, which may be missing, without following it if it is a link. */
   Entry entry(Path path) throws IOException {
+    return entry(path, "unix:mode,uid,dev,ino");
+  }
+
+  /** Is like entry, with all that a FileStatus needs. */
+  Entry described(Path path) throws IOException {
+    return entry(path, "unix:mode,uid,dev,ino,size,lastModifiedTime,lastAccessTime,owner,group");
+  }
+
+  private Entry entry(Path path, String attributes) throws IOException {
     try {
-      Map<String, Object> stat = Files.readAttributes(path, "unix:mode,uid,dev", NOFOLLOW_LINKS);
+      Map<String, Object> stat = Files.readAttributes(path, attributes, NOFOLLOW_LINKS);
       if (!device.equals(stat.get("dev"))) {
         throw new AccessControlException("another file system is mounted on " + path.normalize());
       }
-      return new Entry(path, (Integer) stat.get("mode"), (Integer) stat.get("uid"));
+      return new Entry(this, path, stat);
     } catch (NoSuchFileException e) {
       checkMounted();
-      return new Entry(path, 0, 0);
+      return new Entry(this, path, Collections.emptyMap());
     }
+  }
+
+  /** Inserts the self link, so that a system call fails unless the parent is on this mount. */
+  Path guard(Path path) {
+    String self = String.format("%-256s", anchor.getFileName());
+    return path.equals(root) ? root : path.resolveSibling(self).resolve(path.getFileName());
   }
 
   /** Resolves a path of the cluster. The kernel would follow links and ".." to the local disk. */
   Entry resolve(String path, boolean followLast) throws IOException {
+    return resolve(path, followLast, true);
+  }
+
+  /** Without anyLink, it refuses links that belong neither to the process's user nor to root. */
+  Entry resolve(String path, boolean followLast, boolean anyLink) throws IOException {
     LinkedList<String> rest = new LinkedList<>(Arrays.asList(path.split("/")));
     Entry at = entry(root);
     int links = 0;
@@ -170,6 +224,8 @@ final class Mount {
         String target = Names.text(Files.readSymbolicLink(at.path));
         if (++links > MAX_LINKS || target.startsWith("/") && id.contains("-")) {
           throw new AccessControlException(path + " has links that loop or leave the mount");
+        } else if (!anyLink && at.uid != uid && at.uid != 0) {
+          throw new AccessControlException(path + " leads through another user's symbolic link");
         }
         rest.addAll(0, Arrays.asList(target.split("/")));
         at = entry(target.startsWith("/") ? root : at.path.getParent());
@@ -180,9 +236,8 @@ final class Mount {
 
   /** Renames in one step. Without replace, the marked name makes the mount refuse a taken one. */
   void rename(Path from, Path to, boolean replace) throws IOException {
-    String mark = replace ? "" : String.format("%-255s", ".dfs-noreplace-" + UUID.randomUUID());
-    Path target = Names.child(to.getParent(), mark + Names.text(to.getFileName()));
-    Files.move(from, target, StandardCopyOption.ATOMIC_MOVE);
+    Path target = replace ? to : Names.marked(to, "noreplace");
+    Files.move(guard(from), guard(target), StandardCopyOption.ATOMIC_MOVE);
     Files.exists(to, NOFOLLOW_LINKS); // The kernel learns a directory's real name by a lookup.
   }
 
@@ -197,7 +252,8 @@ final class Mount {
     } else if (e instanceof DirectoryNotEmptyException) {
       return new PathIsNotEmptyDirectoryException(path);
     } else if (e instanceof AccessDeniedException || isNotPermitted(e)) {
-      result = new AccessControlException("Permission denied: " + path);
+      String reason = e.getReason() == null ? "" : " (" + e.getReason() + ")";
+      result = new AccessControlException("Permission denied: " + path + reason);
     } else {
       result = new IOException(path + ": " + (e.getReason() == null ? e : e.getReason()));
     }

@@ -6,6 +6,7 @@ import java.io.IOException;
 import java.net.URI;
 import java.nio.file.Path;
 import java.nio.file.Paths;
+import java.util.UUID;
 
 /** Converts file names as UTF-8 in every locale. Java does that only for file URIs. */
 final class Names {
@@ -24,6 +25,12 @@ final class Names {
       uri.append(String.format("%%%02X", b));
     }
     return dir.resolve(Paths.get(URI.create(uri.toString())).getFileName());
+  }
+
+  /** Returns a path whose last name also carries an argument for the mount. */
+  static Path marked(Path path, String argument) throws IOException {
+    String mark = String.format("%-255s", ".dfs-" + argument + "-" + UUID.randomUUID());
+    return child(path.getParent(), mark + text(path.getFileName()));
   }
 
   /** Returns the text of a name, or of a symbolic link's target. */

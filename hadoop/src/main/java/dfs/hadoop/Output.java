@@ -8,6 +8,7 @@ import java.io.OutputStream;
 import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
 import java.nio.channels.OverlappingFileLockException;
+import java.nio.file.FileSystemException;
 import java.nio.file.Path;
 import org.apache.hadoop.fs.FSExceptionMessages;
 import org.apache.hadoop.fs.StreamCapabilities;
@@ -32,23 +33,28 @@ final class Output extends OutputStream implements Syncable, StreamCapabilities 
   static FileChannel open(Path file) throws IOException {
     FileChannel channel = FileChannel.open(file, WRITE, NOFOLLOW_LINKS);
     try {
-      return lock(channel, file).position(channel.size());
+      return lock(channel, file, false);
     } catch (IOException e) {
       channel.close();
       throw e;
     }
   }
 
-  /** Excludes other writers until the channel is closed, as a lease does in HDFS. */
-  static FileChannel lock(FileChannel channel, Path file) throws IOException {
-    try {
-      if (channel.tryLock(FLOCK_OFFSET, 1, false) != null) {
-        return channel;
+  /** Excludes other writers, as a lease does in HDFS, and seeks to the end. */
+  static FileChannel lock(FileChannel channel, Path file, boolean created) throws IOException {
+    boolean interrupted = Thread.interrupted(); // A pending interrupt would close the channel.
+    try { // An appender may have come and gone since the create.
+      if (channel.tryLock(FLOCK_OFFSET, 1, false) != null && !(created && channel.size() > 0)) {
+        return created ? channel : channel.position(channel.size());
       }
     } catch (OverlappingFileLockException ignored) {
       // The other writer is in this JVM.
+    } finally {
+      if (interrupted) {
+        Thread.currentThread().interrupt();
+      }
     }
-    throw new IOException(file.normalize() + " has another writer");
+    throw new FileSystemException(file.toString(), null, "the file has another writer");
   }
 
   @Override

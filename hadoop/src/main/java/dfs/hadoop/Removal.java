@@ -5,62 +5,67 @@ import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
 import java.io.IOException;
 import java.nio.file.AccessDeniedException;
 import java.nio.file.AccessMode;
-import java.nio.file.DirectoryNotEmptyException;
+import java.nio.file.DirectoryIteratorException;
 import java.nio.file.DirectoryStream;
+import java.nio.file.FileSystemException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
-import java.nio.file.Paths;
 import java.nio.file.SecureDirectoryStream;
 import java.nio.file.attribute.BasicFileAttributeView;
+import java.util.UUID;
+import org.apache.hadoop.security.AccessControlException;
 
-/** Deletes a tree, after checking that permissions allow all of it. It follows no links. */
+/** Deletes a tree, after checking that all of it can be deleted. It follows no links. */
 final class Removal {
-  /** Tasks that are being killed may still add files to the tree. */
+  /** Calls that are already inside the tree may still add files to it. */
   private static final int MAX_PASSES = 5;
 
   private Removal() {}
 
+  /** Takes a directory whose rmdir has failed only because it has entries. */
   static void tree(Mount mount, Entry top) throws IOException {
+    check(mount, top);
+    // Under its old name, another client could read or commit a half-deleted directory.
+    Path hidden = top.path.resolveSibling(".dfs-deleting-" + UUID.randomUUID());
+    mount.rename(top.path, hidden, false);
     for (int pass = 1; ; pass++) {
-      try {
-        checkAndRemove(mount, top);
+      try (DirectoryStream<Path> dir = mount.entry(hidden).list()) {
+        if (mount.entry(hidden).isDirectory()) { // A link may have replaced it during the check.
+          empty((SecureDirectoryStream<Path>) dir);
+        }
+        Files.delete(mount.guard(hidden));
         return;
-      } catch (DirectoryNotEmptyException e) {
-        if (pass == MAX_PASSES) {
-          throw e;
+      } catch (FileSystemException | DirectoryIteratorException e) {
+        if (!mount.entry(hidden).exists()) {
+          return; // Another client has deleted or moved a parent.
+        } else if (pass == MAX_PASSES) {
+          throw new IOException("a delete has left the rest of a tree in " + hidden.normalize(), e);
         }
       }
     }
   }
 
-  private static void checkAndRemove(Mount mount, Entry top) throws IOException {
-    int uid = (Integer) Files.getAttribute(Paths.get("/proc/self"), "unix:uid");
-    check(mount, uid, mount.entry(top.path.getParent()), top);
-    try (DirectoryStream<Path> dir = Files.newDirectoryStream(top.path)) {
-      if (mount.entry(top.path).isDirectory()) { // A link may have replaced it during the check.
-        empty((SecureDirectoryStream<Path>) dir);
+  private static void check(Mount mount, Entry dir) throws IOException {
+    boolean sticky = (dir.mode & Entry.STICKY) != 0 && mount.uid != 0 && mount.uid != dir.uid;
+    try (DirectoryStream<Path> children = Files.newDirectoryStream(dir.path)) {
+      String obstacle = Mount.attribute(dir.path, "obstacle");
+      if (!obstacle.isEmpty()) {
+        throw new AccessControlException("cannot delete " + dir.path.normalize() + ": " + obstacle);
       }
-    }
-    Files.delete(top.path);
-  }
-
-  private static void check(Mount mount, int uid, Entry parent, Entry entry) throws IOException {
-    if (entry.exists() && (parent.mode & Entry.STICKY) != 0
-        && uid != 0 && uid != parent.uid && uid != entry.uid) {
-      throw new AccessDeniedException(entry.path.toString());
-    }
-    try {
-      parent.checkAccess(AccessMode.WRITE, AccessMode.EXECUTE);
-      if (entry.isDirectory()) {
-        try (DirectoryStream<Path> dir = Files.newDirectoryStream(entry.path)) {
-          for (Path child : dir) {
-            check(mount, uid, entry, mount.entry(child));
-          }
+      for (Path path : children) { // On an idmapped mount, only the kernel knows the user.
+        dir.checkAccess(AccessMode.WRITE, AccessMode.EXECUTE);
+        Entry child = mount.entry(path);
+        if (sticky && child.exists() && child.uid != mount.uid) {
+          throw new AccessDeniedException(path.toString());
+        } else if (child.isDirectory()) {
+          check(mount, child);
         }
       }
-    } catch (NoSuchFileException ignored) {
-      // Another client has removed it.
+    } catch (FileSystemException | DirectoryIteratorException e) {
+      if (dir.isCurrent()) { // Otherwise another client has moved it.
+        throw e;
+      }
     }
   }
 

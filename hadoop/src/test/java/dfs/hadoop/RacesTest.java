@@ -1,0 +1,149 @@
+package dfs.hadoop;
+
+import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertFalse;
+import static org.junit.Assert.assertThrows;
+import static org.junit.Assert.assertTrue;
+
+import java.io.FileNotFoundException;
+import java.io.IOException;
+import java.io.OutputStream;
+import java.util.concurrent.Callable;
+import java.util.concurrent.FutureTask;
+import org.apache.hadoop.fs.FileSystem;
+import org.apache.hadoop.fs.LocatedFileStatus;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.RemoteIterator;
+import org.apache.hadoop.fs.permission.FsPermission;
+import org.junit.Test;
+import org.junit.function.ThrowingRunnable;
+
+/** A call takes several system calls, between which others change the files. */
+public class RacesTest extends Rig {
+  private static final int ROUNDS = Integer.getInteger("races", 20);
+
+  private static <T> FutureTask<T> start(Callable<T> call) {
+    FutureTask<T> task = new FutureTask<>(call);
+    new Thread(task).start();
+    return task;
+  }
+
+  @Test
+  public void listingOfARenamedDirectory() throws Exception {
+    sh("mkdir d0; touch d0/{1..30}");
+    for (int i = 0; i < ROUNDS; i++) {
+      Path from = path("d" + i);
+      Path to = path("d" + (i + 1));
+      FutureTask<Boolean> rename = start(() -> fs.rename(from, to));
+      try {
+        assertEquals(30, fs.listStatus(from).length);
+      } catch (FileNotFoundException ignored) {
+        // The rename came first.
+      }
+      assertTrue(rename.get());
+    }
+  }
+
+  @Test
+  public void halfDeletedTreeCannotBeCommitted() throws Exception {
+    sh("mkdir -p t/task; touch t/task/{10..50}");
+    FutureTask<Boolean> delete = start(() -> fs.delete(path("t"), true));
+    while (fs.exists(path("t/task/10")) && !delete.isDone()) {
+      Thread.yield();
+    }
+    assertFalse(fs.rename(path("t/task"), path("committed")));
+    assertTrue(delete.get());
+    assertEquals("", sh("ls -A"));
+  }
+
+  @Test
+  public void listingOfARenamedFile() throws Exception {
+    sh("touch {1..10} z0");
+    for (int i = 0; i < ROUNDS; i++) {
+      FutureTask<Integer> listing = start(() -> fs.listStatus(path("")).length);
+      fs.rename(path("z" + i), path("z" + (i + 1)));
+      assertTrue(listing.get() >= 11);
+    }
+  }
+
+  @Test
+  public void locatedListingOfADeletedFile() throws Exception {
+    sh("echo >f");
+    RemoteIterator<LocatedFileStatus> listing = fs.listLocatedStatus(path(""));
+    sh("rm f");
+    assertEquals("0,1", listing.next().getBlockLocations()[0].toString());
+  }
+
+  @Test
+  public void deletesOfOneTree() throws Exception {
+    FileSystem other = on("b");
+    for (int i = 0; i < ROUNDS / 10; i++) {
+      sh("mkdir -p t/{1..3}/{1..2}; touch t/{1..3}/{1..2}/f");
+      FutureTask<Boolean> second = start(() -> other.delete(path("t"), true));
+      assertTrue(fs.delete(path("t"), true) ^ second.get());
+      assertFalse(fs.exists(path("t")));
+    }
+  }
+
+  @Test
+  public void overwritersKeepTheirOwnModes() throws Exception {
+    fs.getConf().set("fs.permissions.umask-mode", "000");
+    for (int i = 0; i < ROUNDS; i++) {
+      FutureTask<?> second = start(() -> overwrite("666"));
+      overwrite("600");
+      second.get();
+      assertEquals(new FsPermission(get(fs, path("f"))), fs.getFileStatus(path("f")).getPermission());
+    }
+  }
+
+  private Void overwrite(String mode) throws IOException {
+    try (OutputStream out = fs.create(path("f"), new FsPermission(mode), true, 1, (short) 3, 1, null)) {
+      out.write(mode.getBytes("UTF-8"));
+    }
+    return null;
+  }
+
+  @Test
+  public void linkReplacesADirectory() throws Exception {
+    sh("mkdir real $WORK/local; echo >$WORK/local/f; ln -s $WORK/local link");
+    Mount mount = Mount.find(conf("a"), null);
+    Entry old = mount.resolve(dir + "/real/f", true);
+    Entry fresh = mount.resolve(dir + "/real/g", true);
+    sh("rmdir real; mv link real");
+    FsPermission mode = new FsPermission("777");
+    ThrowingRunnable[] calls = {
+      () -> new Input(old.file(), null).close(),
+      () -> Output.open(old.file()).close(),
+      () -> old.setPermission(mode),
+      () -> old.setOwner("nobody", null),
+      () -> new Creation(mount, conf("a")).file(fresh, mode, true, false),
+      () -> mount.rename(old.path, fresh.path, true),
+    };
+    for (ThrowingRunnable call : calls) {
+      assertThrows(IOException.class, call);
+    }
+    assertEquals("f 644 root", sh("cd $WORK/local; stat -c '%n %a %U' *"));
+  }
+
+  @Test
+  public void creatorKeepsAnAppendersBytes() throws Exception {
+    for (int i = 0; i < ROUNDS; i++) {
+      Path file = path("f" + i);
+      FutureTask<Boolean> creator = start(() -> writes(() -> fs.create(file, false)));
+      boolean appended = false;
+      while (!appended && !creator.isDone()) {
+        appended = writes(() -> fs.append(file));
+      }
+      assertEquals((creator.get() ? 1 : 0) + (appended ? 1 : 0), get(fs, file).length());
+    }
+  }
+
+  private static boolean writes(Callable<OutputStream> open) throws Exception {
+    try (OutputStream out = open.call()) {
+      out.write('x');
+      return true;
+    } catch (IOException e) {
+      return false;
+    }
+  }
+}
