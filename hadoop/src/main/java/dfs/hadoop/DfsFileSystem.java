@@ -149,25 +149,12 @@ public final class DfsFileSystem extends FileSystem {
   @Override
   public BlockLocation[] getFileBlockLocations(FileStatus file, long start, long length)
       throws IOException {
-    try {
-      return file == null ? null : getFileBlockLocations(file.getPath(), start, length);
-    } catch (FileNotFoundException e) { // The caller of a listing would take it for the directory.
-      return new BlockLocation[] {new BlockLocation(null, null, 0, file.getLen())};
-    }
-  }
-
-  @Override
-  public BlockLocation[] getFileBlockLocations(Path path, long start, long length)
-      throws IOException {
     if (start < 0 || length < 0) {
       throw new IllegalArgumentException("Invalid start or len parameter");
     }
     boolean resolve = getConf().getBoolean("fs.dfs.resolve-hosts", false);
-    return read(path, mount -> {
-      Entry file = mount.resolve(absolute(path), true);
-      return file.exists() && !file.isFile()
-          ? new BlockLocation[0] : Layout.locate(file.path, start, length, resolve);
-    });
+    return file == null ? null : read(file.getPath(), mount -> Layout.locate(
+        mount.resolve(absolute(file.getPath()), true).path, file, start, length, resolve));
   }
 
   @Override

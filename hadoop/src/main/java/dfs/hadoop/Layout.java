@@ -5,7 +5,7 @@ import java.net.InetAddress;
 import java.net.UnknownHostException;
 import java.nio.file.AccessDeniedException;
 import java.nio.file.FileSystemException;
-import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -14,6 +14,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import org.apache.hadoop.fs.BlockLocation;
+import org.apache.hadoop.fs.FileStatus;
 
 /** How a file is cut into chunks, which are Hadoop's blocks, and where those are stored. */
 final class Layout {
@@ -39,10 +40,10 @@ final class Layout {
   }
 
   /** Returns the chunks that overlap a range. Holes and inline files have no hosts. */
-  static BlockLocation[] locate(Path file, long start, long length, boolean resolve)
-      throws IOException {
-    long size = Files.size(file);
-    long chunkSize = of(file).chunkSize;
+  static BlockLocation[] locate(Path file, FileStatus status, long start, long length,
+      boolean resolve) throws IOException {
+    long size = status.getLen();
+    long chunkSize = status.getBlockSize() > 0 ? status.getBlockSize() : DEFAULT.chunkSize;
     long end = start < size ? start + Math.min(length, size - start) : 0;
     List<BlockLocation> blocks = new ArrayList<>();
     LinkedList<String> page = new LinkedList<>();
@@ -65,11 +66,11 @@ final class Layout {
     return blocks.toArray(new BlockLocation[0]);
   }
 
-  /** Returns a line for each of some chunks. An unreadable file must not fail a listing. */
+  /** Returns a line for each of some chunks. A listing survives an unreadable or deleted file. */
   private static String[] hostLines(Path file, long firstChunk) throws IOException {
     try {
       return Mount.attribute(file, "hosts." + firstChunk).split("\n", -1);
-    } catch (AccessDeniedException e) {
+    } catch (AccessDeniedException | NoSuchFileException e) {
       return new String[] {""};
     }
   }

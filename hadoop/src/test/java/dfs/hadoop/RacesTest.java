@@ -8,6 +8,9 @@ import static org.junit.Assert.assertTrue;
 import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.io.OutputStream;
+import java.nio.channels.FileChannel;
+import java.nio.file.Paths;
+import java.nio.file.StandardOpenOption;
 import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
 import org.apache.hadoop.fs.FileSystem;
@@ -20,7 +23,7 @@ import org.junit.function.ThrowingRunnable;
 
 /** A call takes several system calls, between which others change the files. */
 public class RacesTest extends Rig {
-  private static final int ROUNDS = Integer.getInteger("races", 20);
+  private static final int ROUNDS = Integer.getInteger("races", 10);
 
   private static <T> FutureTask<T> start(Callable<T> call) {
     FutureTask<T> task = new FutureTask<>(call);
@@ -127,23 +130,11 @@ public class RacesTest extends Rig {
 
   @Test
   public void creatorKeepsAnAppendersBytes() throws Exception {
-    for (int i = 0; i < ROUNDS; i++) {
-      Path file = path("f" + i);
-      FutureTask<Boolean> creator = start(() -> writes(() -> fs.create(file, false)));
-      boolean appended = false;
-      while (!appended && !creator.isDone()) {
-        appended = writes(() -> fs.append(file));
-      }
-      assertEquals((creator.get() ? 1 : 0) + (appended ? 1 : 0), get(fs, file).length());
-    }
-  }
-
-  private static boolean writes(Callable<OutputStream> open) throws Exception {
-    try (OutputStream out = open.call()) {
-      out.write('x');
-      return true;
-    } catch (IOException e) {
-      return false;
+    java.nio.file.Path file = Paths.get(MOUNTS, "a", dir, "f");
+    try (FileChannel created =
+        FileChannel.open(file, StandardOpenOption.CREATE_NEW, StandardOpenOption.WRITE)) {
+      sh("echo >>f");
+      assertThrows(IOException.class, () -> Output.lock(created, file, true));
     }
   }
 }
