@@ -1,21 +1,19 @@
 package dfs.hadoop;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.nio.file.StandardOpenOption.CREATE_NEW;
 import static java.nio.file.StandardOpenOption.WRITE;
 
+import java.io.FileInputStream;
 import java.io.IOException;
 import java.nio.channels.FileChannel;
 import java.nio.file.AccessMode;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
-import java.nio.file.Paths;
 import java.nio.file.attribute.FileAttribute;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.util.EnumSet;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
+import java.util.Scanner;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.permission.FsCreateModes;
 import org.apache.hadoop.fs.permission.FsPermission;
@@ -104,10 +102,12 @@ final class Creation {
   private <T> T make(Path path, FsPermission permission, Maker<T> maker) throws IOException {
     FsPermission modes = FsCreateModes.applyUMask(permission, umask);
     int mode = modes.getUnmasked().toShort();
-    String status = new String(Files.readAllBytes(Paths.get("/proc/self/status")), UTF_8);
-    Matcher own = Pattern.compile("\nUmask:\t(\\d+)").matcher(status);
-    if (!own.find() || (mode & 0777 & ~Integer.parseInt(own.group(1), 8)) != modes.toShort()) {
-      path = Names.marked(path, String.format("mode-%o-%o", mode, mode & ~modes.toShort()));
+    // On Java 8, a pending interrupt would fail a read through a channel.
+    try (Scanner status = new Scanner(new FileInputStream("/proc/self/status"), "UTF-8")) {
+      String own = status.findWithinHorizon("(?<=\nUmask:\t)\\d+", 0);
+      if (own == null || (mode & 0777 & ~Integer.parseInt(own, 8)) != modes.toShort()) {
+        path = Names.marked(path, String.format("mode-%o-%o", mode, mode & ~modes.toShort()));
+      }
     }
     String bits = new FsPermission((short) (mode & 0777)).toString();
     return maker.make(mount.guard(path),
