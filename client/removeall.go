@@ -40,6 +40,7 @@ type removal struct {
 	c       *Client
 	slots   async.Slots
 	checked bool // whether the tree has passed check
+	shallow bool // whether check leaves the contents of subdirectories to its caller
 }
 
 // tree removes a name and everything below it, in one step if the leader can check all permissions
@@ -136,6 +137,13 @@ func isGone(err error) bool {
 	return errors.Is(err, dfserr.ErrNotExist) || errors.Is(err, dfserr.ErrStaleInode)
 }
 
+// CheckEmptying returns the error at which a recursive delete would stop in a directory: ErrNotEmpty
+// if it has snapshots, and ErrPermission or ErrNotPermitted if an entry must stay. It does not look
+// into subdirectories, and changes nothing.
+func (i Inodes) CheckEmptying(ctx context.Context, who Caller, dir Attr) error {
+	return removal{c: i.c.As(who), slots: make(async.Slots, removalsAtOnce), shallow: true}.check(ctx, &FileInfo{name: ".", Attr: dir})
+}
+
 // check returns the error with which the leader would refuse to remove something in a directory.
 func (r removal) check(ctx context.Context, dir *FileInfo) error {
 	at := &dfsv1.Ref{Inode: uint64(dir.Attr.Inode), Permit: dir.Attr.permit}
@@ -157,6 +165,9 @@ func (r removal) check(ctx context.Context, dir *FileInfo) error {
 			if err := r.dryRun(ctx, at, e.name); !errors.Is(err, dfserr.ErrNotEmpty) {
 				return err
 			}
+		}
+		if r.shallow {
+			return nil
 		}
 		if err := r.check(ctx, e); !isGone(err) {
 			return err

@@ -3,6 +3,7 @@ package fusefs
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -24,6 +25,7 @@ import (
 const (
 	layoutName   = "user.dfs.layout"   // the chunk size and the replication factor
 	obstacleName = "user.dfs.obstacle" // see obstacle
+	summaryName  = "user.dfs.summary"  // see summary
 	hostsPrefix  = "user.dfs.hosts."   // followed by the index of a chunk; see hostLines
 )
 
@@ -122,7 +124,7 @@ func (s *Server) mountXattr(ctx context.Context, name string) ([]byte, error) {
 }
 
 func isComputedXattr(name string) bool {
-	return name == layoutName || name == obstacleName || strings.HasPrefix(name, hostsPrefix)
+	return name == layoutName || name == obstacleName || name == summaryName || strings.HasPrefix(name, hostsPrefix)
 }
 
 // GetXattr adds the computed attributes, for which the kernel has checked the read permission.
@@ -135,8 +137,9 @@ func (s *sdk) GetXattr(ctx context.Context, who client.Caller, inode dfs.InodeID
 	case err != nil:
 		return nil, err
 	case name == obstacleName && a.Mode.IsDir():
-		why, err := s.obstacle(ctx, who, a)
-		return []byte(why), err
+		return s.obstacle(ctx, who, a)
+	case name == summaryName && a.Mode.IsDir():
+		return s.summary(ctx, who, a)
 	case !a.Mode.IsRegular():
 		return nil, dfserr.ErrNoAttr
 	case name == layoutName:
@@ -156,6 +159,26 @@ func (s *sdk) GetXattr(ctx context.Context, who client.Caller, inode dfs.InodeID
 	defer f.Close()
 	chunks, err := f.Locate(ctx, first, hostsChunks)
 	return hostLines(chunks, first), err
+}
+
+// obstacle says why a recursive delete would stop at a directory or at one of its entries, or
+// returns nothing. The kernel knows neither snapshots, nor flags, nor how the login maps users.
+func (s *sdk) obstacle(ctx context.Context, who client.Caller, dir client.Attr) ([]byte, error) {
+	switch err := s.CheckEmptying(ctx, who, dir); {
+	case errors.Is(err, dfserr.ErrNotEmpty):
+		return []byte("it has snapshots"), nil
+	case errors.Is(err, dfserr.ErrPermission), errors.Is(err, dfserr.ErrNotPermitted):
+		return fmt.Appendf(nil, "an entry is protected: %v", err), nil
+	default:
+		return nil, err
+	}
+}
+
+// summary returns the totals of a directory's tree, and its own limits.
+func (s *sdk) summary(ctx context.Context, who client.Caller, dir client.Attr) ([]byte, error) {
+	const pinned = "/dir"
+	t, err := s.c.As(who).Summary(client.Below(ctx, pinned, (&client.FileInfo{Attr: dir}).Dir()), pinned)
+	return fmt.Append(nil, t.Directories, t.Files, t.Length, t.Space, t.Quota.NameLimit, t.Quota.SpaceLimit), err
 }
 
 // hostLines returns a line for each of some chunks from the index first on, without a final

@@ -22,6 +22,7 @@ import org.apache.hadoop.HadoopIllegalArgumentException;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.BlockLocation;
 import org.apache.hadoop.fs.CommonPathCapabilities;
+import org.apache.hadoop.fs.ContentSummary;
 import org.apache.hadoop.fs.CreateFlag;
 import org.apache.hadoop.fs.FSDataInputStream;
 import org.apache.hadoop.fs.FSDataOutputStream;
@@ -34,7 +35,6 @@ import org.apache.hadoop.fs.Options;
 import org.apache.hadoop.fs.ParentNotDirectoryException;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.PathIsNotEmptyDirectoryException;
-import org.apache.hadoop.fs.QuotaUsage;
 import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
@@ -68,7 +68,7 @@ public final class DfsFileSystem extends FileSystem {
     uri = URI.create(name.getScheme() + "://" + (cluster == null ? "/" : name.getRawAuthority()));
     for (Map.Entry<String, String> alias : conf.getPropsWithPrefix("fs.dfs.cluster.").entrySet()) {
       if (alias.getKey().equalsIgnoreCase(name.getAuthority())) {
-        cluster = alias.getValue().trim();
+        cluster = alias.getValue().replace("\"", "").trim(); // .dfs/config has the id in quotes.
       }
     }
     lastMount = Mount.find(conf, cluster);
@@ -140,10 +140,9 @@ public final class DfsFileSystem extends FileSystem {
     return read(path, mount -> Listing.of(mount, makeQualified(path)));
   }
 
-  /** The inherited method would report that there is no quota. */
   @Override
-  public QuotaUsage getQuotaUsage(Path path) {
-    throw new UnsupportedOperationException("dfs:// does not show quotas; run 'dfs quota ls'");
+  public ContentSummary getContentSummary(Path path) throws IOException {
+    return read(path, mount -> mount.resolve(absolute(path), true).summary(path));
   }
 
   @Override

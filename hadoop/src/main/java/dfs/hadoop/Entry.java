@@ -18,6 +18,8 @@ import java.security.Principal;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.stream.Stream;
+import org.apache.hadoop.fs.ContentSummary;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.permission.FsPermission;
 
@@ -116,6 +118,19 @@ final class Entry {
     } catch (UserPrincipalNotFoundException e) {
       throw new IOException("this machine has no user or group " + e.getName(), e);
     }
+  }
+
+  ContentSummary summary(org.apache.hadoop.fs.Path name) throws IOException {
+    ContentSummary.Builder totals = new ContentSummary.Builder();
+    if (!isDirectory()) {
+      FileStatus file = mount.described(path).status(name);
+      long space = file.getLen() * file.getReplication();
+      return totals.fileCount(1).length(file.getLen()).spaceConsumed(space).build();
+    }
+    String[] fields = Mount.attribute(path, "summary").split(" ");
+    long[] n = Stream.of(fields).mapToLong(Long::parseLong).toArray();
+    return totals.directoryCount(n[0]).fileCount(n[1]).length(n[2]).spaceConsumed(n[3])
+        .quota(n[4]).spaceQuota(n[5]).build();
   }
 
   /** Needs an entry from Mount.described. */

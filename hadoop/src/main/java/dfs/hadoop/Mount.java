@@ -116,7 +116,7 @@ final class Mount {
     throw new IOException(cluster == null
         ? "dfs:/// needs exactly one mounted cluster, but found " + seen + "; set fs.dfs.mount"
         : "no mount of the cluster " + cluster + " is among " + seen + "; mount it, or set"
-            + " fs.dfs.mount to its mount point and fs.dfs.cluster." + cluster + " to its id");
+            + " fs.dfs.mount to its mount point and fs.dfs.cluster.NAME to its id");
   }
 
   private static FutureTask<Mount> probe(String dir) {

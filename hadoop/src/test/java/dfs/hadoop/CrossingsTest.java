@@ -28,9 +28,9 @@ public class CrossingsTest extends Rig {
   }
 
   @Test
-  public void walksEndAtACycleOfLinks() throws Exception {
+  public void listingsShowACycleAsALink() throws Exception {
     sh("mkdir a b; echo >a/f; ln -s ../b a/l; ln -s ../a b/l");
-    assertEquals(1, fs.getContentSummary(path("a")).getLength());
+    assertTrue(fs.listStatus(path("a/l"))[0].isSymlink());
   }
 
   @Test
@@ -42,8 +42,15 @@ public class CrossingsTest extends Rig {
   }
 
   @Test
-  public void quotasAreNotReportedAsAbsent() throws Exception {
-    intercept(UnsupportedOperationException.class, () -> fs.getQuotaUsage(path("")));
+  public void summariesHaveQuotasAndReplicas() throws Exception {
+    sh("mkdir d; head -c 10000 /dev/zero >d/f; sync d/f d .;"
+        + "$DFS quota set --names 50 --space 1M " + dir);
+    String counts = fs.getContentSummary(path("")).toString(true).trim().replaceAll(" +", " ");
+    assertEquals("50 47 1048576 1018576 2 1 10000", counts);
+    assertEquals(50, fs.getQuotaUsage(path("")).getQuota());
+    assertEquals(30000, fs.getContentSummary(path("d/f")).getSpaceConsumed());
+    sh("ln d/f g; sync ."); // With a hard link, the mount walks the tree.
+    assertEquals(10000, fs.getContentSummary(path("")).getLength());
   }
 
   @Test

@@ -29,7 +29,7 @@ public class PathsTest extends Rig {
     String master = sh("grep -o '127[0-9.]*:[0-9]*' $M/a/.dfs/config | head -1");
     sh("mkdir $M/local $M/sub; touch f; $DFS mount -d -o subdir=" + dir + " $M/sub");
     Configuration conf = conf("local," + MOUNTS + "sub," + MOUNTS + "a");
-    conf.set("fs.dfs.cluster.prod", id);
+    conf.set("fs.dfs.cluster.prod", " \"" + id + "\"");
     conf.set("fs.dfs.cluster.other", "0123456789abcdef");
     for (String authority : new String[] {id, master, "prod", "PROD"}) {
       Path file = new Path("dfs", authority, dir + "/f");
