@@ -38,7 +38,7 @@ func (q *request) join(ctx context.Context, sources []string) error {
 		return illegalArgument.errorf("concat: %v", bad)
 	}
 	if unfinished, ok := errors.AsType[concat.Unfinished](err); ok {
-		return refused.errorf("concat: %v", unfinished) // clients retry on 5xx, and would append the same bytes again
+		return refused.errorf("concat: %v", unfinished) // clients retry on 5xx, and would hide this message
 	}
 	return withCause(ctx, err)
 }

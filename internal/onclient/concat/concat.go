@@ -3,7 +3,8 @@
 //
 // No source is removed before its bytes are on stable storage in the target, and the target is cut
 // back only by the bytes of sources that it has not removed. If the process dies, some bytes may
-// exist twice, but none is lost. The package has no locks or goroutines of its own.
+// exist twice, but none is lost, and a record on the target keeps the next call from appending them
+// again. The package has no locks or goroutines of its own.
 package concat
 
 import (
@@ -29,7 +30,7 @@ type BadOperand string
 func (b BadOperand) Error() string { return string(b) }
 
 // Unfinished is the error after which the target has, or may have, more bytes than before.
-// Repeating the call would append them again.
+// A call with the sources that still exist completes the work, or refuses.
 type Unfinished string
 
 func (u Unfinished) Error() string { return string(u) }
@@ -37,6 +38,13 @@ func (u Unfinished) Error() string { return string(u) }
 type source struct {
 	path string
 	info *client.FileInfo
+}
+
+func sizeOf(sources []source) (bytes int64) {
+	for _, s := range sources {
+		bytes += s.info.Size()
+	}
+	return bytes
 }
 
 // Files appends the sources to the target, in order, and removes them. All must be different
@@ -65,6 +73,9 @@ func Files(ctx context.Context, c *client.Client, target string, paths []string)
 		return err
 	} else if otherWriters {
 		return BadOperand("another client may have " + target + " open for writing; try again when it has closed the file")
+	}
+	if err := undoInterrupted(held, c, f, sources); err != nil {
+		return err
 	}
 	if !fitOnlyOneByOne(held, c, target, attr.Replication, sources) {
 		return move(held, c, lock, target, sources)
@@ -106,10 +117,13 @@ func move(held context.Context, c *client.Client, lock *client.Lock, target stri
 	if err != nil {
 		return err
 	}
+	if err := c.Setxattr(held, target, recordAttr, recordOf(before, sources), client.XattrSet); err != nil {
+		return err
+	}
 	if err := appendAll(held, c, f, sources); err != nil {
 		return cutBack(held, c, f, before, err)
 	}
-	if err := checkSoleWriter(held, c, f, before, sources); err != nil {
+	if err := checkSoleWriter(held, c, f, before+sizeOf(sources)); err != nil {
 		// Cutting the target back could remove the other writer's bytes.
 		return Unfinished(fmt.Sprintf("%v; no source was removed, but those up to %s were appended to %s", err, sources[len(sources)-1].path, target))
 	}
@@ -121,9 +135,11 @@ func move(held context.Context, c *client.Client, lock *client.Lock, target stri
 			b.If(client.Unchanged(s.path, s.info))
 			b.Remove(s.path)
 		}
+		next := removed + len(part)
+		b.Setxattr(target, recordAttr, recordOf(before+sizeOf(sources[:next]), sources[next:]))
 		switch err := c.Commit(held, &b); {
 		case err == nil:
-			removed += len(part)
+			removed = next
 		case len(part) > 1 && errors.Is(err, client.ErrTooBig): // as for small files in a snapshot
 			most = len(part) / 2
 		case removed == 0 && held.Err() == nil && errors.Is(err, client.ErrLocksLost):
@@ -137,6 +153,7 @@ func move(held context.Context, c *client.Client, lock *client.Lock, target stri
 				sources[len(sources)-1].path, target, part[0].path, err))
 		}
 	}
+	removeRecord(held, c, f)
 	return nil
 }
 
@@ -152,6 +169,8 @@ func lookUp(ctx context.Context, c *client.Client, target string, paths []string
 			return nil, BadOperand("Target path " + path + " does not exist or is not file.")
 		case err != nil || !info.Mode().IsRegular():
 			return nil, BadOperand(path + " does not exist or is not file.")
+		case i > 0 && client.InSnapshot(info.Attr.Inode):
+			return nil, BadOperand(path + " is in a snapshot, so it cannot be removed")
 		}
 		switch other := seen[uint64(info.Attr.Inode)]; other {
 		case "":
@@ -181,10 +200,7 @@ func appendAll(ctx context.Context, c *client.Client, to *client.File, sources [
 
 // checkSoleWriter returns an error if another client has the target open for writing, or has
 // changed its length. That client may overwrite the copied bytes.
-func checkSoleWriter(ctx context.Context, c *client.Client, f *client.File, length int64, sources []source) error {
-	for _, s := range sources {
-		length += s.info.Size()
-	}
+func checkSoleWriter(ctx context.Context, c *client.Client, f *client.File, length int64) error {
 	now, otherWriters, err := c.Inodes().GetAttrShared(ctx, f.Inode())
 	if err == nil && (otherWriters || now.Size != length) {
 		return errors.New("another client has opened the target for writing during the copy")
@@ -212,6 +228,7 @@ func cutBack(ctx context.Context, c *client.Client, f *client.File, length int64
 	if err := f.LowLevel().UnderLocks(ctx, func(ctx context.Context) error { return truncate(ctx, c, f, length) }); err != nil {
 		return Unfinished(fmt.Sprintf("%v; no source was removed, but %s could not be cut back to its %d bytes: %v", cause, f.Name(), length, err))
 	}
+	removeRecord(ctx, c, f)
 	return cause
 }
 
