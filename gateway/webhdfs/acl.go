@@ -55,5 +55,5 @@ func (q *request) changeACL(ctx context.Context, how aclspec.How) (err error) {
 	if err := change.Apply(ctx, q.FS, q.path, a); err != nil {
 		return err
 	}
-	return q.done(q.restoreSetgid(ctx, a))
+	return q.done(q.restoreSetgid(ctx, a, nil))
 }

@@ -24,7 +24,7 @@ func (q *request) setPermission(ctx context.Context) error {
 	if err := q.FS.Chmod(ctx, q.path, mode); err != nil {
 		return err
 	}
-	return q.done(q.restoreSetgid(ctx, &info.Attr))
+	return q.done(q.restoreSetgid(ctx, &info.Attr, &mode))
 }
 
 func (q *request) setOwner(ctx context.Context) error {

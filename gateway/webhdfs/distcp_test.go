@@ -1,11 +1,15 @@
 package webhdfs
 
 import (
+	"context"
 	"fmt"
+	"io/fs"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"dfs/client"
+	"dfs/internal/rpc"
 )
 
 // The requests are those of distcp's modes. Each gets the least quota that the guide promises.
@@ -87,4 +91,32 @@ func TestNewFilesGetTheGroupOfTheirDirectory(t *testing.T) {
 		do("PUT ./f?op=CREATE", 201), do("GET ./f?op=GETFILESTATUS", 200, `"group":"ann"`),
 		do("PUT ./f?op=SETOWNER&group=hadoop"+root, 400, "create it there"),
 	)
+}
+
+// The gateway tried to restore setgid for as long as another client created files, and timed out.
+func TestSetgidOfABusyDirectory(t *testing.T) {
+	t.Parallel()
+	var other atomic.Pointer[client.Client]
+	var calls atomic.Int64
+	const tooMany = 50
+	g := newRig(t, func(c *client.Config) {
+		if c.Name != "gateway" {
+			return
+		}
+		c.Faults = func(context.Context, string, string) rpc.Fault {
+			if o := other.Load(); o != nil && calls.Add(1) < tooMany {
+				_ = o.WriteFile(t.Context(), fmt.Sprint("/d/", calls.Load()), nil, 0o644)
+			}
+			return rpc.Fault{}
+		}
+	})
+	g.play(t, "/d", do("PUT .?op=MKDIRS&user.name=root", 200), do("PUT .?op=SETOWNER&owner=ann&group=ops&user.name=root", 200))
+	other.Store(g.root)
+	g.play(t, "/d", do("PUT .?op=SETPERMISSION&permission=770", 200), do("PUT .?op=MODIFYACLENTRIES&aclspec=user:dave:r-x", 200))
+	other.Store(nil)
+	info, err := g.root.Stat(t.Context(), "/d")
+	must(t, err)
+	if info.Mode() != fs.ModeDir|fs.ModeSetgid|0o770 || calls.Load() >= tooMany {
+		t.Errorf("the mode is %v after %d calls", info.Mode(), calls.Load())
+	}
 }

@@ -1,6 +1,7 @@
 package webhdfs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -30,27 +31,24 @@ func (q *request) mkdirSetgid(ctx context.Context, dir string, existing *client.
 // restoreSetgid follows a change of permissions that the master has allowed. was describes the inode
 // before it. The master clears setgid if the owner is not in the directory's group, which is usual
 // in HDFS, so the gateway sets that one bit again as a member. The bit stays clear if the gateway's
-// login may not use the group.
-func (q *request) restoreSetgid(ctx context.Context, was *client.Attr) error {
+// login may not use the group. mode is what the request has set, or nil after a change of the ACL.
+func (q *request) restoreSetgid(ctx context.Context, was *client.Attr, mode *fs.FileMode) error {
 	who := q.User
 	if !was.Mode.IsDir() || was.Mode&fs.ModeSetgid == 0 || who.UID == 0 || who.GID == was.GID || slices.Contains(who.Groups, was.GID) {
 		return nil
 	}
 	who.Groups = append(slices.Clone(who.Groups), was.GID)
-	for {
-		now, err := q.FS.Peek(ctx, q.path, false)
-		if absent(err) || err == nil && (now.Attr.Inode != was.Inode || now.Attr.GID != was.GID || now.Mode()&fs.ModeSetgid != 0) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		var b client.Batch
-		b.If(client.Unchanged(q.path, now))
-		b.Chmod(q.path, now.Mode()|fs.ModeSetgid)
-		if err := q.FS.As(who).Commit(ctx, &b); errors.Is(err, fs.ErrPermission) {
-			return nil
-		} else if !errors.Is(err, client.ErrConflict) {
-			return err
-		}
+	now, err := q.FS.Peek(ctx, q.path, false)
+	if absent(err) || err == nil && (now.Attr.Inode != was.Inode || now.Attr.GID != was.GID || now.Mode()&fs.ModeSetgid != 0) {
+		return nil
+	} else if err != nil {
+		return err
 	}
+	// As drops the limits of the key, so the call names the inode. It has no condition, because every
+	// new entry changes a directory's version.
+	err = q.FS.As(who).Chmod(client.Below(ctx, q.path, now.Dir()), q.path, *cmp.Or(mode, &now.Attr.Mode)|fs.ModeSetgid)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	return err
 }

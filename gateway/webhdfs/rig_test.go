@@ -38,13 +38,18 @@ func testNames() *accounts.Names {
 	})
 }
 
-func newRig(t *testing.T) *rig {
+func newRig(t *testing.T, changes ...func(*client.Config)) *rig {
 	t.Helper()
 	disks := []*vfstest.Crashable{vfstest.NewCrashable(), vfstest.NewCrashable(), vfstest.NewCrashable()}
 	cluster, err := testcluster.Start(t.Context(), testcluster.Config{
 		Chunkservers: len(disks), Dir: t.TempDir(),
 		Chunkserver: func(i int, c *chunkserver.Config) { c.Disks[0].FS = disks[i] },
-		Client:      func(c *client.Config) { c.LoginDir = t.TempDir() }, // ignore this machine's own login
+		Client: func(c *client.Config) {
+			c.LoginDir = t.TempDir() // ignore this machine's own login
+			for _, change := range changes {
+				change(c)
+			}
+		},
 	})
 	must(t, err)
 	t.Cleanup(func() { _ = cluster.Close() })
