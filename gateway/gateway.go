@@ -72,6 +72,7 @@ type Gateway struct {
 	s3          *s3.FrontEnd // nil without S3.Listen
 	routes      []route
 	scheduler   *frontend.Scheduler
+	buckets     *frontend.Buckets
 	credentials *credentialCache
 	origins     *http.CrossOriginProtection
 
@@ -99,6 +100,7 @@ func New(cfg Config) (*Gateway, error) {
 	}
 	g := &Gateway{
 		cfg: cfg, insecure: cfg.Cluster.Member() == "", scheduler: frontend.NewScheduler(),
+		buckets: &frontend.Buckets{Root: cmp.Or(cfg.S3.Root, DefaultS3Root)},
 		origins: http.NewCrossOriginProtection(), failed: make(chan error, 2),
 	}
 	err := g.checkListen("listen", cfg.Listen)

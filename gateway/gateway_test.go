@@ -163,3 +163,21 @@ func TestMastersAway(t *testing.T) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
 }
+
+func TestCertificateInUTF16(t *testing.T) {
+	names, log := []string{"gw.example"}, hclog.NewNullLogger()
+	r := &rig{T: t}
+	own, err := (&HTTPS{Dir: t.TempDir()}).open(names, log)
+	r.must(err)
+	for _, file := range []string{own.certFile, own.keyFile} {
+		text, err := os.ReadFile(file)
+		r.must(err)
+		wide := []byte{0xff, 0xfe}
+		for _, c := range text {
+			wide = append(wide, c, 0)
+		}
+		r.must(os.WriteFile(file, wide, 0o600))
+	}
+	_, err = (&HTTPS{CertFile: own.certFile, KeyFile: own.keyFile}).open(names, log)
+	r.must(err)
+}

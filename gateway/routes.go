@@ -121,7 +121,7 @@ func (g *Gateway) serve(w *exchange, r *http.Request) {
 		return
 	}
 	g.recordPrincipal(w, v)
-	v.Base, v.Scheduler, v.S3Root = base, g.scheduler, cmp.Or(g.cfg.S3.Root, DefaultS3Root)
+	v.Base, v.Scheduler, v.Buckets = base, g.scheduler, g.buckets
 	if cred != nil {
 		defer g.credentials.release(cred)
 		var over func()

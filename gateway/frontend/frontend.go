@@ -40,8 +40,8 @@ type Principal struct {
 	// Base is the gateway's address as the user sees it, which may be a proxy's: scheme, host, and
 	// a path without a trailing slash.
 	Base url.URL
-	// S3Root is the directory that holds the buckets. It may be empty.
-	S3Root string
+	// Buckets tells where S3 prunes directories. It may be nil.
+	Buckets *Buckets
 	// Tokens is nil unless a program has presented a single-user key, or a token of such a key.
 	Tokens Tokens
 	// Scheduler admits the request's transfers.

@@ -3,8 +3,11 @@ package frontend
 import (
 	"context"
 	"crypto/rand"
-	"path"
+	"errors"
+	"fmt"
 	"strings"
+	"sync"
+	"time"
 
 	"dfs/client"
 )
@@ -18,32 +21,93 @@ const (
 	holdPrefix = RecordAttr + ".hold."
 )
 
+// A hold expires, because its gateway may be killed. The difference between these times allows for
+// outages and for wrong clocks.
+const (
+	holdLife       = 10 * time.Minute
+	holdRenewEvery = time.Minute
+)
+
+// IsHold reports whether the name of an extended attribute is that of a hold.
+func IsHold(name string) bool { return strings.HasPrefix(name, holdPrefix) }
+
 // Hold keeps S3 from pruning the directory dir at a path, at every gateway, until release is called.
 // It reports no error, because the upload's own calls fail if the directory is gone or closed.
 func (p *Principal) Hold(ctx context.Context, at string, dir *client.FileInfo) (release func()) {
-	name, pinned := holdPrefix+rand.Text(), client.Below(ctx, at, dir.Dir())
-	ctx, cancel := WithMasterTimeout(pinned)
-	defer cancel()
-	_ = p.FS.Setxattr(ctx, at, name, []byte("1"), client.XattrSet)
+	ctx = client.Below(ctx, at, dir.Dir())
+	if dir.Attr.Xattrs > 1 { // Expired holds would pile up in a directory that never becomes empty.
+		p.RemoveExpiredHolds(ctx, at)
+	}
+	name, _ := p.addHold(ctx, at)
+	ctx = context.WithoutCancel(ctx)
+	held, cancel := context.WithCancel(ctx)
+	var renewer sync.WaitGroup
+	renewer.Go(func() {
+		for {
+			select {
+			case <-held.Done():
+				p.removeHold(ctx, at, name)
+				return
+			case <-time.After(holdRenewEvery):
+				// A renewal takes a new name, so that RemoveExpiredHolds cannot race with it.
+				if next, err := p.addHold(ctx, at); err == nil {
+					p.removeHold(ctx, at, name)
+					name = next
+				}
+			}
+		}
+	})
 	return func() {
-		ctx, cancel := WithMasterTimeout(context.WithoutCancel(pinned))
-		defer cancel()
-		_ = p.FS.Removexattr(ctx, at, name) // After a failure the directory merely stays.
+		cancel()
+		renewer.Wait()
 	}
 }
 
-// HoldIfInBucket is Hold for the front ends other than S3. It does nothing unless the directory is
-// inside a bucket by its path, or has a record.
-func (p *Principal) HoldIfInBucket(ctx context.Context, at string, dir *client.FileInfo) (release func()) {
-	inBucket := p.S3Root != "" && strings.HasPrefix(path.Dir(at), strings.TrimSuffix(path.Clean(p.S3Root), "/")+"/")
-	if !inBucket && dir.Attr.Xattrs > 0 {
-		quick, cancel := WithMasterTimeout(ctx)
-		defer cancel()
-		_, err := p.FS.Getxattr(quick, at, RecordAttr)
-		inBucket = err == nil
+func (p *Principal) addHold(ctx context.Context, at string) (name string, _ error) {
+	ctx, cancel := WithMasterTimeout(ctx)
+	defer cancel()
+	name = fmt.Sprintf("%s%d.%s", holdPrefix, time.Now().Add(holdLife).Unix(), rand.Text())
+	return name, p.FS.Setxattr(ctx, at, name, []byte("1"), client.XattrSet)
+}
+
+func (p *Principal) removeHold(ctx context.Context, at, name string) {
+	ctx, cancel := WithMasterTimeout(ctx)
+	defer cancel()
+	_ = p.FS.Removexattr(ctx, at, name) // After a failure the hold expires.
+}
+
+// RemoveExpiredHolds tries to remove a directory's expired holds, and reports whether it found any.
+func (p *Principal) RemoveExpiredHolds(ctx context.Context, at string) (some bool) {
+	ctx, cancel := WithMasterTimeout(ctx)
+	defer cancel()
+	names, _ := p.FS.Listxattr(ctx, at)
+	for _, name := range names {
+		var expiresAt int64
+		if _, err := fmt.Sscanf(name, holdPrefix+"%d.", &expiresAt); err == nil && expiresAt < time.Now().Unix() {
+			p.removeHold(ctx, at, name)
+			some = true
+		}
 	}
-	if !inBucket {
+	return some
+}
+
+// HoldIfInBucket is Hold for the front ends other than S3. It does nothing if S3 cannot prune the
+// directory.
+func (p *Principal) HoldIfInBucket(ctx context.Context, at string, dir *client.FileInfo) (release func()) {
+	if !p.mayBePruned(ctx, at, dir) {
 		return func() {}
 	}
 	return p.Hold(ctx, at, dir)
+}
+
+func (p *Principal) mayBePruned(ctx context.Context, at string, dir *client.FileInfo) bool {
+	ctx, cancel := WithMasterTimeout(ctx)
+	defer cancel()
+	if dir.Attr.Xattrs > 0 {
+		if _, err := p.FS.Getxattr(ctx, at, RecordAttr); !errors.Is(err, client.ErrNoAttr) {
+			return true
+		}
+	}
+	// As drops the limits of the key, which may hide a link to the root of the buckets.
+	return p.Buckets != nil && p.Buckets.mayContain(ctx, p.FS.As(p.User), at, dir.Attr.Inode)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"dfs/client"
+	"dfs/gateway/frontend"
 	"dfs/internal/hadoop"
 )
 
@@ -30,7 +31,7 @@ func (q *request) xattrName(given string) string {
 
 func (q *request) xattrNames(ctx context.Context) ([]string, error) {
 	names, err := q.FS.Listxattr(ctx, q.path)
-	return slices.DeleteFunc(names, func(name string) bool { return !isOffered(name) }), q.notFoundError(err)
+	return slices.DeleteFunc(names, func(name string) bool { return !isOffered(name) || frontend.IsHold(name) }), q.notFoundError(err)
 }
 
 func (q *request) listXattrs(ctx context.Context) error {

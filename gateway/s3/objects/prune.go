@@ -59,6 +59,9 @@ func (r route) removeIfUnused(ctx context.Context, dirKey string, emptied bool) 
 	b, path, parent := r.b, r.b.path(dirKey), r.dirs[len(r.dirs)-1]
 	pinned := r.pin(ctx)
 	page, err := b.readDir(pinned, path, "", 1)
+	if err == nil && len(page.Entries) == 0 && mayBeHeld(page.Dir) && b.RemoveExpiredHolds(pinned, path) {
+		page, err = b.readDir(pinned, path, "", 1)
+	}
 	if err != nil || len(page.Entries) > 0 {
 		return false
 	}
@@ -78,6 +81,11 @@ func (r route) removeIfUnused(ctx context.Context, dirKey string, emptied bool) 
 	batch.If(client.Unchanged(path, page.Dir.FileInfo))
 	batch.Remove(path)
 	return b.commit(pinned, &batch) == nil
+}
+
+// mayBeHeld reports whether a directory has an extended attribute other than its record.
+func mayBeHeld(dir client.XattrInfo) bool {
+	return dir.Attr.Xattrs > 1 || dir.Attr.Xattrs > 0 && len(dir.Value) == 0
 }
 
 // isConfigured reports whether a directory may have a quota, a storage policy, settings for

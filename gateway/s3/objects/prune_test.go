@@ -131,3 +131,22 @@ func TestPruningUnderAnotherUsersPut(t *testing.T) {
 		g.must(g.complete(u, g.part(u, 1, []byte("x"))))
 	})
 }
+
+// The hold of a killed gateway, or a copy of a hold, kept its directory for ever.
+func TestOnlyAbandonedHoldsExpire(t *testing.T) {
+	withRig(t, func(g *rig) {
+		g.put("live/f", "dead/f")
+		info, err := g.b.FS.Stat(g.ctx, dir+"/live")
+		g.must(err)
+		release := g.b.Hold(g.ctx, dir+"/live", info)
+		names, err := g.b.FS.Listxattr(g.ctx, dir+"/live")
+		g.must(err)
+		g.must(g.b.FS.Setxattr(g.ctx, dir+"/dead", names[1], []byte("1"), client.XattrSet))
+		time.Sleep(11 * time.Minute) // of virtual time
+		g.deleteAll("live/f", "dead/f")
+		g.wantNames(dir, "live")
+		release()
+		g.deleteAll("live/f")
+		g.wantNames(dir, "")
+	})
+}
