@@ -184,6 +184,7 @@ dfs.v1.Master  AllowSnapshots admin
 dfs.v1.Master  AwaitLock      admin client
 dfs.v1.Master  Backup         admin
 dfs.v1.Master  Batch          admin client
+dfs.v1.Master  ChangeMirror   admin
 dfs.v1.Master  ChangeNames    admin client
 dfs.v1.Master  CheckKey       admin client
 dfs.v1.Master  CheckSignature admin client
@@ -212,6 +213,7 @@ dfs.v1.Master  ListExpiry     admin client
 dfs.v1.Master  ListKeys       admin client
 dfs.v1.Master  ListMasters    admin client monitor
 dfs.v1.Master  ListMembers    admin
+dfs.v1.Master  ListMirrors    admin client
 dfs.v1.Master  ListPolicies   admin
 dfs.v1.Master  ListQuotas     admin
 dfs.v1.Master  ListSettings   admin

@@ -293,6 +293,9 @@ const LevelPolicies = 20
 // LevelLosses is the apply level from which the masters record enough to report every loss of data.
 const LevelLosses = 21
 
+// LevelMirrors is the apply level that added mirrors.
+const LevelMirrors = 22
+
 // MaxMemberName is the length of a member's longest name, in bytes. With a role it has to fit into
 // a label of a DNS name.
 const MaxMemberName = 48

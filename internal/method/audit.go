@@ -178,6 +178,9 @@ func auditMakeToken(e *event.Event, r *dfsv1.MakeTokenRequest, _ any) {
 	if r.GetProvisioner() {
 		rights += ";provisioner"
 	}
+	if r.GetMirror() {
+		rights += ";mirror"
+	}
 	e.Op, e.Src, e.Dst = "token", event.Text(dfs.MemberName(r.GetRole(), name)), event.Text(rights)
 }
 

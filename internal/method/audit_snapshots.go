@@ -3,6 +3,7 @@ package method
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"dfs/internal/dfs"
@@ -77,4 +78,12 @@ func auditAllowSnapshots(e *event.Event, r *dfsv1.AllowSnapshotsRequest, _ any) 
 func auditScheduleSnapshots(e *event.Event, r *dfsv1.ScheduleSnapshotsRequest, _ any) {
 	e.Op, e.Src = "schedule", PathOf(r.GetRef(), nil)
 	e.Dst = event.Text(fmt.Sprintf("every=%v keep=%d", time.Duration(r.GetEveryNs()), r.GetKeep()))
+}
+
+func auditChangeMirror(e *event.Event, r *dfsv1.ChangeMirrorRequest, _ any) {
+	step := strings.ToLower(r.GetStep().GetKind().String())
+	if source := r.GetStep().GetSource(); source != nil {
+		step += " " + string(source.GetAddress())
+	}
+	e.Op, e.Src, e.Dst = "mirror", PathOf(r.GetRef(), nil), event.Text(step)
 }

@@ -134,6 +134,10 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Master_AllowSnapshots_FullMethodName:    {roles: admins, audit: logs(auditAllowSnapshots)},
 		dfsv1.Master_ScheduleSnapshots_FullMethodName: {roles: admins, audit: logs(auditScheduleSnapshots)},
 
+		// Mirrors. A promotion must work even while the masters' disks are nearly full.
+		dfsv1.Master_ChangeMirror_FullMethodName: {roles: admins, mutates: always, audit: logs(auditChangeMirror)},
+		dfsv1.Master_ListMirrors_FullMethodName:  {roles: clients, needs: reads},
+
 		// Expiry. The state machine decides who may set a rule.
 		dfsv1.Master_SetExpiry_FullMethodName: {
 			roles: clients, mutates: always, audit: logs(auditSetExpiry),

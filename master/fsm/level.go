@@ -76,9 +76,11 @@ const (
 	LevelLosses = dfs.LevelLosses
 	// LevelEncryptedBackups changes no command. It keeps out masters that would ignore the setting
 	// backup_recipients.
-	LevelEncryptedBackups = 21
+	LevelEncryptedBackups = 22
+	// LevelMirrors added mirrors and their logins.
+	LevelMirrors = dfs.LevelMirrors
 	// Level is the highest apply level that this version supports.
-	Level = 21
+	Level = 22
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
@@ -124,6 +126,8 @@ type rules struct {
 
 	expiry bool // directories may have expiry rules, and commands maintain Inode.MovedAt
 
+	mirrors bool // directories may be the sides of mirrors
+
 	codeOwnerless bool // a chunk that only snapshots have may be erasure-coded
 	bornByCount   bool // a writer's count of a chunk marks it born
 	requiredSeqs  bool // such a count may name a mutation that the logs must have
@@ -160,6 +164,7 @@ func rulesOf(level uint32) rules {
 	r.marksRevoked = level >= LevelLosses
 	r.expiry = level >= LevelExpiry
 	r.policies = level >= LevelPolicies
+	r.mirrors = level >= LevelMirrors
 	if level >= level6 {
 		r.guards = namespace.AllGuards()
 	}

@@ -1394,11 +1394,12 @@ func (x *ReadPlanReply) GetSocket() string {
 type DigestRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`       // the lowest acceptable version
-	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`         // a multiple of 64 KiB
-	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`         // at most MaxDigest
-	Permit        []byte                 `protobuf:"bytes,5,opt,name=permit,proto3" json:"permit,omitempty"`          // as in ServerAddr
-	AsOf          uint64                 `protobuf:"varint,6,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"` // as in ReadRequest
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`                      // the lowest acceptable version
+	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`                        // a multiple of 64 KiB
+	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`                        // at most MaxDigest
+	Permit        []byte                 `protobuf:"bytes,5,opt,name=permit,proto3" json:"permit,omitempty"`                         // as in ServerAddr
+	AsOf          uint64                 `protobuf:"varint,6,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`                // as in ReadRequest
+	PieceSize     int64                  `protobuf:"varint,7,opt,name=piece_size,json=pieceSize,proto3" json:"piece_size,omitempty"` // 4 KiB, or 0 for 64 KiB
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1475,11 +1476,19 @@ func (x *DigestRequest) GetAsOf() uint64 {
 	return 0
 }
 
+func (x *DigestRequest) GetPieceSize() int64 {
+	if x != nil {
+		return x.PieceSize
+	}
+	return 0
+}
+
 type DigestReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// For each 64 KiB of the range, up to the chunk's length: the SHA-256 of its bytes without trailing zeros, or
 	// nothing if it has only zeros.
 	Pieces        [][]byte `protobuf:"bytes,1,rep,name=pieces,proto3" json:"pieces,omitempty"`
+	PieceSize     int64    `protobuf:"varint,2,opt,name=piece_size,json=pieceSize,proto3" json:"piece_size,omitempty"` // as in the request, and then the size of the pieces; earlier releases ignore it, and leave 0 here
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1519,6 +1528,13 @@ func (x *DigestReply) GetPieces() [][]byte {
 		return x.Pieces
 	}
 	return nil
+}
+
+func (x *DigestReply) GetPieceSize() int64 {
+	if x != nil {
+		return x.PieceSize
+	}
+	return 0
 }
 
 type SyncRequest struct {
@@ -4272,16 +4288,20 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\aextents\x18\x05 \x03(\v2\x15.dfs.v1.PlannedExtentR\aextents\x12\x16\n" +
 	"\x04crcs\x18\x06 \x03(\aB\x02\x10\x01R\x04crcs\x12\x18\n" +
 	"\aprocess\x18\a \x01(\fR\aprocess\x12\x16\n" +
-	"\x06socket\x18\b \x01(\tR\x06socket\"\x9c\x01\n" +
+	"\x06socket\x18\b \x01(\tR\x06socket\"\xbb\x01\n" +
 	"\rDigestRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x16\n" +
 	"\x06permit\x18\x05 \x01(\fR\x06permit\x12\x13\n" +
-	"\x05as_of\x18\x06 \x01(\x04R\x04asOf\"%\n" +
+	"\x05as_of\x18\x06 \x01(\x04R\x04asOf\x12\x1d\n" +
+	"\n" +
+	"piece_size\x18\a \x01(\x03R\tpieceSize\"D\n" +
 	"\vDigestReply\x12\x16\n" +
-	"\x06pieces\x18\x01 \x03(\fR\x06pieces\"\xc0\x01\n" +
+	"\x06pieces\x18\x01 \x03(\fR\x06pieces\x12\x1d\n" +
+	"\n" +
+	"piece_size\x18\x02 \x01(\x03R\tpieceSize\"\xc0\x01\n" +
 	"\vSyncRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +

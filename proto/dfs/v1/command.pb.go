@@ -90,6 +90,7 @@ type Command struct {
 	//	*Command_Class
 	//	*Command_Date
 	//	*Command_Clock
+	//	*Command_Mirror
 	//	*Command_Renew
 	//	*Command_BeginEncode
 	//	*Command_FinishEncode
@@ -721,6 +722,15 @@ func (x *Command) GetClock() *ClockCommand {
 	return nil
 }
 
+func (x *Command) GetMirror() *MirrorCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Mirror); ok {
+			return x.Mirror
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetRenew() *RenewCommand {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Renew); ok {
@@ -1102,6 +1112,10 @@ type Command_Clock struct {
 	Clock *ClockCommand `protobuf:"bytes,143,opt,name=clock,proto3,oneof"` // from apply level 21
 }
 
+type Command_Mirror struct {
+	Mirror *MirrorCommand `protobuf:"bytes,144,opt,name=mirror,proto3,oneof"` // from apply level 22
+}
+
 type Command_Renew struct {
 	// From apply level 20. Each of these is refused with STALE_VERSION unless its chunk or stripe has expect_version.
 	Renew *RenewCommand `protobuf:"bytes,130,opt,name=renew,proto3,oneof"`
@@ -1243,6 +1257,8 @@ func (*Command_Date) isCommand_Op() {}
 
 func (*Command_Clock) isCommand_Op() {}
 
+func (*Command_Mirror) isCommand_Op() {}
+
 func (*Command_Renew) isCommand_Op() {}
 
 func (*Command_BeginEncode) isCommand_Op() {}
@@ -1342,6 +1358,7 @@ type OpenSessionCommand struct {
 	Caches        bool                   `protobuf:"varint,10,opt,name=caches,proto3" json:"caches,omitempty"`
 	Member        string                 `protobuf:"bytes,11,opt,name=member,proto3" json:"member,omitempty"`     // as in SessionRecord
 	Software      string                 `protobuf:"bytes,12,opt,name=software,proto3" json:"software,omitempty"` // as in SessionRecord
+	Mirror        uint64                 `protobuf:"varint,13,opt,name=mirror,proto3" json:"mirror,omitempty"`    // as in SessionRecord
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1416,6 +1433,13 @@ func (x *OpenSessionCommand) GetSoftware() string {
 		return x.Software
 	}
 	return ""
+}
+
+func (x *OpenSessionCommand) GetMirror() uint64 {
+	if x != nil {
+		return x.Mirror
+	}
+	return 0
 }
 
 type EndSessionCommand struct {
@@ -2800,6 +2824,7 @@ type TakeSnapshotCommand struct {
 	Creator       uint32                 `protobuf:"varint,3,opt,name=creator,proto3" json:"creator,omitempty"` // this and the following fields are as in SnapshotRecord
 	EveryNs       int64                  `protobuf:"varint,4,opt,name=every_ns,json=everyNs,proto3" json:"every_ns,omitempty"`
 	Protected     bool                   `protobuf:"varint,5,opt,name=protected,proto3" json:"protected,omitempty"`
+	Mirror        string                 `protobuf:"bytes,6,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2867,6 +2892,13 @@ func (x *TakeSnapshotCommand) GetProtected() bool {
 		return x.Protected
 	}
 	return false
+}
+
+func (x *TakeSnapshotCommand) GetMirror() string {
+	if x != nil {
+		return x.Mirror
+	}
+	return ""
 }
 
 // DeleteSnapshotCommand deletes a snapshot at once. PurgeCommands then free what only it needed.
@@ -3952,6 +3984,8 @@ type Result struct {
 	Name        string           `protobuf:"bytes,20,opt,name=name,proto3" json:"name,omitempty"`
 	Users       string           `protobuf:"bytes,21,opt,name=users,proto3" json:"users,omitempty"`              // as in MemberRecord
 	Provisioner bool             `protobuf:"varint,40,opt,name=provisioner,proto3" json:"provisioner,omitempty"` // as in MemberRecord
+	Mirror      *MirrorRecord    `protobuf:"bytes,41,opt,name=mirror,proto3" json:"mirror,omitempty"`            // after a MirrorCommand
+	Kept        []byte           `protobuf:"bytes,42,opt,name=kept,proto3" json:"kept,omitempty"`                // as in ChangeMirrorReply
 	// If the command was refused because of Command.unnamed: all directories that would lose their names.
 	Unnames []uint64 `protobuf:"varint,22,rep,packed,name=unnames,proto3" json:"unnames,omitempty"`
 	Granted []uint64 `protobuf:"varint,23,rep,packed,name=granted,proto3" json:"granted,omitempty"` // the directories in Command.grants on which the command granted a delegation
@@ -4138,6 +4172,20 @@ func (x *Result) GetProvisioner() bool {
 		return x.Provisioner
 	}
 	return false
+}
+
+func (x *Result) GetMirror() *MirrorRecord {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+func (x *Result) GetKept() []byte {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
 }
 
 func (x *Result) GetUnnames() []uint64 {
@@ -4335,7 +4383,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/expiry.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\x8a \n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/expiry.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x13dfs/v1/mirror.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\xbc \n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -4406,7 +4454,8 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x06policy\x18\x8c\x01 \x01(\v2\x15.dfs.v1.PolicyCommandH\x00R\x06policy\x12-\n" +
 	"\x05class\x18\x8d\x01 \x01(\v2\x14.dfs.v1.ClassCommandH\x00R\x05class\x12*\n" +
 	"\x04date\x18\x8e\x01 \x01(\v2\x13.dfs.v1.DateCommandH\x00R\x04date\x12-\n" +
-	"\x05clock\x18\x8f\x01 \x01(\v2\x14.dfs.v1.ClockCommandH\x00R\x05clock\x12-\n" +
+	"\x05clock\x18\x8f\x01 \x01(\v2\x14.dfs.v1.ClockCommandH\x00R\x05clock\x120\n" +
+	"\x06mirror\x18\x90\x01 \x01(\v2\x15.dfs.v1.MirrorCommandH\x00R\x06mirror\x12-\n" +
 	"\x05renew\x18\x82\x01 \x01(\v2\x14.dfs.v1.RenewCommandH\x00R\x05renew\x12@\n" +
 	"\fbegin_encode\x18\x83\x01 \x01(\v2\x1a.dfs.v1.BeginEncodeCommandH\x00R\vbeginEncode\x12C\n" +
 	"\rfinish_encode\x18\x84\x01 \x01(\v2\x1b.dfs.v1.FinishEncodeCommandH\x00R\ffinishEncode\x12C\n" +
@@ -4429,7 +4478,7 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x02op\"\x0e\n" +
 	"\fClockCommand\"%\n" +
 	"\vDirectories\x12\x16\n" +
-	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\"\xa5\x01\n" +
+	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\"\xbd\x01\n" +
 	"\x12OpenSessionCommand\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x15\n" +
@@ -4437,7 +4486,8 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x06caches\x18\n" +
 	" \x01(\bR\x06caches\x12\x16\n" +
 	"\x06member\x18\v \x01(\tR\x06member\x12\x1a\n" +
-	"\bsoftware\x18\f \x01(\tR\bsoftware\"A\n" +
+	"\bsoftware\x18\f \x01(\tR\bsoftware\x12\x16\n" +
+	"\x06mirror\x18\r \x01(\x04R\x06mirror\"A\n" +
 	"\x11EndSessionCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04heir\x18\x02 \x01(\x04R\x04heir\"Y\n" +
@@ -4532,13 +4582,14 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\fQuotaCommand\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12+\n" +
 	"\x06limits\x18\x02 \x01(\v2\x13.dfs.v1.QuotaLimitsR\x06limits\x12\x12\n" +
-	"\x04path\x18\x03 \x01(\fR\x04path\"\x9a\x01\n" +
+	"\x04path\x18\x03 \x01(\fR\x04path\"\xb2\x01\n" +
 	"\x13TakeSnapshotCommand\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x18\n" +
 	"\acreator\x18\x03 \x01(\rR\acreator\x12\x19\n" +
 	"\bevery_ns\x18\x04 \x01(\x03R\aeveryNs\x12\x1c\n" +
-	"\tprotected\x18\x05 \x01(\bR\tprotected\"Q\n" +
+	"\tprotected\x18\x05 \x01(\bR\tprotected\x12\x16\n" +
+	"\x06mirror\x18\x06 \x01(\tR\x06mirror\"Q\n" +
 	"\x15DeleteSnapshotCommand\x12\x1a\n" +
 	"\bsnapshot\x18\x01 \x01(\x04R\bsnapshot\x12\x1c\n" +
 	"\tscheduled\x18\x02 \x01(\bR\tscheduled\"G\n" +
@@ -4606,7 +4657,7 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"secretHash\"X\n" +
 	"\vLockCommand\x12-\n" +
 	"\arequest\x18\x01 \x01(\v2\x13.dfs.v1.LockRequestR\arequest\x12\x1a\n" +
-	"\bpromised\x18\x02 \x01(\bR\bpromised\"\x8a\x06\n" +
+	"\bpromised\x18\x02 \x01(\bR\bpromised\"\xcc\x06\n" +
 	"\x06Result\x12!\n" +
 	"\ferror_reason\x18\x01 \x01(\tR\verrorReason\x12\x1d\n" +
 	"\n" +
@@ -4631,7 +4682,9 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\tadmission\x18\x13 \x01(\x04R\tadmission\x12\x12\n" +
 	"\x04name\x18\x14 \x01(\tR\x04name\x12\x14\n" +
 	"\x05users\x18\x15 \x01(\tR\x05users\x12 \n" +
-	"\vprovisioner\x18( \x01(\bR\vprovisioner\x12\x18\n" +
+	"\vprovisioner\x18( \x01(\bR\vprovisioner\x12,\n" +
+	"\x06mirror\x18) \x01(\v2\x14.dfs.v1.MirrorRecordR\x06mirror\x12\x12\n" +
+	"\x04kept\x18* \x01(\fR\x04kept\x12\x18\n" +
 	"\aunnames\x18\x16 \x03(\x04R\aunnames\x12\x18\n" +
 	"\agranted\x18\x17 \x03(\x04R\agranted\x12\x18\n" +
 	"\awatched\x18\x1e \x03(\x04R\awatched\x12\x1d\n" +
@@ -4726,18 +4779,20 @@ var file_dfs_v1_command_proto_goTypes = []any{
 	(*ExpiryCommand)(nil),           // 69: dfs.v1.ExpiryCommand
 	(*PolicyCommand)(nil),           // 70: dfs.v1.PolicyCommand
 	(*ClassCommand)(nil),            // 71: dfs.v1.ClassCommand
-	(*ExpiryGuard)(nil),             // 72: dfs.v1.ExpiryGuard
-	(*BehindRight)(nil),             // 73: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 74: dfs.v1.MasterRecord
-	(*QuotaLimits)(nil),             // 75: dfs.v1.QuotaLimits
-	(*Schedule)(nil),                // 76: dfs.v1.Schedule
-	(*Stripe)(nil),                  // 77: dfs.v1.Stripe
-	(*TokenRecord)(nil),             // 78: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 79: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 80: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 81: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 82: dfs.v1.RefusedChange
-	(*SettingRecord)(nil),           // 83: dfs.v1.SettingRecord
+	(*MirrorCommand)(nil),           // 72: dfs.v1.MirrorCommand
+	(*ExpiryGuard)(nil),             // 73: dfs.v1.ExpiryGuard
+	(*BehindRight)(nil),             // 74: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 75: dfs.v1.MasterRecord
+	(*QuotaLimits)(nil),             // 76: dfs.v1.QuotaLimits
+	(*Schedule)(nil),                // 77: dfs.v1.Schedule
+	(*Stripe)(nil),                  // 78: dfs.v1.Stripe
+	(*TokenRecord)(nil),             // 79: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 80: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 81: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 82: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 83: dfs.v1.RefusedChange
+	(*MirrorRecord)(nil),            // 84: dfs.v1.MirrorRecord
+	(*SettingRecord)(nil),           // 85: dfs.v1.SettingRecord
 }
 var file_dfs_v1_command_proto_depIdxs = []int32{
 	52, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
@@ -4801,34 +4856,36 @@ var file_dfs_v1_command_proto_depIdxs = []int32{
 	71, // 58: dfs.v1.Command.class:type_name -> dfs.v1.ClassCommand
 	36, // 59: dfs.v1.Command.date:type_name -> dfs.v1.DateCommand
 	1,  // 60: dfs.v1.Command.clock:type_name -> dfs.v1.ClockCommand
-	38, // 61: dfs.v1.Command.renew:type_name -> dfs.v1.RenewCommand
-	39, // 62: dfs.v1.Command.begin_encode:type_name -> dfs.v1.BeginEncodeCommand
-	40, // 63: dfs.v1.Command.finish_encode:type_name -> dfs.v1.FinishEncodeCommand
-	41, // 64: dfs.v1.Command.finish_decode:type_name -> dfs.v1.FinishDecodeCommand
-	42, // 65: dfs.v1.Command.finish_rebuild:type_name -> dfs.v1.FinishRebuildCommand
-	2,  // 66: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
-	72, // 67: dfs.v1.Command.expires:type_name -> dfs.v1.ExpiryGuard
-	73, // 68: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	49, // 69: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	50, // 70: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	74, // 71: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	51, // 72: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	75, // 73: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
-	76, // 74: dfs.v1.ScheduleCommand.schedule:type_name -> dfs.v1.Schedule
-	77, // 75: dfs.v1.FinishEncodeCommand.stripe:type_name -> dfs.v1.Stripe
-	78, // 76: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	79, // 77: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	80, // 78: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	81, // 79: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	80, // 80: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	73, // 81: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	82, // 82: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	83, // 83: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	84, // [84:84] is the sub-list for method output_type
-	84, // [84:84] is the sub-list for method input_type
-	84, // [84:84] is the sub-list for extension type_name
-	84, // [84:84] is the sub-list for extension extendee
-	0,  // [0:84] is the sub-list for field type_name
+	72, // 61: dfs.v1.Command.mirror:type_name -> dfs.v1.MirrorCommand
+	38, // 62: dfs.v1.Command.renew:type_name -> dfs.v1.RenewCommand
+	39, // 63: dfs.v1.Command.begin_encode:type_name -> dfs.v1.BeginEncodeCommand
+	40, // 64: dfs.v1.Command.finish_encode:type_name -> dfs.v1.FinishEncodeCommand
+	41, // 65: dfs.v1.Command.finish_decode:type_name -> dfs.v1.FinishDecodeCommand
+	42, // 66: dfs.v1.Command.finish_rebuild:type_name -> dfs.v1.FinishRebuildCommand
+	2,  // 67: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	73, // 68: dfs.v1.Command.expires:type_name -> dfs.v1.ExpiryGuard
+	74, // 69: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	49, // 70: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	50, // 71: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	75, // 72: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	51, // 73: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	76, // 74: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
+	77, // 75: dfs.v1.ScheduleCommand.schedule:type_name -> dfs.v1.Schedule
+	78, // 76: dfs.v1.FinishEncodeCommand.stripe:type_name -> dfs.v1.Stripe
+	79, // 77: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	80, // 78: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	81, // 79: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	82, // 80: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	81, // 81: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	74, // 82: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	83, // 83: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	84, // 84: dfs.v1.Result.mirror:type_name -> dfs.v1.MirrorRecord
+	85, // 85: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	86, // [86:86] is the sub-list for method output_type
+	86, // [86:86] is the sub-list for method input_type
+	86, // [86:86] is the sub-list for extension type_name
+	86, // [86:86] is the sub-list for extension extendee
+	0,  // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -4840,6 +4897,7 @@ func file_dfs_v1_command_proto_init() {
 	file_dfs_v1_expiry_proto_init()
 	file_dfs_v1_keys_proto_init()
 	file_dfs_v1_master_proto_init()
+	file_dfs_v1_mirror_proto_init()
 	file_dfs_v1_policy_proto_init()
 	file_dfs_v1_quota_proto_init()
 	file_dfs_v1_state_proto_init()
@@ -4904,6 +4962,7 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_Class)(nil),
 		(*Command_Date)(nil),
 		(*Command_Clock)(nil),
+		(*Command_Mirror)(nil),
 		(*Command_Renew)(nil),
 		(*Command_BeginEncode)(nil),
 		(*Command_FinishEncode)(nil),

@@ -677,7 +677,9 @@ type ChunkConfig struct {
 	// Set if the chunk is erasure-coded. `replicas` are then its fragment servers, in the order of their fragments. Each
 	// of them answers reads of the whole chunk, and none accepts a write. If the configuration is for one of these
 	// servers, each permit lets it read the stripe at the server that the permit belongs to.
-	Stripe        *Stripe `protobuf:"bytes,15,opt,name=stripe,proto3" json:"stripe,omitempty"`
+	Stripe *Stripe `protobuf:"bytes,15,opt,name=stripe,proto3" json:"stripe,omitempty"`
+	// Set only in reply to GetChunksRequest.dated: the date of the file's reference to the chunk, as in ChunkRef.
+	Since         *uint64 `protobuf:"varint,16,opt,name=since,proto3,oneof" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -815,6 +817,13 @@ func (x *ChunkConfig) GetStripe() *Stripe {
 		return x.Stripe
 	}
 	return nil
+}
+
+func (x *ChunkConfig) GetSince() uint64 {
+	if x != nil && x.Since != nil {
+		return *x.Since
+	}
+	return 0
 }
 
 // Stripe describes the fragments of an erasure-coded chunk (docs/format/stripes.md). It never changes.
@@ -1337,7 +1346,7 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x12\n" +
 	"\x04rack\x18\x03 \x01(\tR\x04rack\x12\x14\n" +
 	"\x05alive\x18\x04 \x01(\bR\x05alive\x12\x16\n" +
-	"\x06permit\x18\x05 \x01(\fR\x06permit\"\xb1\x03\n" +
+	"\x06permit\x18\x05 \x01(\fR\x06permit\"\xd6\x03\n" +
 	"\vChunkConfig\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12.\n" +
@@ -1357,7 +1366,9 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x04pins\x18\f \x03(\x04R\x04pins\x12\x1c\n" +
 	"\townerless\x18\r \x01(\bR\townerless\x12\x13\n" +
 	"\x05as_of\x18\x0e \x01(\x04R\x04asOf\x12&\n" +
-	"\x06stripe\x18\x0f \x01(\v2\x0e.dfs.v1.StripeR\x06stripe\"\xc9\x02\n" +
+	"\x06stripe\x18\x0f \x01(\v2\x0e.dfs.v1.StripeR\x06stripe\x12\x19\n" +
+	"\x05since\x18\x10 \x01(\x04H\x00R\x05since\x88\x01\x01B\b\n" +
+	"\x06_since\"\xc9\x02\n" +
 	"\x06Stripe\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x12\n" +
@@ -1456,6 +1467,7 @@ func file_dfs_v1_common_proto_init() {
 	if File_dfs_v1_common_proto != nil {
 		return
 	}
+	file_dfs_v1_common_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -30,6 +30,7 @@ const (
 	ExpiryPause_EXPIRY_PAUSE_NONE    ExpiryPause = 0
 	ExpiryPause_EXPIRY_PAUSE_CLOCK   ExpiryPause = 1 // the leader's clock has jumped
 	ExpiryPause_EXPIRY_PAUSE_RESTORE ExpiryPause = 2 // the metadata comes from a backup, so the times of files may be outdated
+	ExpiryPause_EXPIRY_PAUSE_MIRROR  ExpiryPause = 3 // from apply level 22: the directory was part of a mirror's copy
 )
 
 // Enum value maps for ExpiryPause.
@@ -38,11 +39,13 @@ var (
 		0: "EXPIRY_PAUSE_NONE",
 		1: "EXPIRY_PAUSE_CLOCK",
 		2: "EXPIRY_PAUSE_RESTORE",
+		3: "EXPIRY_PAUSE_MIRROR",
 	}
 	ExpiryPause_value = map[string]int32{
 		"EXPIRY_PAUSE_NONE":    0,
 		"EXPIRY_PAUSE_CLOCK":   1,
 		"EXPIRY_PAUSE_RESTORE": 2,
+		"EXPIRY_PAUSE_MIRROR":  3,
 	}
 )
 
@@ -1035,11 +1038,12 @@ const file_dfs_v1_expiry_proto_rawDesc = "" +
 	"\x05doubt\x18\x02 \x01(\tR\x05doubt\x1a<\n" +
 	"\x05Clock\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x19\n" +
-	"\bahead_ns\x18\x02 \x01(\x03R\aaheadNs*V\n" +
+	"\bahead_ns\x18\x02 \x01(\x03R\aaheadNs*o\n" +
 	"\vExpiryPause\x12\x15\n" +
 	"\x11EXPIRY_PAUSE_NONE\x10\x00\x12\x16\n" +
 	"\x12EXPIRY_PAUSE_CLOCK\x10\x01\x12\x18\n" +
-	"\x14EXPIRY_PAUSE_RESTORE\x10\x02B\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
+	"\x14EXPIRY_PAUSE_RESTORE\x10\x02\x12\x17\n" +
+	"\x13EXPIRY_PAUSE_MIRROR\x10\x03B\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
 	file_dfs_v1_expiry_proto_rawDescOnce sync.Once

@@ -63,6 +63,8 @@ const (
 	Master_AdoptChunks_FullMethodName       = "/dfs.v1.Master/AdoptChunks"
 	Master_AllowSnapshots_FullMethodName    = "/dfs.v1.Master/AllowSnapshots"
 	Master_ScheduleSnapshots_FullMethodName = "/dfs.v1.Master/ScheduleSnapshots"
+	Master_ChangeMirror_FullMethodName      = "/dfs.v1.Master/ChangeMirror"
+	Master_ListMirrors_FullMethodName       = "/dfs.v1.Master/ListMirrors"
 	Master_SetExpiry_FullMethodName         = "/dfs.v1.Master/SetExpiry"
 	Master_ListExpiry_FullMethodName        = "/dfs.v1.Master/ListExpiry"
 	Master_PlanExpiry_FullMethodName        = "/dfs.v1.Master/PlanExpiry"
@@ -160,6 +162,9 @@ type MasterClient interface {
 	// AllowSnapshots and ScheduleSnapshots are for administrators, and are idempotent.
 	AllowSnapshots(ctx context.Context, in *AllowSnapshotsRequest, opts ...grpc.CallOption) (*AllowSnapshotsReply, error)
 	ScheduleSnapshots(ctx context.Context, in *ScheduleSnapshotsRequest, opts ...grpc.CallOption) (*ScheduleSnapshotsReply, error)
+	// Mirrors (mirror.proto). ChangeMirror is for administrators.
+	ChangeMirror(ctx context.Context, in *ChangeMirrorRequest, opts ...grpc.CallOption) (*ChangeMirrorReply, error)
+	ListMirrors(ctx context.Context, in *ListMirrorsRequest, opts ...grpc.CallOption) (*ListMirrorsReply, error)
 	// Expiry by age (expiry.proto). SetExpiry is for a directory's owner and root.
 	SetExpiry(ctx context.Context, in *SetExpiryRequest, opts ...grpc.CallOption) (*SetExpiryReply, error)
 	ListExpiry(ctx context.Context, in *ListExpiryRequest, opts ...grpc.CallOption) (*ListExpiryReply, error)
@@ -649,6 +654,26 @@ func (c *masterClient) ScheduleSnapshots(ctx context.Context, in *ScheduleSnapsh
 	return out, nil
 }
 
+func (c *masterClient) ChangeMirror(ctx context.Context, in *ChangeMirrorRequest, opts ...grpc.CallOption) (*ChangeMirrorReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangeMirrorReply)
+	err := c.cc.Invoke(ctx, Master_ChangeMirror_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) ListMirrors(ctx context.Context, in *ListMirrorsRequest, opts ...grpc.CallOption) (*ListMirrorsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListMirrorsReply)
+	err := c.cc.Invoke(ctx, Master_ListMirrors_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *masterClient) SetExpiry(ctx context.Context, in *SetExpiryRequest, opts ...grpc.CallOption) (*SetExpiryReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SetExpiryReply)
@@ -1050,6 +1075,9 @@ type MasterServer interface {
 	// AllowSnapshots and ScheduleSnapshots are for administrators, and are idempotent.
 	AllowSnapshots(context.Context, *AllowSnapshotsRequest) (*AllowSnapshotsReply, error)
 	ScheduleSnapshots(context.Context, *ScheduleSnapshotsRequest) (*ScheduleSnapshotsReply, error)
+	// Mirrors (mirror.proto). ChangeMirror is for administrators.
+	ChangeMirror(context.Context, *ChangeMirrorRequest) (*ChangeMirrorReply, error)
+	ListMirrors(context.Context, *ListMirrorsRequest) (*ListMirrorsReply, error)
 	// Expiry by age (expiry.proto). SetExpiry is for a directory's owner and root.
 	SetExpiry(context.Context, *SetExpiryRequest) (*SetExpiryReply, error)
 	ListExpiry(context.Context, *ListExpiryRequest) (*ListExpiryReply, error)
@@ -1239,6 +1267,12 @@ func (UnimplementedMasterServer) AllowSnapshots(context.Context, *AllowSnapshots
 }
 func (UnimplementedMasterServer) ScheduleSnapshots(context.Context, *ScheduleSnapshotsRequest) (*ScheduleSnapshotsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ScheduleSnapshots not implemented")
+}
+func (UnimplementedMasterServer) ChangeMirror(context.Context, *ChangeMirrorRequest) (*ChangeMirrorReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeMirror not implemented")
+}
+func (UnimplementedMasterServer) ListMirrors(context.Context, *ListMirrorsRequest) (*ListMirrorsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListMirrors not implemented")
 }
 func (UnimplementedMasterServer) SetExpiry(context.Context, *SetExpiryRequest) (*SetExpiryReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetExpiry not implemented")
@@ -2077,6 +2111,42 @@ func _Master_ScheduleSnapshots_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Master_ChangeMirror_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeMirrorRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).ChangeMirror(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_ChangeMirror_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).ChangeMirror(ctx, req.(*ChangeMirrorRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_ListMirrors_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListMirrorsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).ListMirrors(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_ListMirrors_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).ListMirrors(ctx, req.(*ListMirrorsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Master_SetExpiry_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SetExpiryRequest)
 	if err := dec(in); err != nil {
@@ -2801,6 +2871,14 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ScheduleSnapshots",
 			Handler:    _Master_ScheduleSnapshots_Handler,
+		},
+		{
+			MethodName: "ChangeMirror",
+			Handler:    _Master_ChangeMirror_Handler,
+		},
+		{
+			MethodName: "ListMirrors",
+			Handler:    _Master_ListMirrors_Handler,
 		},
 		{
 			MethodName: "SetExpiry",

@@ -39,6 +39,7 @@ const (
 	SnapshotChange_DELETED          SnapshotChange_Kind = 2 // The name old_path is gone.
 	SnapshotChange_MODIFIED         SnapshotChange_Kind = 3 // The inode's data, attributes or entries differ. Both paths are set.
 	SnapshotChange_RENAMED          SnapshotChange_Kind = 4 // The inode has moved from old_path to new_path. If it also differs, it has a MODIFIED change too.
+	SnapshotChange_LINKED           SnapshotChange_Kind = 5 // Only with links, in place of CREATED: new_path is a further name of the file that had old_path.
 )
 
 // Enum value maps for SnapshotChange_Kind.
@@ -49,6 +50,7 @@ var (
 		2: "DELETED",
 		3: "MODIFIED",
 		4: "RENAMED",
+		5: "LINKED",
 	}
 	SnapshotChange_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -56,6 +58,7 @@ var (
 		"DELETED":          2,
 		"MODIFIED":         3,
 		"RENAMED":          4,
+		"LINKED":           5,
 	}
 )
 
@@ -102,6 +105,7 @@ type SnapshotInfo struct {
 	Protected     bool   `protobuf:"varint,8,opt,name=protected,proto3" json:"protected,omitempty"`                              // Only an administrator may delete or rename it.
 	RetainedBytes int64  `protobuf:"varint,9,opt,name=retained_bytes,json=retainedBytes,proto3" json:"retained_bytes,omitempty"` // An upper bound on the data that it keeps and the live tree no longer has.
 	Attr          *Attr  `protobuf:"bytes,10,opt,name=attr,proto3" json:"attr,omitempty"`                                        // The directory as it is in the snapshot. A Ref can start there even if a real entry hides .snapshot.
+	Mirror        string `protobuf:"bytes,11,opt,name=mirror,proto3" json:"mirror,omitempty"`                                    // The name of the mirror login that took it, if any.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -204,6 +208,13 @@ func (x *SnapshotInfo) GetAttr() *Attr {
 		return x.Attr
 	}
 	return nil
+}
+
+func (x *SnapshotInfo) GetMirror() string {
+	if x != nil {
+		return x.Mirror
+	}
+	return ""
 }
 
 // SnapshotRule is one schedule of a directory. A directory has at most one for each interval.
@@ -1051,8 +1062,10 @@ type DiffSnapshotsRequest struct {
 	Ref    *Ref                   `protobuf:"bytes,2,opt,name=ref,proto3" json:"ref,omitempty"` // A live directory. Both snapshots must be in its .snapshot, and only what is below it is compared.
 	// Two names in .snapshot, in either order of age. An empty name means the live tree, whose open files may have
 	// changes that the diff does not report yet.
-	From          []byte `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
-	To            []byte `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
+	From []byte `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
+	To   []byte `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
+	// Report every new name of a file that from has too, also inside a created directory, with one of its old names.
+	Links         bool `protobuf:"varint,5,opt,name=links,proto3" json:"links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1113,6 +1126,13 @@ func (x *DiffSnapshotsRequest) GetTo() []byte {
 		return x.To
 	}
 	return nil
+}
+
+func (x *DiffSnapshotsRequest) GetLinks() bool {
+	if x != nil {
+		return x.Links
+	}
+	return false
 }
 
 // SnapshotChange is one difference. Paths are relative to the directory, whose own path is empty. A directory that was
@@ -1311,7 +1331,7 @@ var File_dfs_v1_snapshot_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x15dfs/v1/snapshot.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\x97\x02\n" +
+	"\x15dfs/v1/snapshot.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xaf\x02\n" +
 	"\fSnapshotInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x10\n" +
@@ -1323,7 +1343,8 @@ const file_dfs_v1_snapshot_proto_rawDesc = "" +
 	"\tprotected\x18\b \x01(\bR\tprotected\x12%\n" +
 	"\x0eretained_bytes\x18\t \x01(\x03R\rretainedBytes\x12 \n" +
 	"\x04attr\x18\n" +
-	" \x01(\v2\f.dfs.v1.AttrR\x04attr\"\x81\x01\n" +
+	" \x01(\v2\f.dfs.v1.AttrR\x04attr\x12\x16\n" +
+	"\x06mirror\x18\v \x01(\tR\x06mirror\"\x81\x01\n" +
 	"\fSnapshotRule\x12\x19\n" +
 	"\bevery_ns\x18\x01 \x01(\x03R\aeveryNs\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\rR\x04keep\x12\x18\n" +
@@ -1381,24 +1402,27 @@ const file_dfs_v1_snapshot_proto_rawDesc = "" +
 	"\x0eretained_bytes\x18\x02 \x01(\x03R\rretainedBytes\x12\x1a\n" +
 	"\bdeleting\x18\x03 \x01(\x03R\bdeleting\x12#\n" +
 	"\rfailing_rules\x18\x04 \x01(\x03R\ffailingRules\x12-\n" +
-	"\afailing\x18\x05 \x03(\v2\x13.dfs.v1.SnapshotDirR\afailing\"\x81\x01\n" +
+	"\afailing\x18\x05 \x03(\v2\x13.dfs.v1.SnapshotDirR\afailing\"\x97\x01\n" +
 	"\x14DiffSnapshotsRequest\x12&\n" +
 	"\x06caller\x18\x01 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x1d\n" +
 	"\x03ref\x18\x02 \x01(\v2\v.dfs.v1.RefR\x03ref\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\fR\x04from\x12\x0e\n" +
-	"\x02to\x18\x04 \x01(\fR\x02to\"\xf4\x01\n" +
+	"\x02to\x18\x04 \x01(\fR\x02to\x12\x14\n" +
+	"\x05links\x18\x05 \x01(\bR\x05links\"\x80\x02\n" +
 	"\x0eSnapshotChange\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.dfs.v1.SnapshotChange.KindR\x04kind\x12\x19\n" +
 	"\bold_path\x18\x02 \x01(\fR\aoldPath\x12\x19\n" +
 	"\bnew_path\x18\x03 \x01(\fR\anewPath\x12\x12\n" +
 	"\x04type\x18\x04 \x01(\rR\x04type\x12\x14\n" +
-	"\x05inode\x18\x05 \x01(\x04R\x05inode\"Q\n" +
+	"\x05inode\x18\x05 \x01(\x04R\x05inode\"]\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aCREATED\x10\x01\x12\v\n" +
 	"\aDELETED\x10\x02\x12\f\n" +
 	"\bMODIFIED\x10\x03\x12\v\n" +
-	"\aRENAMED\x10\x04\"j\n" +
+	"\aRENAMED\x10\x04\x12\n" +
+	"\n" +
+	"\x06LINKED\x10\x05\"j\n" +
 	"\x12DiffSnapshotsReply\x120\n" +
 	"\achanges\x18\x01 \x03(\v2\x16.dfs.v1.SnapshotChangeR\achanges\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +

@@ -1132,6 +1132,7 @@ type SnapshotRecord struct {
 	Protected     bool                   `protobuf:"varint,6,opt,name=protected,proto3" json:"protected,omitempty"`                              // only an administrator may delete or rename it
 	RetainedBytes int64                  `protobuf:"varint,7,opt,name=retained_bytes,json=retainedBytes,proto3" json:"retained_bytes,omitempty"` // the sum of OldValue.bytes over its w/ keys
 	Purged        []byte                 `protobuf:"bytes,8,opt,name=purged,proto3" json:"purged,omitempty"`                                     // under j/: its w/ keys are gone up to the one for this v/ key
+	Mirror        string                 `protobuf:"bytes,9,opt,name=mirror,proto3" json:"mirror,omitempty"`                                     // from apply level 22: the name of the mirror login that took it, and may delete it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1222,6 +1223,13 @@ func (x *SnapshotRecord) GetPurged() []byte {
 	return nil
 }
 
+func (x *SnapshotRecord) GetMirror() string {
+	if x != nil {
+		return x.Mirror
+	}
+	return ""
+}
+
 // DirectorySnapshots is the value under u/<directory>, from apply level 14. It is absent if all fields are empty.
 type DirectorySnapshots struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1229,6 +1237,7 @@ type DirectorySnapshots struct {
 	Below         int64                  `protobuf:"varint,2,opt,name=below,proto3" json:"below,omitempty"`                // the number of directories below it that have snapshots
 	Allowed       bool                   `protobuf:"varint,3,opt,name=allowed,proto3" json:"allowed,omitempty"`            // its owner may take snapshots
 	Schedules     []*Schedule            `protobuf:"bytes,4,rep,name=schedules,proto3" json:"schedules,omitempty"`         // by interval, shortest first
+	Mirror        *MirrorRecord          `protobuf:"bytes,5,opt,name=mirror,proto3" json:"mirror,omitempty"`               // from apply level 22
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1287,6 +1296,13 @@ func (x *DirectorySnapshots) GetAllowed() bool {
 func (x *DirectorySnapshots) GetSchedules() []*Schedule {
 	if x != nil {
 		return x.Schedules
+	}
+	return nil
+}
+
+func (x *DirectorySnapshots) GetMirror() *MirrorRecord {
+	if x != nil {
+		return x.Mirror
 	}
 	return nil
 }
@@ -1354,7 +1370,8 @@ type SnapshotTotals struct {
 	NewestDeleted uint64                 `protobuf:"varint,5,opt,name=newest_deleted,json=newestDeleted,proto3" json:"newest_deleted,omitempty"` // the highest index at which a snapshot was taken that has been deleted
 	Schedules     int64                  `protobuf:"varint,6,opt,name=schedules,proto3" json:"schedules,omitempty"`
 	// From apply level 15: the key after which the review of the pins' replication factors continues; empty if it is done.
-	ReviewAfter   []byte `protobuf:"bytes,7,opt,name=review_after,json=reviewAfter,proto3" json:"review_after,omitempty"`
+	ReviewAfter   []byte   `protobuf:"bytes,7,opt,name=review_after,json=reviewAfter,proto3" json:"review_after,omitempty"`
+	Mirrors       []uint64 `protobuf:"varint,8,rep,packed,name=mirrors,proto3" json:"mirrors,omitempty"` // from apply level 22: the directories that have a MirrorRecord, ascending
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1434,6 +1451,13 @@ func (x *SnapshotTotals) GetSchedules() int64 {
 func (x *SnapshotTotals) GetReviewAfter() []byte {
 	if x != nil {
 		return x.ReviewAfter
+	}
+	return nil
+}
+
+func (x *SnapshotTotals) GetMirrors() []uint64 {
+	if x != nil {
+		return x.Mirrors
 	}
 	return nil
 }
@@ -1624,9 +1648,12 @@ type SessionRecord struct {
 	Told     uint64   `protobuf:"varint,13,opt,name=told,proto3" json:"told,omitempty"`    // number of the session's latest write-back directory operation that has been applied
 	// From apply level 18: the oldest session that this one has inherited in full, directly or not; 0 if none. It stands
 	// for this session in Orphan.linkable.
-	Origin        uint64 `protobuf:"varint,14,opt,name=origin,proto3" json:"origin,omitempty"`
-	Heir          uint64 `protobuf:"varint,15,opt,name=heir,proto3" json:"heir,omitempty"`        // with ending: the session that is taking over the locks; 0 if they are being released
-	Software      string `protobuf:"bytes,16,opt,name=software,proto3" json:"software,omitempty"` // from apply level 21: the client's version; empty if it is unknown
+	Origin   uint64 `protobuf:"varint,14,opt,name=origin,proto3" json:"origin,omitempty"`
+	Heir     uint64 `protobuf:"varint,15,opt,name=heir,proto3" json:"heir,omitempty"`        // with ending: the session that is taking over the locks; 0 if they are being released
+	Software string `protobuf:"bytes,16,opt,name=software,proto3" json:"software,omitempty"` // from apply level 21: the client's version; empty if it is unknown
+	// From apply level 22: the directory in which the client has last opened a round of a mirror. The session may change
+	// nothing else, and nothing at all once that round is over.
+	Mirror        uint64 `protobuf:"varint,17,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1750,6 +1777,13 @@ func (x *SessionRecord) GetSoftware() string {
 		return x.Software
 	}
 	return ""
+}
+
+func (x *SessionRecord) GetMirror() uint64 {
+	if x != nil {
+		return x.Mirror
+	}
+	return 0
 }
 
 // NonceRecord is the value under n/<nonce>: the session that an OpenSession with this nonce created.
@@ -3075,6 +3109,7 @@ type TokenRecord struct {
 	// From level 19, in place of name: each bearer's name is this prefix, "-" and a suffix that the bearer chooses.
 	NamePrefix    string `protobuf:"bytes,24,opt,name=name_prefix,json=namePrefix,proto3" json:"name_prefix,omitempty"`
 	Revoked       bool   `protobuf:"varint,25,opt,name=revoked,proto3" json:"revoked,omitempty"` // from level 21: the token has ended, whatever the time is
+	Mirror        bool   `protobuf:"varint,26,opt,name=mirror,proto3" json:"mirror,omitempty"`   // from level 22: the bearer may keep two snapshots of its directory, although it is read-only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3193,6 +3228,13 @@ func (x *TokenRecord) GetRevoked() bool {
 	return false
 }
 
+func (x *TokenRecord) GetMirror() bool {
+	if x != nil {
+		return x.Mirror
+	}
+	return false
+}
+
 // MemberRecord is the value under z/member/<role>/<name>: a machine that has or had a certificate.
 type MemberRecord struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -3205,6 +3247,7 @@ type MemberRecord struct {
 	EarlierUsers  []string `protobuf:"bytes,21,rep,name=earlier_users,json=earlierUsers,proto3" json:"earlier_users,omitempty"`
 	Provisioner   bool     `protobuf:"varint,22,opt,name=provisioner,proto3" json:"provisioner,omitempty"`                // as in TokenRecord
 	NamePrefix    string   `protobuf:"bytes,23,opt,name=name_prefix,json=namePrefix,proto3" json:"name_prefix,omitempty"` // as in TokenRecord
+	Mirror        bool     `protobuf:"varint,24,opt,name=mirror,proto3" json:"mirror,omitempty"`                          // as in TokenRecord
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3293,6 +3336,13 @@ func (x *MemberRecord) GetNamePrefix() string {
 		return x.NamePrefix
 	}
 	return ""
+}
+
+func (x *MemberRecord) GetMirror() bool {
+	if x != nil {
+		return x.Mirror
+	}
+	return false
 }
 
 // SettingRecord is the value under z/setting/<name>: a cluster setting that was set by a call or in the master's
@@ -3439,7 +3489,7 @@ var File_dfs_v1_state_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\"\xd5\b\n" +
+	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x13dfs/v1/mirror.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\"\xd5\b\n" +
 	"\x05Inode\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -3546,7 +3596,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"Truncation\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1c\n" +
-	"\townerless\x18\x02 \x03(\x04R\townerless\"\xed\x01\n" +
+	"\townerless\x18\x02 \x03(\x04R\townerless\"\x85\x02\n" +
 	"\x0eSnapshotRecord\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
@@ -3555,15 +3605,17 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\bevery_ns\x18\x05 \x01(\x03R\aeveryNs\x12\x1c\n" +
 	"\tprotected\x18\x06 \x01(\bR\tprotected\x12%\n" +
 	"\x0eretained_bytes\x18\a \x01(\x03R\rretainedBytes\x12\x16\n" +
-	"\x06purged\x18\b \x01(\fR\x06purged\"\x92\x01\n" +
+	"\x06purged\x18\b \x01(\fR\x06purged\x12\x16\n" +
+	"\x06mirror\x18\t \x01(\tR\x06mirror\"\xc0\x01\n" +
 	"\x12DirectorySnapshots\x12\x1c\n" +
 	"\tsnapshots\x18\x01 \x03(\x04R\tsnapshots\x12\x14\n" +
 	"\x05below\x18\x02 \x01(\x03R\x05below\x12\x18\n" +
 	"\aallowed\x18\x03 \x01(\bR\aallowed\x12.\n" +
-	"\tschedules\x18\x04 \x03(\v2\x10.dfs.v1.ScheduleR\tschedules\"9\n" +
+	"\tschedules\x18\x04 \x03(\v2\x10.dfs.v1.ScheduleR\tschedules\x12,\n" +
+	"\x06mirror\x18\x05 \x01(\v2\x14.dfs.v1.MirrorRecordR\x06mirror\"9\n" +
 	"\bSchedule\x12\x19\n" +
 	"\bevery_ns\x18\x01 \x01(\x03R\aeveryNs\x12\x12\n" +
-	"\x04keep\x18\x02 \x01(\rR\x04keep\"\xec\x01\n" +
+	"\x04keep\x18\x02 \x01(\rR\x04keep\"\x86\x02\n" +
 	"\x0eSnapshotTotals\x12\x1c\n" +
 	"\tsnapshots\x18\x01 \x01(\x03R\tsnapshots\x12 \n" +
 	"\vdirectories\x18\x02 \x01(\x03R\vdirectories\x12\x1a\n" +
@@ -3571,7 +3623,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x06newest\x18\x04 \x01(\x04R\x06newest\x12%\n" +
 	"\x0enewest_deleted\x18\x05 \x01(\x04R\rnewestDeleted\x12\x1c\n" +
 	"\tschedules\x18\x06 \x01(\x03R\tschedules\x12!\n" +
-	"\freview_after\x18\a \x01(\fR\vreviewAfter\"~\n" +
+	"\freview_after\x18\a \x01(\fR\vreviewAfter\x12\x18\n" +
+	"\amirrors\x18\b \x03(\x04R\amirrors\"~\n" +
 	"\bOldValue\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\fR\x05value\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x04R\x05since\x12\x1e\n" +
@@ -3583,7 +3636,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\fGivenUpChunk\x12\x12\n" +
 	"\x04pins\x18\x01 \x01(\rR\x04pins\")\n" +
 	"\x11OldValueReference\x12\x14\n" +
-	"\x05first\x18\x01 \x01(\x04R\x05first\"\xdb\x02\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\"\xf3\x02\n" +
 	"\rSessionRecord\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\"\n" +
 	"\rcreated_at_ns\x18\x02 \x01(\x03R\vcreatedAtNs\x12\x15\n" +
@@ -3598,7 +3651,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x04told\x18\r \x01(\x04R\x04told\x12\x16\n" +
 	"\x06origin\x18\x0e \x01(\x04R\x06origin\x12\x12\n" +
 	"\x04heir\x18\x0f \x01(\x04R\x04heir\x12\x1a\n" +
-	"\bsoftware\x18\x10 \x01(\tR\bsoftware\"'\n" +
+	"\bsoftware\x18\x10 \x01(\tR\bsoftware\x12\x16\n" +
+	"\x06mirror\x18\x11 \x01(\x04R\x06mirror\"'\n" +
 	"\vNonceRecord\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"7\n" +
 	"\vCachedReply\x12\x10\n" +
@@ -3712,7 +3766,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12&\n" +
 	"\x0fformatted_at_ns\x18\x02 \x01(\x03R\rformattedAtNs\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"\xbe\x03\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"\xd6\x03\n" +
 	"\vTokenRecord\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x17\n" +
@@ -3726,11 +3780,12 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\vprovisioner\x18\x17 \x01(\bR\vprovisioner\x12\x1f\n" +
 	"\vname_prefix\x18\x18 \x01(\tR\n" +
 	"namePrefix\x12\x18\n" +
-	"\arevoked\x18\x19 \x01(\bR\arevoked\x1aU\n" +
+	"\arevoked\x18\x19 \x01(\bR\arevoked\x12\x16\n" +
+	"\x06mirror\x18\x1a \x01(\bR\x06mirror\x1aU\n" +
 	"\x06Joined\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bkey_hash\x18\x02 \x01(\fR\akeyHash\x12\x1c\n" +
-	"\tadmission\x18\x03 \x01(\x04R\tadmission\"\x82\x02\n" +
+	"\tadmission\x18\x03 \x01(\x04R\tadmission\"\x9a\x02\n" +
 	"\fMemberRecord\x12\x1c\n" +
 	"\tadmission\x18\x01 \x01(\x04R\tadmission\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\x1a\n" +
@@ -3741,7 +3796,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\rearlier_users\x18\x15 \x03(\tR\fearlierUsers\x12 \n" +
 	"\vprovisioner\x18\x16 \x01(\bR\vprovisioner\x12\x1f\n" +
 	"\vname_prefix\x18\x17 \x01(\tR\n" +
-	"namePrefix\"\x9c\x01\n" +
+	"namePrefix\x12\x16\n" +
+	"\x06mirror\x18\x18 \x01(\bR\x06mirror\"\x9c\x01\n" +
 	"\rSettingRecord\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\tR\x05value\x12\x15\n" +
 	"\x06set_by\x18\x02 \x01(\tR\x05setBy\x12\x19\n" +
@@ -3807,27 +3863,29 @@ var file_dfs_v1_state_proto_goTypes = []any{
 	(*SettingRecord)(nil),      // 38: dfs.v1.SettingRecord
 	(*TokenRecord_Joined)(nil), // 39: dfs.v1.TokenRecord.Joined
 	(*Stripe)(nil),             // 40: dfs.v1.Stripe
-	(*QuotaLimits)(nil),        // 41: dfs.v1.QuotaLimits
-	(*StoragePolicy)(nil),      // 42: dfs.v1.StoragePolicy
-	(*DayUsed)(nil),            // 43: dfs.v1.DayUsed
+	(*MirrorRecord)(nil),       // 41: dfs.v1.MirrorRecord
+	(*QuotaLimits)(nil),        // 42: dfs.v1.QuotaLimits
+	(*StoragePolicy)(nil),      // 43: dfs.v1.StoragePolicy
+	(*DayUsed)(nil),            // 44: dfs.v1.DayUsed
 }
 var file_dfs_v1_state_proto_depIdxs = []int32{
 	2,  // 0: dfs.v1.Inode.left:type_name -> dfs.v1.SnapshotRange
 	40, // 1: dfs.v1.ChunkRecord.stripe:type_name -> dfs.v1.Stripe
 	7,  // 2: dfs.v1.ChunkRecord.fragments:type_name -> dfs.v1.StripeRecord
 	12, // 3: dfs.v1.DirectorySnapshots.schedules:type_name -> dfs.v1.Schedule
-	21, // 4: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
-	21, // 5: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
-	0,  // 6: dfs.v1.DirectorySums.link:type_name -> dfs.v1.DirectorySums.Link
-	41, // 7: dfs.v1.DirectorySums.limits:type_name -> dfs.v1.QuotaLimits
-	42, // 8: dfs.v1.DirectorySums.policy:type_name -> dfs.v1.StoragePolicy
-	43, // 9: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
-	39, // 10: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	41, // 4: dfs.v1.DirectorySnapshots.mirror:type_name -> dfs.v1.MirrorRecord
+	21, // 5: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
+	21, // 6: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
+	0,  // 7: dfs.v1.DirectorySums.link:type_name -> dfs.v1.DirectorySums.Link
+	42, // 8: dfs.v1.DirectorySums.limits:type_name -> dfs.v1.QuotaLimits
+	43, // 9: dfs.v1.DirectorySums.policy:type_name -> dfs.v1.StoragePolicy
+	44, // 10: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
+	39, // 11: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_state_proto_init() }
@@ -3837,6 +3895,7 @@ func file_dfs_v1_state_proto_init() {
 	}
 	file_dfs_v1_common_proto_init()
 	file_dfs_v1_load_proto_init()
+	file_dfs_v1_mirror_proto_init()
 	file_dfs_v1_policy_proto_init()
 	file_dfs_v1_quota_proto_init()
 	type x struct{}
