@@ -1104,6 +1104,7 @@ type ReadPlanRequest struct {
 	ReadBytes     *int64 `protobuf:"varint,8,opt,name=read_bytes,json=readBytes,proto3,oneof" json:"read_bytes,omitempty"`
 	AsOf          uint64 `protobuf:"varint,9,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`                 // as in ReadRequest
 	ReadAhead     bool   `protobuf:"varint,10,opt,name=read_ahead,json=readAhead,proto3" json:"read_ahead,omitempty"` // the caller will probably read the whole range, so it counts towards a scan
+	OnlyHoles     bool   `protobuf:"varint,11,opt,name=only_holes,json=onlyHoles,proto3" json:"only_holes,omitempty"` // with without_log: the server may omit the checksums, and join adjacent extents
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1204,6 +1205,13 @@ func (x *ReadPlanRequest) GetAsOf() uint64 {
 func (x *ReadPlanRequest) GetReadAhead() bool {
 	if x != nil {
 		return x.ReadAhead
+	}
+	return false
+}
+
+func (x *ReadPlanRequest) GetOnlyHoles() bool {
+	if x != nil {
+		return x.OnlyHoles
 	}
 	return false
 }
@@ -4256,7 +4264,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\bdeclined\x18\x06 \x01(\rR\bdeclined\"K\n" +
 	"\tReadFrame\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.dfs.v1.ReadHeaderR\x06header\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\xab\x02\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\xca\x02\n" +
 	"\x0fReadPlanRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -4271,7 +4279,9 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x05as_of\x18\t \x01(\x04R\x04asOf\x12\x1d\n" +
 	"\n" +
 	"read_ahead\x18\n" +
-	" \x01(\bR\treadAheadB\r\n" +
+	" \x01(\bR\treadAhead\x12\x1d\n" +
+	"\n" +
+	"only_holes\x18\v \x01(\bR\tonlyHolesB\r\n" +
 	"\v_read_bytes\"\x8c\x01\n" +
 	"\rPlannedExtent\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
