@@ -214,7 +214,7 @@ func TestCodedReads(t *testing.T) {
 
 		c := w.client(w.nodes[1])
 		sums, err := c.Digest(w.ctx, &dfsv1.DigestRequest{Chunk: testChunk, Length: 2 * dfs.MiB})
-		if err != nil || !slices.EqualFunc(sums.GetPieces(), digest.AppendPieces(nil, w.data), bytes.Equal) {
+		if err != nil || !slices.EqualFunc(sums.GetPieces(), digest.AppendPieces(nil, w.data, digest.PieceSize), bytes.Equal) {
 			t.Errorf("the digest differs (%v)", err)
 		}
 		var crcs []uint32

@@ -1,6 +1,7 @@
 package chunkserver
 
 import (
+	"cmp"
 	"context"
 
 	"dfs/internal/dfs"
@@ -16,6 +17,10 @@ func (h *handlers) Digest(ctx context.Context, req *dfsv1.DigestRequest) (*dfsv1
 	if !dfs.CheckRange(off, n, dfs.MaxChunkSize) || n > dfs.MaxDigest || off%digest.PieceSize != 0 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "digest of %d bytes at %d of chunk %s", n, off, id)
 	}
+	size := cmp.Or(req.GetPieceSize(), digest.PieceSize)
+	if size != digest.PieceSize && size != dfs.BlockSize {
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "digest of chunk %s in pieces of %d bytes", id, size)
+	}
 	want := readState{dfs.Version(req.GetVersion()), dfs.Index(req.GetAsOf())}
 	if err := s.authorizeAsOf(ctx, id, want.asOf, req.GetPermit(), false); err != nil {
 		return nil, err
@@ -25,7 +30,7 @@ func (h *handlers) Digest(ctx context.Context, req *dfsv1.DigestRequest) (*dfsv1
 		return nil, err
 	}
 	defer s.chunks.release(c)
-	reply := &dfsv1.DigestReply{}
+	reply := &dfsv1.DigestReply{PieceSize: req.GetPieceSize()}
 	for end := off + n; off < end; off += dfs.FrameSize {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -35,7 +40,7 @@ func (h *handlers) Digest(ctx context.Context, req *dfsv1.DigestRequest) (*dfsv1
 			return nil, err
 		}
 		got := f.Len()
-		reply.Pieces = digest.AppendPieces(reply.Pieces, f.Bytes(s.buffers))
+		reply.Pieces = digest.AppendPieces(reply.Pieces, f.Bytes(s.buffers), size)
 		if f.Free(); got < dfs.FrameSize {
 			break
 		}

@@ -54,7 +54,11 @@ func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*d
 	}
 	fdServer := s.fdServer.Load()
 	if req.GetWithoutLog() {
-		return s.plan(ctx, req)
+		reply, err := s.plan(ctx, req)
+		if err == nil && req.GetOnlyHoles() {
+			reply.Extents, reply.Crcs = joinExtents(reply.GetExtents()), nil
+		}
+		return reply, err
 	}
 	if fdServer == nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "server %s does not offer local reads", s.ID())
@@ -69,6 +73,19 @@ func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*d
 		reply.Process, reply.Socket = process[:], fdServer.Path()
 	}
 	return reply, nil
+}
+
+// joinExtents returns the ranges that extents cover, without their places in the log.
+func joinExtents(extents []*dfsv1.PlannedExtent) (joined []*dfsv1.PlannedExtent) {
+	var last *dfsv1.PlannedExtent
+	for _, e := range extents {
+		if last == nil || last.GetOffset()+last.GetLength() != e.GetOffset() {
+			last = &dfsv1.PlannedExtent{Offset: e.GetOffset()}
+			joined = append(joined, last)
+		}
+		last.Length += e.GetLength()
+	}
+	return joined
 }
 
 // plan builds the read plan for a request.

@@ -10,6 +10,7 @@
 //   - [AccessKeys] manages a user's keys for S3, WebHDFS and the web UI.
 //   - [Inodes], [LowLevelFile] and [Gateway] are for servers that are built on this package, such
 //     as the mount.
+//   - [Patcher] copies single inodes exactly between clusters, as "dfs mirror" does.
 //
 // # Contexts and timeouts
 //

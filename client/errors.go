@@ -58,6 +58,12 @@ var (
 	ErrWrongCluster   = dfserr.ErrWrongCluster   // the cluster does not match Config.ClusterID
 )
 
+// The errors that only [Patcher] returns. Each comes with its cause, such as ErrNoReplica.
+var (
+	ErrSourceUnreadable = errors.New("the source cannot be read")
+	ErrCopyUnreadable   = errors.New("the copy cannot be read")
+)
+
 // The errors that only [Admin] returns. They have no errno.
 var (
 	ErrRefused = errors.New("refused by the leader") // the error is a *RefusedError, which has the reason

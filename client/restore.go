@@ -66,7 +66,7 @@ type RestoreTotals struct {
 // is ErrExist if dst exists and either path is not a directory. The totals are valid even after an
 // error.
 func (c *Client) Restore(ctx context.Context, src, dst string, o RestoreOptions) (RestoreTotals, error) {
-	r := &restore{c: c, o: o, slots: make(async.Slots, restoresAtOnce), linked: map[dfs.InodeID]*linkedFile{}}
+	r := &restore{attrCopier: attrCopier{c, c}, o: o, slots: make(async.Slots, restoresAtOnce), linked: map[dfs.InodeID]*linkedFile{}}
 	err := r.run(ctx, src, dst)
 	return r.totals, err
 }
@@ -96,7 +96,7 @@ const restoresAtOnce = 16
 
 // restore is one call of Restore.
 type restore struct {
-	c     *Client
+	attrCopier
 	o     RestoreOptions
 	slots async.Slots
 

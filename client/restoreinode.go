@@ -1,12 +1,14 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"slices"
 	"time"
@@ -23,8 +25,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// This file rebuilds single inodes for Restore. In all of it, from describes an inode in a
-// snapshot, and live or made one in the live tree.
+// This file rebuilds single inodes for Restore and Patcher. In all of it, from describes an inode
+// in a snapshot, and live or made one in the live tree.
+
+// attrCopier copies attributes from the snapshots of src to the live tree of c.
+type attrCopier struct{ src, c *Client }
 
 // unchanged reports whether a live file is as in the snapshot. It may be another inode, which an
 // earlier restore has made. A write to a file that is still open changes no attribute, so unchanged
@@ -50,8 +55,12 @@ func (r *restore) unchanged(ctx context.Context, from, live *Attr) bool {
 // sameAttributes reports whether restore.attributes would certainly change nothing but the access
 // time.
 func sameAttributes(from, live *Attr) bool {
-	return from.Mode == live.Mode && from.UID == live.UID && from.GID == live.GID && from.Mtime.Equal(live.Mtime) &&
-		from.ACL == live.ACL && from.DefaultACL == live.DefaultACL && from.Xattrs == 0 && live.Xattrs == 0
+	return sameAccess(from, live) && from.Mtime.Equal(live.Mtime) && from.DefaultACL == live.DefaultACL && from.Xattrs == 0 && live.Xattrs == 0
+}
+
+// sameAccess reports whether two inodes give the same users the same permissions.
+func sameAccess(from, live *Attr) bool {
+	return from.Mode == live.Mode && from.UID == live.UID && from.GID == live.GID && from.ACL == live.ACL
 }
 
 // openToOwner lets the owner change a directory's entries, and returns the result. If it fails and
@@ -82,7 +91,7 @@ func (r *restore) changedAttributes(ctx context.Context, from, live *Attr) (*Att
 }
 
 func (r *restore) digest(ctx context.Context, a *Attr) (digest.Sum, error) {
-	f, _, err := r.open(ctx, a)
+	f, _, err := r.c.openInode(ctx, a, os.O_RDONLY)
 	if err != nil {
 		return digest.Sum{}, err
 	}
@@ -90,18 +99,18 @@ func (r *restore) digest(ctx context.Context, a *Attr) (digest.Sum, error) {
 	return f.Digest(ctx)
 }
 
-// open opens a file for reading.
-func (r *restore) open(ctx context.Context, a *Attr) (*File, *dfsv1.OpenReply, error) {
-	f, reply, err := r.c.files.Open(ctx, &dfsv1.OpenRequest{Caller: r.c.caller, Ref: a.ref(), Read: true}, a.Inode)
+// openInode opens a file with O_RDONLY or O_RDWR.
+func (c *Client) openInode(ctx context.Context, a *Attr, flag int) (*File, *dfsv1.OpenReply, error) {
+	f, reply, err := c.files.Open(ctx, &dfsv1.OpenRequest{Caller: c.caller, Ref: a.ref(), Read: true, Write: flag == os.O_RDWR}, a.Inode)
 	if err != nil {
 		return nil, nil, err
 	}
-	return r.c.opened("", os.O_RDONLY, f, reply).WithContext(ctx), reply, nil
+	return c.opened("", flag, f, reply).WithContext(ctx), reply, nil
 }
 
 // regular builds a file without a name, and links it when it is complete.
 func (r *restore) regular(ctx context.Context, from *Attr, at place, replace bool) (_ *Attr, err error) {
-	src, opened, err := r.open(ctx, from)
+	src, opened, err := r.c.openInode(ctx, from, os.O_RDONLY)
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +142,7 @@ const progressBytes = 16 * dfs.MiB
 // content gives dst the chunks and the length of src, whose attributes are a, and syncs it.
 func (r *restore) content(ctx context.Context, src, dst *File, a *dfsv1.Attr) error {
 	if a.GetLengthIsBound() {
-		return dfserr.Errorf(dfserr.ErrNoReplica, "no chunkserver that knows the file's length is available")
+		return errLengthUnknown()
 	}
 	adopted, err := r.adopt(ctx, src, dst, a)
 	if err != nil {
@@ -174,6 +183,10 @@ func (r *restore) content(ctx context.Context, src, dst *File, a *dfsv1.Attr) er
 		return err
 	}
 	return dst.Truncate(ctx, a.GetLength()) // the file ends in a hole
+}
+
+func errLengthUnknown() error {
+	return dfserr.Errorf(dfserr.ErrNoReplica, "no chunkserver that knows the file's length is available")
 }
 
 // adopt gives dst those chunks of src that need no copying, and returns their indexes in order.
@@ -272,7 +285,7 @@ func (r *restore) attributes(ctx context.Context, from, live *Attr) (*Attr, erro
 }
 
 // owner sets the owner and the group, or else only the group, or else neither.
-func (r *restore) owner(ctx context.Context, from, live *Attr) (*Attr, error) {
+func (r attrCopier) owner(ctx context.Context, from, live *Attr) (*Attr, error) {
 	for _, uid := range []uint32{from.UID, live.UID} {
 		if uid == live.UID && from.GID == live.GID {
 			break
@@ -287,7 +300,7 @@ func (r *restore) owner(ctx context.Context, from, live *Attr) (*Attr, error) {
 
 // modeAndTimes sets the permission bits and the times. As cp does, it omits setuid and setgid
 // unless the inode has got the owner or group to which they refer.
-func (r *restore) modeAndTimes(ctx context.Context, from, live *Attr) (*Attr, error) {
+func (r attrCopier) modeAndTimes(ctx context.Context, from, live *Attr) (*Attr, error) {
 	mode := from.Mode
 	if live.UID != from.UID {
 		mode &^= fs.ModeSetuid
@@ -304,18 +317,18 @@ func (r *restore) modeAndTimes(ctx context.Context, from, live *Attr) (*Attr, er
 
 // xattrs makes an inode's extended attributes and ACLs equal to those in the snapshot. complete is
 // false if the caller may not change some extended attribute.
-func (r *restore) xattrs(ctx context.Context, from, live *Attr) (complete bool, err error) {
-	wanted, err := r.xattrNames(ctx, from)
+func (r attrCopier) xattrs(ctx context.Context, from, live *Attr) (complete bool, err error) {
+	wanted, err := r.src.xattrsOf(ctx, from)
 	if err != nil {
 		return false, err
 	}
-	present, err := r.xattrNames(ctx, live)
+	present, err := r.c.xattrsOf(ctx, live)
 	if err != nil {
 		return false, err
 	}
 	complete = len(wanted) == from.Xattrs // only root sees all
-	for _, name := range slices.Concat(slices.DeleteFunc(present, func(name string) bool { return slices.Contains(wanted, name) }), wanted) {
-		if err := r.copyXattr(ctx, from, live, name); errors.Is(err, ErrPermission) {
+	for _, name := range differingXattrs(wanted, present) {
+		if err := r.copyXattr(ctx, wanted, live, name); errors.Is(err, ErrPermission) {
 			complete = false
 		} else if err != nil {
 			return false, err
@@ -334,31 +347,59 @@ func (r *restore) xattrs(ctx context.Context, from, live *Attr) (complete bool, 
 	return complete, err
 }
 
-// xattrNames lists the extended attributes other than ACLs.
-func (r *restore) xattrNames(ctx context.Context, a *Attr) (names []string, err error) {
+// xattrValues has an inode's extended attributes other than ACLs. A value is nil if the caller may
+// not read it.
+type xattrValues map[string][]byte
+
+func (c *Client) xattrsOf(ctx context.Context, a *Attr) (xattrValues, error) {
+	values, total := xattrValues{}, 0
 	if a.Xattrs == 0 {
-		return nil, nil
+		return values, nil
 	}
-	reply, err := ask(ctx, r.c, dfsv1.MasterClient.ListXattr, &dfsv1.ListXattrRequest{Caller: r.c.caller, Ref: a.ref(), MinIndex: r.c.masters.Seen()})
-	for _, name := range reply.GetNames() {
-		if !namespace.IsACLName(string(name)) {
-			names = append(names, string(name))
+	list, err := ask(ctx, c, dfsv1.MasterClient.ListXattr, &dfsv1.ListXattrRequest{Caller: c.caller, Ref: a.ref(), MinIndex: c.masters.Seen()})
+	for _, name := range list.GetNames() {
+		if namespace.IsACLName(string(name)) {
+			continue
+		}
+		req := &dfsv1.GetXattrRequest{Caller: c.caller, Ref: a.ref(), Name: name, MinIndex: c.masters.Seen()}
+		reply, err := ask(ctx, c, dfsv1.MasterClient.GetXattr, req)
+		switch total += len(name) + len(reply.GetValue()); {
+		case total > dfs.XattrTotalMax:
+			return nil, dfserr.Errorf(dfserr.ErrTooBig, "the extended attributes have more than %d bytes", dfs.XattrTotalMax)
+		case err == nil:
+			values[string(name)] = append([]byte{}, reply.GetValue()...)
+		case errors.Is(err, ErrPermission):
+			values[string(name)] = nil
+		case !errors.Is(err, ErrNoAttr):
+			return nil, err
 		}
 	}
-	return names, err
+	return values, err
 }
 
-// copyXattr sets one extended attribute as in the snapshot, or removes it if the snapshot lacks it.
-func (r *restore) copyXattr(ctx context.Context, from, live *Attr, name string) error {
-	reply, err := ask(ctx, r.c, dfsv1.MasterClient.GetXattr, &dfsv1.GetXattrRequest{Caller: r.c.caller, Ref: from.ref(), Name: []byte(name)})
-	if errors.Is(err, ErrNoAttr) {
+// differingXattrs returns the names to remove, and then those to set. The values that shrink come
+// first, so that no step exceeds the limit on an inode's attributes.
+func differingXattrs(wanted, present xattrValues) []string {
+	extra := slices.DeleteFunc(slices.Sorted(maps.Keys(present)), func(name string) bool { _, ok := wanted[name]; return ok })
+	set := slices.DeleteFunc(slices.Sorted(maps.Keys(wanted)), func(name string) bool {
+		return wanted[name] != nil && present[name] != nil && bytes.Equal(wanted[name], present[name])
+	})
+	growth := func(name string) int { return len(wanted[name]) - len(present[name]) }
+	slices.SortStableFunc(set, func(a, b string) int { return growth(a) - growth(b) })
+	return append(extra, set...)
+}
+
+// copyXattr sets one extended attribute as wanted, or removes it if it is not wanted.
+func (r attrCopier) copyXattr(ctx context.Context, wanted xattrValues, live *Attr, name string) error {
+	value, ok := wanted[name]
+	if !ok {
 		req := &dfsv1.RemoveXattrRequest{Ref: live.ref(), Name: []byte(name)}
 		return mutate(ctx, r.c, dfsv1.MasterClient.RemoveXattr, req, &req.Header)
 	}
-	if err != nil {
-		return err
+	if value == nil {
+		return ErrPermission
 	}
-	req := &dfsv1.SetXattrRequest{Ref: live.ref(), Name: []byte(name), Value: reply.GetValue()}
+	req := &dfsv1.SetXattrRequest{Ref: live.ref(), Name: []byte(name), Value: value}
 	return mutate(ctx, r.c, dfsv1.MasterClient.SetXattr, req, &req.Header)
 }
 

@@ -20,11 +20,14 @@ const (
 	DiffDeleted                      // the name OldPath is gone
 	DiffModified                     // the data, attributes or entries differ; both paths are set
 	DiffRenamed                      // it has moved; if it also differs, it is DiffModified too
+	DiffLinked                       // NewPath is a further name of the file that had OldPath
 )
 
-// String returns "created", "deleted", "modified" or "renamed".
+// String returns "created", "deleted", "modified", "renamed" or "linked".
 func (k DiffKind) String() string {
-	return map[DiffKind]string{DiffCreated: "created", DiffDeleted: "deleted", DiffModified: "modified", DiffRenamed: "renamed"}[k]
+	return map[DiffKind]string{
+		DiffCreated: "created", DiffDeleted: "deleted", DiffModified: "modified", DiffRenamed: "renamed", DiffLinked: "linked",
+	}[k]
 }
 
 // SnapshotChange is one difference between two snapshots. Paths are relative to the directory that
@@ -48,9 +51,20 @@ type SnapshotDiff struct {
 // of age. An empty name means the live tree. The cost depends on the changes, not on the size of
 // the tree. The error is ErrPermission if the caller may not list a directory that differs.
 func (c *Client) DiffSnapshots(ctx context.Context, dir, from, to string) (SnapshotDiff, error) {
+	return c.diffSnapshots(ctx, dir, &dfsv1.DiffSnapshotsRequest{From: []byte(from), To: []byte(to)})
+}
+
+// DiffSnapshotsWithLinks is DiffSnapshots, but reports each further name of a file that from has as
+// DiffLinked, even inside a created directory. The name counts as created if the caller may list
+// no old name of the file, or if the leader is of an earlier release.
+func (c *Client) DiffSnapshotsWithLinks(ctx context.Context, dir, from, to string) (SnapshotDiff, error) {
+	return c.diffSnapshots(ctx, dir, &dfsv1.DiffSnapshotsRequest{From: []byte(from), To: []byte(to), Links: true})
+}
+
+func (c *Client) diffSnapshots(ctx context.Context, dir string, req *dfsv1.DiffSnapshotsRequest) (SnapshotDiff, error) {
 	var diff SnapshotDiff
 	err := c.callAbout(ctx, snapshotFeature, "diff snapshots", dir, func(r *dfsv1.Ref) error {
-		req := &dfsv1.DiffSnapshotsRequest{Caller: c.caller, Ref: r, From: []byte(from), To: []byte(to)}
+		req.Caller, req.Ref = c.caller, r
 		return c.masters.Ask(ctx, masters.Flushed, func(attempt context.Context, m dfsv1.MasterClient) error {
 			sctx, cancel := context.WithCancel(ctx)
 			defer cancel()

@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"io"
@@ -79,7 +80,7 @@ func (d *digester) chunk(ctx context.Context, l chunkio.Location) (all [][]byte,
 	begin := l.Index * d.f.chunkSize
 	for off, end := int64(0), min(d.f.chunkSize, d.length-begin); off < end; off += dfs.MaxDigest {
 		n := min(end-off, dfs.MaxDigest)
-		pieces, ok := d.ask(ctx, l, off, n)
+		pieces, ok := d.ask(ctx, l, dfs.Range{Off: off, Len: n}, digest.PieceSize)
 		if !ok {
 			if pieces, err = d.read(ctx, begin+off, n); err != nil {
 				return nil, err
@@ -92,8 +93,9 @@ func (d *digester) chunk(ctx context.Context, l chunkio.Location) (all [][]byte,
 	return all, nil
 }
 
-// ask asks a chunk's replicas in turn to hash n bytes at off.
-func (d *digester) ask(ctx context.Context, l chunkio.Location, off, n int64) (pieces [][]byte, ok bool) {
+// ask asks a chunk's replicas in turn to hash a range of it in pieces of size bytes.
+func (d *digester) ask(ctx context.Context, l chunkio.Location, in dfs.Range, size int64) (pieces [][]byte, ok bool) {
+	off, n := in.Off, in.Len
 	malformed := func(piece []byte) bool { return len(piece) != 0 && len(piece) != sha256.Size }
 	for _, r := range l.ReplicasFor(off, n) {
 		if _, failed := d.failed.Load(r.Server); failed || !r.Alive || r.Addr == "" {
@@ -106,10 +108,14 @@ func (d *digester) ask(ctx context.Context, l chunkio.Location, off, n int64) (p
 		limited, cancel := context.WithTimeout(ctx, digestTimeout)
 		reply, err := dfsv1.NewChunkClient(cc).Digest(limited, &dfsv1.DigestRequest{
 			Chunk: uint64(l.Chunk), Version: uint64(l.Version), Offset: off, Length: n, Permit: []byte(r.Permit), AsOf: uint64(l.AsOf),
+			PieceSize: size % digest.PieceSize, // 0 for the default
 		})
 		cancel()
+		if err == nil && cmp.Or(reply.GetPieceSize(), digest.PieceSize) != size {
+			continue // an earlier release, which still serves for the default size
+		}
 		pieces = reply.GetPieces()
-		if err == nil && int64(len(pieces)-1)*digest.PieceSize < n && !slices.ContainsFunc(pieces, malformed) {
+		if err == nil && int64(len(pieces)-1)*size < n && !slices.ContainsFunc(pieces, malformed) {
 			return pieces, true
 		}
 		d.failed.Store(r.Server, true)
@@ -124,5 +130,5 @@ func (d *digester) read(ctx context.Context, off, n int64) ([][]byte, error) {
 	if err != nil && err != io.EOF {
 		return nil, err
 	}
-	return digest.AppendPieces(nil, buf[:got]), nil
+	return digest.AppendPieces(nil, buf[:got], digest.PieceSize), nil
 }

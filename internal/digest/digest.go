@@ -14,6 +14,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"hash"
+	"slices"
 )
 
 // PieceSize is the length of a piece in bytes. It divides every chunk size.
@@ -31,10 +32,10 @@ func Piece(b []byte) []byte {
 	return sum[:]
 }
 
-// AppendPieces appends the result of Piece for each piece of data, which begins with a piece.
-func AppendPieces(pieces [][]byte, data []byte) [][]byte {
-	for ; len(data) > 0; data = data[min(len(data), PieceSize):] {
-		pieces = append(pieces, Piece(data[:min(len(data), PieceSize)]))
+// AppendPieces appends the result of Piece for each size bytes of data.
+func AppendPieces(pieces [][]byte, data []byte, size int64) [][]byte {
+	for piece := range slices.Chunk(data, int(size)) {
+		pieces = append(pieces, Piece(piece))
 	}
 	return pieces
 }

@@ -7,7 +7,7 @@ import (
 
 func sumOf(data []byte) Sum {
 	f := NewFile()
-	f.Add(0, AppendPieces(nil, data)...)
+	f.Add(0, AppendPieces(nil, data, PieceSize)...)
 	return f.Sum(int64(len(data)))
 }
 

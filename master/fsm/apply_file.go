@@ -294,8 +294,12 @@ func (o op) reconfigure(r *dfsv1.ReconfigureCommand) (*dfsv1.Result, error) {
 	if r.RevertedTo != nil && o.t.hasSnapshots() {
 		rec.Lose(dfs.Index(r.GetRevertedTo()), o.env.Index)
 		o.t.SetChunk(id, rec)
+		if o.t.rules.mirrors && rec.Inode != 0 { // the bytes change, which diffs and dates must show
+			o.t.keepChunk(rec.Inode, rec.Index, id)
+			rec, _, err = o.t.Chunk(id)
+		}
 	}
-	return &dfsv1.Result{Chunks: []*dfsv1.ChunkConfig{ConfigOf(id, &rec)}}, nil
+	return &dfsv1.Result{Chunks: []*dfsv1.ChunkConfig{ConfigOf(id, &rec)}}, err
 }
 
 func (o op) truncationDone(r *dfsv1.CutDoneCommand) (*dfsv1.Result, error) {

@@ -156,6 +156,9 @@ func (s *Service) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (re
 		return reply, true, err
 	}
 	reply.Chunks, err = v.FileConfigs(id, first, int(count))
+	if err == nil && r.GetDated() {
+		err = v.AddDates(r, reply)
+	}
 	// This applies to any chunk, not only the last: while the tail is not open, no client may write
 	// to the file.
 	return reply, n.TailOpen || !r.GetForWrite() || len(reply.GetChunks()) == 0, err

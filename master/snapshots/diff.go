@@ -86,7 +86,9 @@ func (s *Service) diff(ctx context.Context, r *dfsv1.DiffSnapshotsRequest, maxBy
 		}
 		ids[i] = found.Index
 	}
-	changes, err := snapdiff.Diff(ctx, v.Records(), snapdiff.Query{Caller: fsm.CallerOf(r.GetCaller()), Dir: dir, From: ids[0], To: ids[1], MaxBytes: maxBytes})
+	changes, err := snapdiff.Diff(ctx, v.Records(), snapdiff.Query{
+		Caller: fsm.CallerOf(r.GetCaller()), Dir: dir, From: ids[0], To: ids[1], MaxBytes: maxBytes, Links: r.GetLinks(),
+	})
 	return &Diff{s, ids[0], ids[1], changes}, err
 }
 

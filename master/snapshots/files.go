@@ -100,6 +100,9 @@ func (s *Service) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*d
 	if !r.GetUnsynced() { // a snapshot has no such chunks
 		reply.Chunks, err = file.View.FileConfigs(file.Inode, first, int(max(0, min(count, file.Node.Chunks-first))))
 	}
+	if err == nil && r.GetDated() {
+		err = file.View.AddDates(r, reply)
+	}
 	// A client that finds no replica asks again for that chunk alone, and learns why.
 	if c := reply.GetChunks(); count == 1 && len(c) == 1 && isLost(c[0]) {
 		return nil, dfserr.Errorf(dfserr.ErrStateLost, "an administrator has accepted the loss of chunk %d of the file (%s)",

@@ -26,7 +26,8 @@ type Query struct {
 	Caller   namespace.Caller
 	Dir      dfs.InodeID
 	From, To dfs.Index
-	MaxBytes int // bounds what the diff holds in memory, before compression; 0: no limit
+	MaxBytes int  // bounds what the diff holds in memory, before compression; 0: no limit
+	Links    bool // report the further names of files that From has as LINKED
 }
 
 // Diff returns the changes, sorted by their new paths, or by their old ones if they have none. The
@@ -37,7 +38,7 @@ type Query struct {
 func Diff(ctx context.Context, v schema.Records, q Query) (iter.Seq[*dfsv1.SnapshotChange], error) {
 	// A diff reads most values once. They would only displace those that other calls need.
 	v.BypassCache()
-	d := differ{ctx: ctx, maxBytes: q.MaxBytes, changes: &sorter{}}
+	d := differ{ctx: ctx, maxBytes: q.MaxBytes, changes: &sorter{}, links: q.Links}
 	var err error
 	if d.from, err = newSide(v, q.Caller, q.Dir, q.From); err != nil {
 		return nil, err
@@ -49,6 +50,7 @@ func Diff(ctx context.Context, v schema.Records, q Query) (iter.Seq[*dfsv1.Snaps
 		d.readLists(v, min(d.from.index, d.to.index), max(d.from.index, d.to.index))
 		d.compare(v)
 		d.reportFindings()
+		d.reportLinks(v)
 	}
 	if !d.goesOn() {
 		return nil, d.stopped
@@ -71,6 +73,11 @@ type differ struct {
 	record   []byte // a buffer
 	denied   error
 	stopped  error
+
+	links        bool   // as in Query
+	linked       idSet  // the files that have more names than before, in ascending order
+	newLinks     sorter // those names, as findings
+	oldNameBytes int    // about how much memory reportLinks needs for their old names
 }
 
 // idSet is a set of inodes. It must be sorted after the last add.
@@ -94,7 +101,8 @@ func (s *idSet) has(id dfs.InodeID) bool {
 
 // goesOn reports whether the work may continue. Otherwise stopped says why not.
 func (d *differ) goesOn() bool {
-	held := 8*(len(d.touched)+len(d.replaced)) + d.findings.bytes + d.changes.bytes + d.from.subdirBytes + d.to.subdirBytes
+	held := 8*(len(d.touched)+len(d.replaced)) + d.findings.bytes + d.changes.bytes + d.from.subdirBytes + d.to.subdirBytes +
+		d.newLinks.bytes + d.oldNameBytes
 	if d.stopped == nil && d.maxBytes > 0 && held > d.maxBytes {
 		d.stopped = dfserr.Errorf(dfserr.ErrTooBig, "the diff needs more than %d bytes", d.maxBytes)
 	}
@@ -193,7 +201,8 @@ func (d *differ) recordOnly(kind findingKind, first link) {
 	}
 	var todo []dfs.InodeID
 	visit := func(l link) {
-		if !l.implied || d.touched.has(l.Inode) {
+		// A directory that is moved in can bring a further name of a file without touching the file.
+		if !l.implied || d.touched.has(l.Inode) || kind == foundGained && d.mayBeLink(&l) {
 			d.found(kind, l)
 		}
 		if l.Type == namespace.TypeDir && other.place(l.Inode) == nil {
@@ -270,8 +279,42 @@ func (d *differ) reportInode(f *inodeFindings) {
 			}
 		case i < len(lost) && !lost[i].implied:
 			d.report(dfsv1.SnapshotChange_DELETED, id, &lost[i], nil)
+		case i < len(gained) && d.mayBeLink(&gained[i]):
+			d.linked.add(id)
+			d.record = appendFinding(d.record[:0], foundGained, &gained[i])
+			d.newLinks.add(d.record)
 		case i < len(gained) && !gained[i].implied:
 			d.report(dfsv1.SnapshotChange_CREATED, id, nil, &gained[i])
+		}
+	}
+}
+
+// mayBeLink reports whether reportLinks should look for an old name to go with a gained one.
+func (d *differ) mayBeLink(l *link) bool {
+	if !d.links || l.Type == namespace.TypeDir {
+		return false
+	}
+	n := d.to.peek(l.Inode)
+	return n != nil && n.Nlink > 1 && d.from.peek(l.Inode) != nil
+}
+
+// reportLinks reports each of newLinks with an old name of its file. If the caller could not find
+// any, the name counts as created.
+func (d *differ) reportLinks(v schema.Records) {
+	old := map[dfs.InodeID]link{}
+	d.from.findNames(v, d.linked, d.goesOn, func(_ *dirPlace, l link) {
+		old[l.Inode] = l
+		d.oldNameBytes += 96 + len(l.name)
+	})
+	for record := range d.newLinks.drain() {
+		if !d.goesOn() {
+			return
+		}
+		_, l := decodeFinding(record)
+		if from, ok := old[l.Inode]; ok {
+			d.report(dfsv1.SnapshotChange_LINKED, l.Inode, &from, &l)
+		} else if !l.implied {
+			d.report(dfsv1.SnapshotChange_CREATED, l.Inode, nil, &l)
 		}
 	}
 }

@@ -23,17 +23,30 @@ func FilePaths(v schema.Records, c namespace.Caller, dir dfs.InodeID, files []df
 	if err != nil {
 		return nil, err
 	}
-	search := nameSearch{side: side, live: v}
-	for _, id := range slices.Compact(slices.Sorted(slices.Values(files))) {
-		if n := side.peek(id); n != nil {
+	paths := map[dfs.InodeID][]byte{}
+	side.findNames(v, slices.Compact(slices.Sorted(slices.Values(files))), func() bool { return true }, func(in *dirPlace, l link) {
+		paths[l.Inode] = []byte(side.path(in, &l))
+	})
+	return paths, side.Err()
+}
+
+// findNames calls found with one name of each file that the caller could find by listing
+// directories, as long as goesOn returns true.
+func (s *diffSide) findNames(live schema.Records, files idSet, goesOn func() bool, found func(in *dirPlace, l link)) {
+	search := nameSearch{side: s, live: live}
+	for _, id := range files {
+		if !goesOn() {
+			return
+		}
+		if n := s.peek(id); n != nil {
 			search.add(id, n)
 		}
 	}
-	paths := map[dfs.InodeID][]byte{}
-	search.run(func() bool { return len(paths) < len(search.files) }, func(l link) {
-		if in := side.place(l.dir); in != nil && in.listable && paths[l.Inode] == nil {
-			paths[l.Inode] = []byte(side.path(in, &l))
+	named := map[dfs.InodeID]bool{}
+	search.run(func() bool { return len(named) < len(search.files) && goesOn() }, func(l link) {
+		if in := s.place(l.dir); in != nil && in.listable && !named[l.Inode] {
+			named[l.Inode] = true
+			found(in, l)
 		}
 	})
-	return paths, side.Err()
 }
