@@ -19,6 +19,7 @@ var (
 	snapshotFeature = feature{dfs.LevelSnapshots, "some masters do not support snapshots"}
 	expiryFeature   = feature{dfs.LevelExpiry, "expiry requires a newer version of dfs on every master"}
 	policyFeature   = feature{dfs.LevelPolicies, "storage policies require a newer version of dfs on every master"}
+	mirrorFeature   = feature{dfs.LevelMirrors, "some masters do not support mirrors"}
 )
 
 // explainUnsupported replaces the error of a leader that does not know a feature's call.

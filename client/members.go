@@ -29,6 +29,7 @@ type Member struct {
 
 	Provisioner bool   // as in the TokenOptions of its token
 	NamePrefix  string // likewise
+	Mirror      bool   // likewise
 }
 
 // Token describes a join token, current or past, without its secret.
@@ -44,6 +45,7 @@ type Token struct {
 
 	Provisioner bool   // as in TokenOptions
 	NamePrefix  string // likewise
+	Mirror      bool   // likewise
 }
 
 // Users says for which users a client may act, and with which restrictions. Any other user is
@@ -144,6 +146,9 @@ type TokenOptions struct {
 	// NamePrefix, in place of Name, admits up to 1,000 clients. Each one's name is the prefix, "-"
 	// and what it passes to 'dfs login --name'. The prefix can have 16 characters.
 	NamePrefix string
+	// Mirror lets a client take and delete two snapshots of Users.Path, for a mirror in another
+	// cluster. Users must allow root and be ReadOnly.
+	Mirror bool
 }
 
 // CreateJoinToken returns a token with which 'dfs login' or 'dfs join' admits new members. The
@@ -153,6 +158,11 @@ func (a Admin) CreateJoinToken(ctx context.Context, o TokenOptions) (token strin
 	req := &dfsv1.MakeTokenRequest{Role: o.Role, Name: o.Name, LifeMs: o.Life.Milliseconds(), Joins: uint32(max(o.Joins, 0)), KeepKeys: o.KeepKeys}
 	if req.Provisioner, req.NamePrefix = o.Provisioner, o.NamePrefix; o.Provisioner || o.NamePrefix != "" {
 		if err := a.c.requireLevelOf(ctx, dfs.LevelProvisioners, "provisioners and name prefixes"); err != nil {
+			return "", err
+		}
+	}
+	if req.Mirror = o.Mirror; o.Mirror {
+		if err := a.c.requireLevelOf(ctx, dfs.LevelMirrors, "mirrors"); err != nil {
 			return "", err
 		}
 	}
@@ -197,7 +207,7 @@ func tokenOf(x *dfsv1.TokenInfo) (Token, error) {
 	return Token{
 		ID: x.GetId(), Role: x.GetRole(), Name: x.GetName(), Users: users, Ends: time.Unix(0, x.GetEndsNs()),
 		Left: int(x.GetLeft()), MadeBy: displayName(x.GetMaker()), Members: x.GetJoined(),
-		Provisioner: x.GetProvisioner(), NamePrefix: x.GetNamePrefix(),
+		Provisioner: x.GetProvisioner(), NamePrefix: x.GetNamePrefix(), Mirror: x.GetMirror(),
 	}, err
 }
 
@@ -213,7 +223,7 @@ func (a Admin) Members(ctx context.Context) (members []Member, err error) {
 		members = append(members, Member{
 			Role: x.GetRole(), Name: x.GetName(), Since: time.Unix(0, x.GetSinceNs()),
 			Expelled: x.GetExpelled(), Users: users, AdmittedBy: displayName(x.GetAdmittedBy()),
-			Provisioner: x.GetProvisioner(), NamePrefix: x.GetNamePrefix(),
+			Provisioner: x.GetProvisioner(), NamePrefix: x.GetNamePrefix(), Mirror: x.GetMirror(),
 		})
 	}
 	return members, err

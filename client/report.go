@@ -80,6 +80,7 @@ type ClusterReport struct {
 	Level int // the apply level
 
 	Snapshots *SnapshotReport // nil if the cluster has no snapshots and no schedules
+	Mirrors   MirrorReport
 
 	// ExpiryRulesStopped is the number of expiry rules that are paused or have failed.
 	// StoppedExpiryRules has some of them, if the client is an administrator or a monitor.
@@ -143,6 +144,7 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 		out.WrongClocks[c.GetMachine()] = time.Duration(c.GetAheadNs())
 	}
 	out.Snapshots = snapshotReportOf(r.GetSnapshots())
+	out.Mirrors = mirrorReportOf(r.GetMirrors())
 	out.ExpiryRulesStopped, out.StoppedExpiryRules = r.GetExpiry().GetStopped(), expiryRulesOf(r.GetExpiry().GetExamples())
 	out.Classes, out.Coding, out.Policies = classReportsOf(r.GetClasses()), codingReportOf(r.GetCoding()), policyReportOf(r.GetPolicies())
 	out.Margin, out.SharedMachine = marginOf(r.GetMargin()), r.GetSharedMachine()

@@ -41,6 +41,7 @@ type Snapshot struct {
 	// Retained is an estimate, usually too high, of the bytes that it keeps, and that neither the
 	// live tree nor a later snapshot of Dir has.
 	Retained int64
+	Mirror   string // the name of the mirror login that took it, if any
 }
 
 // SnapshotDir describes what is set up for the snapshots of one directory.
@@ -74,7 +75,7 @@ func snapshotOf(m *dfsv1.SnapshotInfo) Snapshot {
 	return Snapshot{
 		ID: Index(m.GetId()), Name: string(m.GetName()), Dir: string(m.GetDir()), Inherited: m.GetInherited(), Time: time.Unix(0, m.GetTimeNs()),
 		Creator: m.GetCreator(), Every: time.Duration(m.GetEveryNs()), Protected: m.GetProtected(), Retained: m.GetRetainedBytes(),
-		Info: &FileInfo{name: string(m.GetName()), Attr: attrOf(metacache.AttrOf(m.GetAttr()))},
+		Info: &FileInfo{name: string(m.GetName()), Attr: attrOf(metacache.AttrOf(m.GetAttr()))}, Mirror: m.GetMirror(),
 	}
 }
 

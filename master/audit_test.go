@@ -239,6 +239,7 @@ func TestEveryCallDecided(t *testing.T) {
 		"MeasureSnapshots": "measuresnapshots",
 		"DiffSnapshots":    "diffsnapshots", "AdoptChunks": "adopt", "AllowSnapshots": "disallowsnapshot", "ScheduleSnapshots": "schedule",
 		"SetExpiry": "setexpiry", "PlanExpiry": "planexpiry", "ListExpiry": "",
+		"ChangeMirror": "mirror", "ListMirrors": "",
 		"SetPolicy": "setpolicy", "GetPolicy": "getpolicy", "ListPolicies": "", "PolicyStatus": "",
 		"ChangeNames": "", "Batch": "", // a line for each change
 	}
@@ -395,6 +396,7 @@ func requests() map[string]proto.Message {
 		"ListMasters": &dfsv1.ListMastersRequest{}, "RemoveMaster": &dfsv1.RemoveMasterRequest{Master: "node2"}, "HandOver": &dfsv1.HandOverRequest{},
 		"Summary": &dfsv1.SummaryRequest{}, "SetQuota": &dfsv1.SetQuotaRequest{}, "ListQuotas": &dfsv1.ListQuotasRequest{},
 		"SetExpiry": &dfsv1.SetExpiryRequest{Ref: ref}, "PlanExpiry": &dfsv1.PlanExpiryRequest{Ref: ref}, "ListExpiry": &dfsv1.ListExpiryRequest{},
+		"ChangeMirror": &dfsv1.ChangeMirrorRequest{Ref: ref}, "ListMirrors": &dfsv1.ListMirrorsRequest{},
 		"SetPolicy": &dfsv1.SetPolicyRequest{Ref: ref, Policy: &dfsv1.StoragePolicy{}}, "GetPolicy": &dfsv1.GetPolicyRequest{Ref: ref},
 		"ListPolicies": &dfsv1.ListPoliciesRequest{}, "PolicyStatus": &dfsv1.PolicyStatusRequest{},
 		"ListSettings": &dfsv1.ListSettingsRequest{},

@@ -131,7 +131,8 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		Replicas: l.replicas, DataDir: m.dir, Meter: m.meter, Defaults: m.cfg.Values, Software: m.cfg.Software,
 		IsOpen:  l.sessions.IsOpen,
 		Writers: l.sessions.Writers, Snapshots: l.snapshots.Report, Expiry: l.expiry.Report, Policies: l.policies.Report,
-		Clocks: l.group.ClockReport,
+		Mirrors: l.snapshots.MirrorReport,
+		Clocks:  l.group.ClockReport,
 	})
 	l.emptier = emptier.New(&jobCalls{leader: l, master: m, job: "trash"}, l.Log)
 	l.FSM.Watch(func(c fsm.Change) {

@@ -54,6 +54,8 @@ type TokenOptions struct {
 	Provisioner bool
 	// NamePrefix, in place of Name, lets each client choose the rest of its name.
 	NamePrefix string
+	// Mirror lets a read-only client keep two snapshots of Users.Path.
+	Mirror bool
 }
 
 // MakeToken returns a token with which new machines can join. It is for the process that embeds the
@@ -70,6 +72,7 @@ func (m *Master) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, err
 func (s masterService) MakeToken(ctx context.Context, r *dfsv1.MakeTokenRequest) (*dfsv1.MakeTokenReply, error) {
 	o := TokenOptions{Role: auth.Role(r.GetRole()), Name: r.GetName(), Life: time.Duration(r.GetLifeMs()) * time.Millisecond, Joins: int(r.GetJoins())}
 	o.KeepKeys, o.Provisioner, o.NamePrefix = r.GetKeepKeys(), r.GetProvisioner(), r.GetNamePrefix()
+	o.Mirror = r.GetMirror()
 	l, err := s.lead()
 	if err != nil {
 		return nil, err

@@ -25,6 +25,9 @@ func beginsChange(req any) bool {
 		return true
 	case *dfsv1.DeleteSnapshotRequest:
 		return !r.GetPlan()
+	case *dfsv1.ChangeMirrorRequest:
+		kind := r.GetStep().GetKind()
+		return kind != dfsv1.MirrorStep_FAIL && kind != dfsv1.MirrorStep_STOP
 	case *dfsv1.OpenRequest:
 		return r.GetWrite() && !r.GetInherited()
 	case *dfsv1.TruncateRequest:

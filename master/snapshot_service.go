@@ -61,6 +61,14 @@ func (s masterService) ScheduleSnapshots(ctx context.Context, r *dfsv1.ScheduleS
 	return forward(ctx, s.Master, r, snapshotsOf, (*snapshots.Service).ScheduleSnapshots)
 }
 
+func (s masterService) ChangeMirror(ctx context.Context, r *dfsv1.ChangeMirrorRequest) (*dfsv1.ChangeMirrorReply, error) {
+	return forward(ctx, s.Master, r, snapshotsOf, (*snapshots.Service).ChangeMirror)
+}
+
+func (s masterService) ListMirrors(ctx context.Context, r *dfsv1.ListMirrorsRequest) (*dfsv1.ListMirrorsReply, error) {
+	return forward(ctx, s.Master, r, snapshotsOf, (*snapshots.Service).ListMirrors)
+}
+
 // auditOwn logs something that the leader has done by itself, as if a client had sent the request.
 func (m *Master) auditOwn(ctx context.Context, request, reply any) {
 	if m.audit != nil {

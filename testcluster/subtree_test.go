@@ -244,6 +244,7 @@ func testEveryMethodWithin(g *guarded) {
 		is(second(m.RemoveKey(ctx, &dfsv1.RemoveKeyRequest{Caller: root, Id: wide.GetId()})), dfserr.ErrNotExist)
 	}
 	rows["Summary"] = func() { outside(m.Summary(ctx, &dfsv1.SummaryRequest{Caller: root, Ref: left})) }
+	rows["ListMirrors"] = func() { outside(m.ListMirrors(ctx, &dfsv1.ListMirrorsRequest{Caller: root, Ref: home})) }
 	clauses := []*dfsv1.ExpiryClause{{AgeNs: int64(time.Hour)}}
 	rows["SetExpiry"] = func() {
 		outside(m.SetExpiry(ctx, &dfsv1.SetExpiryRequest{Header: h(), Ref: home, Clauses: clauses, Home: []byte("root")}))

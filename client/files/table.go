@@ -124,6 +124,9 @@ func (t *Table) askChunks(ctx context.Context, req *dfsv1.GetChunksRequest) (*df
 			reply, err = m.GetChunks(ctx, req)
 			return err
 		}, about...)
+		if err == nil && req.GetForWrite() {
+			err = t.Masters.CheckRound(req.GetSession())
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -137,7 +137,8 @@ type Conn struct {
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
-	stopped atomic.Bool // Stop was called
+	stopped atomic.Bool   // Stop was called
+	mirror  atomic.Uint64 // the directory from BindToMirror, or 0
 
 	// RPC state (calls.go).
 	login    login

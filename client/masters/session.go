@@ -70,7 +70,7 @@ func (m *Conn) OpenSession(ctx context.Context) (*Session, error) {
 func (m *Conn) open(ctx context.Context) (*Session, error) {
 	req := &dfsv1.OpenSessionRequest{
 		Client: m.cfg.Name, Nonce: rand.Uint64() | 1, ClusterId: uint64(m.cfg.ClusterID), Caches: m.cache != nil,
-		NearServer: uint64(m.cfg.NearServer), Rack: m.cfg.Rack, Software: dfs.ClientVersion(),
+		NearServer: uint64(m.cfg.NearServer), Rack: m.cfg.Rack, Software: dfs.ClientVersion(), Mirror: m.mirror.Load(),
 	}
 	var reply *dfsv1.OpenSessionReply
 	asked := m.cfg.Boot.Now()

@@ -65,6 +65,7 @@ func withoutDirs(r client.ClusterReport) (_ *client.ClusterReport, fullest []str
 		r.Snapshots = new(*r.Snapshots)
 		r.Snapshots.Failing = nil
 	}
+	r.Mirrors.Examples, r.Mirrors.OldPaths = nil, nil
 	return &r, fullest
 }
 

@@ -23,6 +23,9 @@ func (a *Service) ClusterReport(ctx context.Context, _ *dfsv1.ClusterReportReque
 	reply, err := a.Report(v)
 	if peer := pki.PeerOf(ctx); err == nil && peer != nil && peer.Identity.Role == auth.Client {
 		reply.FullestQuotas, reply.Expiry.Examples, reply.Policies.Blocked = nil, nil, nil // its users may not be allowed to see these directories
+		if reply.Mirrors != nil {
+			reply.Mirrors.Mirrors, reply.Mirrors.OldPaths = nil, nil
+		}
 		if reply.Snapshots != nil {
 			reply.Snapshots.Failing = nil
 		}
@@ -68,6 +71,9 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 		return nil, err
 	}
 	if reply.Snapshots, err = a.cfg.Snapshots(v); err != nil {
+		return nil, err
+	}
+	if reply.Mirrors, err = a.cfg.Mirrors(v); err != nil {
 		return nil, err
 	}
 	if reply.Expiry, err = a.cfg.Expiry(v); err != nil {

@@ -22,10 +22,12 @@ type Config struct {
 	IsOpen    func(dfs.InodeID) bool
 	Writers   func(dfs.InodeID) int // counts the handles that may write a file
 	Snapshots func(*fsm.View) (*dfsv1.SnapshotReport, error)
-	Expiry    func(*fsm.View) (*dfsv1.ExpiryReport, error)
-	Policies  func(*fsm.View) (*dfsv1.PolicyReport, error)
-	Defaults  settings.Values // of the settings that have not been set
-	Software  string          // the version that backups name
+	// Mirrors does the same for mirrors.
+	Mirrors  func(*fsm.View) (*dfsv1.MirrorReport, error)
+	Expiry   func(*fsm.View) (*dfsv1.ExpiryReport, error)
+	Policies func(*fsm.View) (*dfsv1.PolicyReport, error)
+	Defaults settings.Values // of the settings that have not been set
+	Software string          // the version that backups name
 	// Clocks reports on the time, for deletions at an age.
 	Clocks func(age time.Duration) *dfsv1.ClockReport
 }

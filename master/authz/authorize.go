@@ -64,7 +64,7 @@ func (az *Authorizer) Authorize(ctx context.Context, req any) error {
 	if !v.Limited() {
 		return az.checkLock(v, req)
 	}
-	if v.Users.ReadOnly {
+	if v.Users.ReadOnly && !az.usesMirrorRight(v, req) {
 		if err := refuseChange("this machine, client "+v.Identity.ID+",", req); err != nil {
 			return err
 		}

@@ -42,7 +42,7 @@ func checkProvisionerToken(v *auth.Peer, r *dfsv1.MakeTokenRequest) error {
 		return err
 	}
 	deeper, overlap := dfs.Narrower(users.Path, v.Path())
-	if r.GetRole() == string(auth.Client) && r.GetNamePrefix() == v.Identity.ID && overlap && deeper == users.Path && !users.Gateway && !r.GetProvisioner() {
+	if r.GetRole() == string(auth.Client) && r.GetNamePrefix() == v.Identity.ID && overlap && deeper == users.Path && !users.Gateway && !r.GetProvisioner() && !r.GetMirror() {
 		return nil
 	}
 	return dfserr.Errorf(dfserr.ErrNoAccess,

@@ -183,7 +183,8 @@ func (e *entry) protected() bool {
 	return e.inode.Flags&(namespace.Immutable|namespace.AppendOnly) != 0
 }
 
-// directory looks up a name in parent, and reports whether it is a directory. path is for the log.
+// directory looks up a name in parent, and reports whether it is a directory that no mirror
+// protects. path is for the log.
 func (e *Emptier) directory(parent dfs.InodeID, name, path string) (_ entry, ok bool, _ error) {
 	v, err := e.leader.View()
 	if err != nil {
@@ -192,6 +193,9 @@ func (e *Emptier) directory(parent dfs.InodeID, name, path string) (_ entry, ok 
 	defer v.Close()
 	d, ok, err := v.Dentry(parent, []byte(name))
 	if !ok {
+		return entry{}, false, err
+	}
+	if m, err := v.MirrorAbove(parent); m.Protected() || err != nil {
 		return entry{}, false, err
 	}
 	if d.Type != namespace.TypeDir {

@@ -53,6 +53,9 @@ type file struct {
 // read scans the tree of dir from the entry that follows the relative path after.
 func (p *page) read(dir dfs.InodeID, after string) error {
 	p.v.BypassCache()
+	if m, err := p.v.MirrorAbove(dir); m.Protected() || err != nil {
+		return err
+	}
 	_, movedNs, err := p.v.ExpiryScope(p.who, dir)
 	if err != nil {
 		return err
@@ -113,6 +116,9 @@ func (p *page) enter(dir dfs.InodeID, parentPath, name string, movedNs int64, af
 	path := parentPath + name + "/"
 	if name == trash.Dir || strings.HasPrefix(name, dfs.UploadsPrefix) || !p.reaches(path) {
 		return nil
+	}
+	if m, err := p.v.MirrorAbove(dir); m.Protected() || err != nil {
+		return err
 	}
 	if own, err := p.v.ExpiryRule(dir); own != nil || err != nil {
 		return err

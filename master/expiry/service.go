@@ -277,6 +277,9 @@ func (s *Service) Report(v *fsm.View) (*dfsv1.ExpiryReport, error) {
 	report := &dfsv1.ExpiryReport{}
 	var inner error
 	err := v.ExpiryRules(0, func(dir dfs.InodeID, rule *dfsv1.ExpiryRecord) bool {
+		if m, _ := v.MirrorAbove(dir); m.Protected() { // ExpiryRules returns any error
+			return true
+		}
 		var info *dfsv1.ExpiryInfo
 		info, inner = s.describe(v, dir, rule)
 		if inner == nil && info.GetPaused()+s.lastPass(dir, rule).failure != "" && !inTrash(info.GetPath()) {

@@ -109,6 +109,9 @@ func (s *Service) idleUploads(after dfs.InodeID) (found []upload, next dfs.Inode
 // appendIdle adds the uploads in dir that are due. It takes only what has the
 // names, the owner and the mode that a gateway gives.
 func (s *Service) appendIdle(found []upload, v *fsm.View, dir dfs.InodeID, dirName string) ([]upload, error) {
+	if m, err := v.MirrorAbove(dir); m.Protected() || err != nil {
+		return found, err
+	}
 	parent, err := v.GetInode(dir)
 	if err != nil || dirName != dfs.UploadsPrefix+"-"+strconv.FormatUint(uint64(parent.UID), 10) {
 		return found, err

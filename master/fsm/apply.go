@@ -168,7 +168,7 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 			addTexts(res)
 			return res, nil
 		}
-		t.checkHeld, t.requester = true, session
+		t.checkHeld, t.requester, t.bound = true, session, dfs.InodeID(known.GetMirror())
 	}
 	res, err := t.dispatchAndAccount(cmd)
 	if t.err != nil {
@@ -311,7 +311,7 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	if h := cmd.GetHeader(); h != nil {
 		env.Caller, env.Session = CallerOf(h.GetCaller()), dfs.SessionID(h.GetSession())
 	}
-	if t.hasSnapshots() {
+	if t.hasSnapshots() || t.hasMirrors() {
 		env.CheckDir = t.checkDirLeaves
 	}
 	o := op{t: t, env: env, cmd: cmd}
@@ -411,6 +411,8 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	case *dfsv1.Command_TakeSnapshot, *dfsv1.Command_DeleteSnapshot, *dfsv1.Command_RenameSnapshot, *dfsv1.Command_Purge,
 		*dfsv1.Command_AllowSnapshots, *dfsv1.Command_Schedule, *dfsv1.Command_Keep, *dfsv1.Command_Adopt:
 		return o.dispatchSnapshot()
+	case *dfsv1.Command_Mirror:
+		return o.changeMirror(c.Mirror)
 	case *dfsv1.Command_Date:
 		return &dfsv1.Result{}, o.dateSeen(c.Date)
 	case *dfsv1.Command_Born:
@@ -470,6 +472,9 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 		ChunkSize: r.GetChunkSize(), Replication: r.GetReplication(), ReplicationSet: r.GetReplicationSet(),
 		NoFollow: o.t.rules.noFollow && r.GetParent().GetNoFollow(), Masked: r.GetMasked(), Unnamed: r.GetUnnamed(),
 	})
+	if err == nil && r.GetOpen() && !c.Created {
+		err = o.t.mayChange(c.ID)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -20,6 +20,9 @@ func (o op) keep(r *dfsv1.KeepCommand) (*dfsv1.Result, error) {
 	if err != nil || rec.Inode == 0 {
 		return nil, cmp.Or(err, dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id))
 	}
+	if err := o.t.CheckFrozen(rec.Inode); err != nil {
+		return nil, err
+	}
 	held, err := o.t.Held(&rec)
 	if held && err == nil {
 		o.t.keepChunk(rec.Inode, rec.Index, id)

@@ -36,7 +36,7 @@ func (o op) openSession(r *dfsv1.OpenSessionCommand) (*dfsv1.Result, error) {
 	id := dfs.SessionID(o.env.Index)
 	o.t.dirty.set(schema.AppendSessionKey(nil, id), &dfsv1.SessionRecord{
 		Client: r.GetClient(), CreatedAtNs: o.env.Now, TtlNs: r.GetTtlNs(), Nonce: r.GetNonce(), Caches: r.GetCaches(), Member: r.GetMember(),
-		Software: r.GetSoftware(),
+		Software: r.GetSoftware(), Mirror: r.GetMirror(),
 	})
 	if r.GetNonce() != 0 {
 		o.t.dirty.set(nonceKey, &dfsv1.NonceRecord{Session: uint64(id)})

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 
 	"dfs/internal/dfs"
@@ -35,7 +36,7 @@ func (o op) fileToWrite(id dfs.InodeID) (namespace.Inode, error) {
 	if err != nil {
 		return n, err
 	}
-	return n, o.t.MayWrite(o.env.Session, id, &n)
+	return n, cmp.Or(o.t.mayChange(id), o.t.MayWrite(o.env.Session, id, &n))
 }
 
 func (o op) writeInline(r *dfsv1.WriteInlineRequest) (*dfsv1.Result, error) {
@@ -184,6 +185,9 @@ func (o op) commitLength(r *dfsv1.CommitLengthRequest) (*dfsv1.Result, error) {
 func (o op) openTail(r *dfsv1.OpenTailCommand) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
 	n, err := namespace.GetFile(o.t, id)
+	if err == nil {
+		err = o.t.CheckFrozen(id)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -39,6 +39,9 @@ func (o op) guard(id dfs.InodeID) error {
 	if err == nil {
 		err = namespace.Check(o.env.Caller, id, &n, namespace.Write)
 	}
+	if err == nil {
+		err = o.t.mayChange(id)
+	}
 	if err != nil || n.Guarded && n.Chunks == 0 {
 		return err
 	}

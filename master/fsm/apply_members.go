@@ -145,7 +145,7 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	}
 	next := &dfsv1.MemberRecord{
 		Admission: known.GetAdmission() + 1, SinceNs: o.env.Now, Users: token.GetUsers(), AdmittedBy: token.GetMaker(),
-		Provisioner: token.GetProvisioner(), NamePrefix: token.GetNamePrefix(),
+		Provisioner: token.GetProvisioner(), NamePrefix: token.GetNamePrefix(), Mirror: token.GetMirror(),
 	}
 	if o.t.rules.keeping && token.GetKeepKeys() && known != nil && !known.GetExpelled() {
 		next.EarlierUsers = append(slices.Clone(known.GetEarlierUsers()), known.GetUsers())

@@ -64,6 +64,11 @@ func (r *reader) CheckNewSnapshot(dir dfs.InodeID, name []byte) error {
 	if len(r.dirSnapshots(dir).GetSnapshots()) >= MaxSnapshots {
 		return dfserr.Errorf(dfserr.ErrTooBig, "the directory has %d snapshots, which is the limit: delete some first", MaxSnapshots)
 	}
+	return r.checkCounted()
+}
+
+// checkCounted returns ErrUnavailable until the directories of every file are known.
+func (r *reader) checkCounted() error {
 	if !r.count().GetComplete() {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master is still counting the names after an upgrade or a restore: try again later")
 	}
@@ -84,7 +89,7 @@ func (o op) takeSnapshot(r *dfsv1.TakeSnapshotCommand) error {
 	t, dir := o.t, dfs.InodeID(r.GetDirectory())
 	n, err := t.liveDir(dir)
 	if err == nil {
-		err = t.CheckNewSnapshot(dir, r.GetName())
+		err = cmp.Or(t.CheckNewSnapshot(dir, r.GetName()), t.checkMirrorSnapshot(r))
 	}
 	if err != nil {
 		return err
@@ -94,6 +99,7 @@ func (o op) takeSnapshot(r *dfsv1.TakeSnapshotCommand) error {
 	}
 	t.dirty.set(schema.AppendSnapshotKey(nil, t.index), &dfsv1.SnapshotRecord{
 		Directory: r.GetDirectory(), Name: r.GetName(), TimeNs: o.env.Now, Creator: r.GetCreator(), EveryNs: r.GetEveryNs(), Protected: r.GetProtected(),
+		Mirror: r.GetMirror(),
 	})
 	t.changeSnapshotDir(dir, func(d *dfsv1.DirectorySnapshots) { d.Snapshots = append(d.Snapshots, uint64(t.index)) })
 	t.changeSnapshotTotals(func(totals *dfsv1.SnapshotTotals) { totals.Newest = uint64(t.index) })
@@ -111,6 +117,7 @@ func (o op) deleteSnapshot(r *dfsv1.DeleteSnapshotCommand) error {
 	}
 	t.dirty.set(schema.AppendSnapshotKey(nil, s.Index), nil)
 	t.dirty.set(schema.AppendDeletedKey(nil, s.Index), s.SnapshotRecord)
+	t.unpair(s)
 	t.changeSnapshotDir(s.Dir(), func(d *dfsv1.DirectorySnapshots) {
 		d.Snapshots = slices.DeleteFunc(d.Snapshots, func(index uint64) bool { return index == r.GetSnapshot() })
 	})
@@ -129,8 +136,11 @@ func (o op) renameSnapshot(r *dfsv1.RenameSnapshotCommand) error {
 	if err := o.t.checkSnapshotName(s.Dir(), r.GetName()); err != nil {
 		return err
 	}
+	if o.t.mirror(s.Dir()).GetPair().GetOwn() == r.GetSnapshot() {
+		return dfserr.Errorf(dfserr.ErrNotPermitted, "the snapshot belongs to a mirror, which would delete it under any name: take another one")
+	}
 	renamed := proto.CloneOf(s.SnapshotRecord)
-	renamed.Name = r.GetName()
+	renamed.Name, renamed.Mirror = r.GetName(), ""
 	if o.t.rules.keeping {
 		renamed.EveryNs = 0
 	}
@@ -238,6 +248,11 @@ func (t *txn) changeSnapshotTotals(fn func(totals *dfsv1.SnapshotTotals)) {
 // checkDirLeaves is namespace.Env.CheckDir. A tree with snapshots cannot be removed, or be moved
 // into a trash, which could then not be emptied.
 func (t *txn) checkDirLeaves(dir, parent dfs.InodeID) error {
+	if t.hasMirrors() {
+		if err := t.checkMirrorDir(dir, parent); err != nil {
+			return err
+		}
+	}
 	d := t.dirSnapshots(dir)
 	switch {
 	case snapshotDirsIn(d) == 0 || parent != 0 && !t.isInTrash(parent):

@@ -52,6 +52,9 @@ func (o op) delegateDir(id dfs.InodeID, res *dfsv1.Result) error {
 	if o.t.hasSnapshots() && len(o.t.dirSnapshots(id).GetSnapshots()) > 0 { // the client would acknowledge an rmdir
 		return o.t.err
 	}
+	if o.t.hasMirrors() && (o.t.mirror(id).MirrorRecord != nil || o.t.mirrorAbove(id).active()) {
+		return o.t.err
+	}
 	n.DelegatedTo, n.DelegationIndex = dfs.SessionID(h.GetSession()), o.env.Index
 	o.t.SetInode(id, n)
 	res.Names = uint64(o.env.Index)
@@ -163,7 +166,14 @@ func (o op) changeName(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, re
 	o.env.Deep = true              // the directory may have moved deeper since the client's call returned
 	o.env.Guards.Hardlinks = false // the mount's kernel has checked this, or was configured not to
 	home := &dfsv1.Ref{Inode: change.GetHome()}
-	var err error
+	target := cmp.Or(change.GetLink().GetTarget().GetInode(), change.GetSetAttr().GetRef().GetInode(), change.GetCommit().GetInode())
+	err := o.t.mayChange(dfs.InodeID(target))
+	if change.GetCommit().GetRename() != nil && o.t.hasMirrors() { // nothing would check its directories
+		err = dfserr.Errorf(dfserr.ErrInvalid, "a write-back change cannot both record a length and rename")
+	}
+	if err != nil {
+		return err
+	}
 	switch c := change.GetChange().(type) {
 	case *dfsv1.NameChange_Create:
 		err = o.createWriteBack(r, change, c.Create, res)
@@ -328,6 +338,9 @@ func (o op) createWriteBack(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChang
 func (o op) checkDelegated(r *dfsv1.ChangeNamesRequest, dirs ...*dfsv1.Ref) error {
 	for _, d := range dirs {
 		n, ok, err := o.t.Inode(dfs.InodeID(d.GetInode()))
+		if err == nil {
+			err = o.t.mayChange(dfs.InodeID(d.GetInode()))
+		}
 		if err != nil {
 			return err
 		}

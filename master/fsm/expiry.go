@@ -108,6 +108,8 @@ func (r *reader) ExpiryPaused(dir dfs.InodeID, rule *dfsv1.ExpiryRecord, nowNs i
 		return "", nil
 	case dfsv1.ExpiryPause_EXPIRY_PAUSE_RESTORE:
 		return "the metadata was restored from a backup", nil
+	case dfsv1.ExpiryPause_EXPIRY_PAUSE_MIRROR:
+		return "the directory was part of a mirror's copy", nil
 	default:
 		return "the leader's clock has jumped, or differed from the other machines' clocks", nil
 	}
@@ -174,7 +176,7 @@ func (o op) pauseExpiryAfterChown(dir dfs.InodeID, owner uint32) {
 func (o op) removeExpiry(dir dfs.InodeID, n namespace.Inode) error {
 	o.t.dirty.set(schema.AppendExpiryKey(nil, dir), nil)
 	outer, _, err := o.t.ExpiryScope(namespace.Root(), dir)
-	if err == nil && outer != 0 {
+	if err == nil && outer != 0 && !o.t.mirrorAbove(dir).IsCopy() { // a promotion counts as a move anyway
 		n.MovedAt, n.Ctime, n.Version = o.env.Now, o.env.Now, o.env.Index
 		o.t.SetInode(dir, n)
 	}

@@ -64,6 +64,9 @@ func (t *txn) dispatchAndAccount(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	if err != nil || !t.rules.sums || len(t.held) > 0 || cmd.GetCountNames() != nil {
 		return res, err
 	}
+	if err := t.checkChanges(cmd); err != nil {
+		return nil, err
+	}
 	t.recordMoves()
 	l := t.beginLedger(t.quotaRulesOf(cmd))
 	if err := l.account(); err != nil || !t.count().GetComplete() {

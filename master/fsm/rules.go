@@ -60,6 +60,16 @@ const (
 	MaxSchedules = 16
 )
 
+// Limits and defaults of mirrors.
+const (
+	maxMirrors        = 256     // in a cluster; the removal of a directory looks at each
+	maxMirrorPlaces   = 1024    // directories with names of one file that are searched for a mirror
+	maxLoginSnapshots = 2       // of a mirror login: that of the pair, and the target
+	maxPausedBytes    = 1 << 20 // weight of the expiry rules that a promotion pauses; further ones only start their ages anew
+	mirrorHours       = 24      // hourly snapshots that a new copy keeps
+	mirrorDays        = 30      // daily ones
+)
+
 // maxHolderDirs is how many directories with names of one file are always searched for snapshots.
 const maxHolderDirs = 64
 

@@ -209,17 +209,17 @@ func (r *reader) listsFrom(s Snapshot) []dfs.Index {
 
 // ChangedSince reports whether anything in a snapshot has changed since it was taken, apart from
 // access times. Errors: those of Snapshot.
-func (v *View) ChangedSince(index dfs.Index) (changed bool, err error) {
-	s, err := v.Snapshot(index)
+func (r *reader) ChangedSince(index dfs.Index) (changed bool, err error) {
+	s, err := r.Snapshot(index)
 	if err != nil {
 		return false, err
 	}
-	for _, list := range v.listsFrom(s) {
-		if v.references(list, nil, func([]byte, dfs.Index) bool { changed = true; return false }); changed {
+	for _, list := range r.listsFrom(s) {
+		if r.references(list, nil, func([]byte, dfs.Index) bool { changed = true; return false }); changed {
 			break
 		}
 	}
-	return changed, v.err
+	return changed, r.err
 }
 
 // Frees returns how many bytes of file data no snapshot would need any more if one were deleted. A

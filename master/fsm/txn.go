@@ -70,6 +70,7 @@ type txn struct {
 	newChunks    []dfs.ChunkID // chunks that it added
 	unlinkedDirs []uint64      // for Result.Unnames
 	ledger       ledger        // reused by each command
+	bound        dfs.InodeID   // SessionRecord.mirror of the command's session
 
 	snapshots *dfsv1.SnapshotTotals // as of before the command; nil if the cluster has never used snapshots
 	ownerless []dfs.ChunkID         // chunks that lost their owner in the command, and that snapshots need
@@ -92,6 +93,7 @@ func (f *FSM) begin(index dfs.Index) *txn {
 	t.dirty.reset()
 	t.track, t.seen, t.truncated, t.newChunks = true, t.seen[:0], 0, nil
 	t.checkHeld, t.requester, t.held, t.unlinkedDirs = false, 0, nil, nil
+	t.bound = 0
 	t.snapshots, t.ownerless, t.lowered, t.holdersOfDirs = nil, nil, nil, nil
 	t.watched, t.recorded, t.dated = nil, t.recorded[:0], 0
 	return t

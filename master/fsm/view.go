@@ -121,6 +121,11 @@ func (v *View) Open(r *dfsv1.OpenRequest) (dfs.InodeID, namespace.Inode, error) 
 	if r.GetInherited() { // the handle keeps its access; package authz has checked the member's
 		return id, n, nil
 	}
+	if r.GetWrite() && n.IsRegular() {
+		if err := v.mayChange(dfs.SessionID(r.GetSession()), id); err != nil {
+			return 0, namespace.Inode{}, err
+		}
+	}
 	return id, n, namespace.CheckOpen(caller, id, &n, want, r.GetAppend())
 }
 

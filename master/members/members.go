@@ -221,6 +221,7 @@ type TokenOptions struct {
 	KeepKeys    bool
 	Provisioner bool
 	NamePrefix  string
+	Mirror      bool
 }
 
 // checkProvisioning returns an error if Provisioner or NamePrefix does not suit the other options.
@@ -267,6 +268,10 @@ func (s *Service) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, er
 			"some masters do not support gateways or clients that are limited to a directory: upgrade them, and then run 'dfs admin masters lead'")
 	case o.KeepKeys && s.Level < fsm.LevelKeeping:
 		return auth.Token{}, dfserr.Errorf(dfserr.ErrUnsupported, "some masters cannot keep keys across a login: upgrade them, and then run 'dfs admin masters lead'")
+	case o.Mirror && s.Level < fsm.LevelMirrors:
+		return auth.Token{}, dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support mirrors: upgrade them, and then run 'dfs admin masters lead'")
+	case o.Mirror && (!o.Users.Everybody() || !o.Users.ReadOnly || o.Users.Gateway || o.NamePrefix != ""):
+		return bad("a mirror login is one client with read-only root access, and cannot be a gateway: use --root and --read-only")
 	case o.Users.Gateway && o.Users.Groups != nil:
 		return bad("a gateway token cannot map all users to one user: specify its users with --uids")
 	case !role.Numbered() && joins != 1 && o.NamePrefix == "":
@@ -291,7 +296,7 @@ func (s *Service) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, er
 	record := &dfsv1.TokenRecord{
 		Role: string(role), Name: name, EndsNs: token.Ends.UnixNano(),
 		Joins: uint32(joins), Users: o.Users.WithOwnGroups().String(), Maker: byMaster, KeepKeys: o.KeepKeys,
-		Provisioner: o.Provisioner, NamePrefix: o.NamePrefix,
+		Provisioner: o.Provisioner, NamePrefix: o.NamePrefix, Mirror: o.Mirror,
 	}
 	switch v := pki.PeerOf(ctx); {
 	case v == nil || v.Plain:
@@ -335,7 +340,7 @@ func tokenInfo(hash []byte, t *dfsv1.TokenRecord) *dfsv1.TokenInfo {
 	info := &dfsv1.TokenInfo{
 		Id: auth.TokenID(hash), Role: t.GetRole(), Name: t.GetName(), Users: t.GetUsers(),
 		EndsNs: t.GetEndsNs(), Maker: t.GetMaker(), Left: t.GetJoins() - uint32(len(t.GetJoined())),
-		Provisioner: t.GetProvisioner(), NamePrefix: t.GetNamePrefix(),
+		Provisioner: t.GetProvisioner(), NamePrefix: t.GetNamePrefix(), Mirror: t.GetMirror(),
 	}
 	for _, j := range t.GetJoined() {
 		info.Joined = append(info.Joined, j.GetName())
@@ -397,7 +402,7 @@ func (s *Service) ListMembers(ctx context.Context, _ *dfsv1.ListMembersRequest) 
 		users, _ := auth.ParseUsers(m.GetUsers()) // as MakeToken wrote it
 		reply.Members = append(reply.Members, &dfsv1.ListMembersReply_Member{
 			Role: role, Name: name, SinceNs: m.GetSinceNs(), Expelled: m.GetExpelled(), Users: users.Plain().String(), May: m.GetUsers(),
-			AdmittedBy: m.GetAdmittedBy(), Provisioner: m.GetProvisioner(), NamePrefix: m.GetNamePrefix(),
+			AdmittedBy: m.GetAdmittedBy(), Provisioner: m.GetProvisioner(), NamePrefix: m.GetNamePrefix(), Mirror: m.GetMirror(),
 		})
 		return true
 	})

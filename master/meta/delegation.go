@@ -274,3 +274,18 @@ func (s *Service) handleClosed(session dfs.SessionID, id dfs.InodeID, write bool
 		}
 	}
 }
+
+// RecallWritesBelow recalls the write delegations in a tree, and suspends new grants for a while.
+func (s *Service) RecallWritesBelow(ctx context.Context, top dfs.InodeID) error {
+	return eachFile(ctx, s.sessions.Written(), func(ctx context.Context, id dfs.InodeID) error {
+		v, err := s.View()
+		if err != nil {
+			return err
+		}
+		below, err := v.IsBelow(id, top)
+		if v.Close(); !below || err != nil {
+			return err
+		}
+		return s.recallWrite(term.WithDeps(ctx, &term.Deps{}), id, nil)
+	})
+}

@@ -82,9 +82,33 @@ func (s *Service) unused(session dfs.SessionID, files []uint64) (list []uint64) 
 // RecallDirDelegations recalls the delegations that a call ran into, and waits until they have
 // ended.
 func (s *Service) RecallDirDelegations(ctx context.Context, d *term.Deps) error {
+	return s.recallDirs(ctx, d.Session, d.Conflicts())
+}
+
+// RecallTree ends the delegations in a draining tree, so that the cluster has everything that
+// programs have closed there. It repeats, because a holder can create delegated directories.
+func (s *Service) RecallTree(ctx context.Context, top dfs.InodeID) error {
+	for {
+		v, err := s.View()
+		if err != nil {
+			return err
+		}
+		held, err := v.DelegationsBelow(top)
+		m, _ := v.Mirror(top)
+		if v.Close(); err != nil || len(held) == 0 || !m.GetDraining() {
+			return err
+		}
+		if err := s.recallDirs(ctx, 0, held); err != nil {
+			return err
+		}
+	}
+}
+
+// recallDirs recalls directory delegations for a session, or for the leader if that is 0.
+func (s *Service) recallDirs(ctx context.Context, session dfs.SessionID, held []*dfsv1.BehindRight) error {
 	ending := map[dfs.InodeID]*coherence.Delegation{}
 	var over []*dfsv1.BehindRight
-	for _, b := range d.Conflicts() {
+	for _, b := range held {
 		id := dfs.InodeID(b.GetInode())
 		if ending[id] != nil {
 			continue
@@ -93,7 +117,7 @@ func (s *Service) RecallDirDelegations(ctx context.Context, d *term.Deps) error 
 		if err != nil || uint64(n.DelegationIndex) != b.GetNumber() {
 			continue // it has ended
 		}
-		r := s.Coherence.RecallForRequest(id, d.Session, time.Now())
+		r := s.Coherence.RecallForRequest(id, session, time.Now())
 		if r == nil {
 			r = s.Coherence.Inherit(coherence.ID{Inode: id, Number: n.DelegationIndex}, n.DelegatedTo)
 		}

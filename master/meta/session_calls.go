@@ -40,7 +40,7 @@ func (s *Service) OpenSession(ctx context.Context, r *dfsv1.OpenSessionRequest) 
 	// This works even on a nearly full disk, because a client needs a session to delete files.
 	res, err := s.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_OpenSession{OpenSession: &dfsv1.OpenSessionCommand{
 		Client: r.GetClient(), Nonce: r.GetNonce(), TtlNs: s.sessionTTL.Nanoseconds(), Caches: r.GetCaches(), Member: member,
-		Software: fmt.Sprintf("%.64s", r.GetSoftware()),
+		Software: fmt.Sprintf("%.64s", r.GetSoftware()), Mirror: r.GetMirror(),
 	}}})
 	if err != nil {
 		return nil, err

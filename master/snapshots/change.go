@@ -95,13 +95,19 @@ func toChange(ctx context.Context, v *fsm.View, c *dfsv1.Caller, ref *dfsv1.Ref,
 	if err != nil {
 		return 0, err
 	}
+	login, err := authz.MirrorLogin(ctx, v, c, dir)
+	if err != nil {
+		return 0, err
+	}
 	found, err := snapdir.Lookup(v, privileged(ctx, c), dir, name)
 	switch {
 	case err != nil:
 		return 0, err
 	case found.Dir() != dir:
 		return 0, dfserr.Errorf(dfserr.ErrInvalid, "snapshot %q was taken of another directory, which contained this one: name that directory", name)
-	case isAdmin(ctx, c):
+	case login != "" && found.GetMirror() != login:
+		return 0, dfserr.Errorf(dfserr.ErrNotPermitted, "a mirror login can delete only its own snapshots, and %q is not one", name)
+	case login != "", isAdmin(ctx, c):
 	case found.GetEveryNs() == 0 && authz.Provisions(ctx, v, c, dir):
 	case found.GetProtected():
 		return 0, dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can delete or rename snapshot %q, because an administrator, a provisioner or a schedule took it", name)

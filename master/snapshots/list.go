@@ -64,7 +64,7 @@ func describe(v *fsm.View, dir dfs.InodeID, e snapdir.Entry) (*dfsv1.SnapshotInf
 	attr, err := attrIn(v, e.Index, dir)
 	return &dfsv1.SnapshotInfo{
 		Id: uint64(e.Index), Name: e.Name, Inherited: e.Dir() != dir, TimeNs: e.GetTimeNs(), Creator: e.GetCreator(), EveryNs: e.GetEveryNs(),
-		Protected: e.GetProtected(), RetainedBytes: e.GetRetainedBytes(), Attr: attr,
+		Protected: e.GetProtected(), RetainedBytes: e.GetRetainedBytes(), Attr: attr, Mirror: e.GetMirror(),
 	}, err
 }
 

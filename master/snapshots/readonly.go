@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/method"
+	"dfs/master/session"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -55,7 +56,7 @@ func (s *Service) changesSnapshot(req any, suspect func(ref *dfsv1.Ref, name []b
 		}
 		var caller *dfsv1.Caller
 		claim.Callers(req, func(c *dfsv1.Caller) { caller = c })
-		found = ref.GetSnapshot() != 0 || s.enters(caller, ref)
+		found = ref.GetSnapshot() != 0 || s.enters(caller, ref) && !s.runsMirror(session.Of(req))
 	})
 	return found
 }
@@ -69,4 +70,16 @@ func needsLiveTree(req any) bool {
 		return true
 	}
 	return method.NeedsOf(req) == method.NeedsWrite
+}
+
+// runsMirror reports whether a session has opened a round, which must be able to copy a real entry
+// called .snapshot.
+func (s *Service) runsMirror(id dfs.SessionID) bool {
+	v, err := s.View()
+	if err != nil {
+		return false
+	}
+	defer v.Close()
+	record, _ := v.Session(id)
+	return record.GetMirror() != 0
 }

@@ -112,7 +112,7 @@ func (s *Service) readSchedules() (map[dfs.InodeID][]*dfsv1.Schedule, error) {
 	}
 	rules := map[dfs.InodeID][]*dfsv1.Schedule{}
 	err = v.SnapshotDirs(0, func(dir dfs.InodeID, d *dfsv1.DirectorySnapshots) bool {
-		if len(d.GetSchedules()) > 0 {
+		if m, _ := v.MirrorAbove(dir); len(d.GetSchedules()) > 0 && !m.GetUnfinished() { // the end of the round wakes the scheduler
 			rules[dir] = d.GetSchedules()
 		}
 		return true
@@ -179,6 +179,11 @@ func (s *Service) runRules(ctx context.Context, dir dfs.InodeID, rules []*dfsv1.
 func (s *Service) runRule(ctx context.Context, id ruleID, now time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, scheduleTimeout)
 	defer cancel()
+	unlock, err := s.scheduling.Lock(ctx, id.dir)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	dir := &dfsv1.Ref{Inode: uint64(id.dir)}
 	cmd, err := s.nextSnapshot(id, now)
 	if cmd != nil && err == nil {

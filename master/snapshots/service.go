@@ -1,7 +1,7 @@
 // Package snapshots is the leader's service for snapshots (docs/design/snapshots.md). It takes,
-// lists, compares and deletes them, and runs the schedules. It also stands in front of package meta
-// for the calls that read, and answers those that lead into a snapshot. It is implementation and
-// may change.
+// lists, compares and deletes them, and runs the schedules and the steps of mirrors. It also stands
+// in front of package meta for the calls that read, and answers those that lead into a snapshot. It
+// is implementation and may change.
 //
 // Package fsm keeps what a snapshot needs, package replicas pauses the writers, and package snapdir
 // resolves paths. This package decides who may do what, and puts the steps in order.
@@ -15,6 +15,7 @@ package snapshots
 import (
 	"context"
 
+	"dfs/internal/async"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -48,6 +49,10 @@ type Service struct {
 	measuring chan struct{} // has a token for each chunk that is being measured
 
 	largeDiffs chan struct{} // a semaphore of one
+
+	// These have a lock for each directory. No goroutine holds both.
+	scheduling async.KeyedLocks[dfs.InodeID] // held while one of its schedules runs
+	draining   async.KeyedLocks[dfs.InodeID] // held from the step DRAIN of its mirror to the next
 }
 
 // New returns the service for a term.

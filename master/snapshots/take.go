@@ -84,8 +84,12 @@ func (s *Service) newSnapshot(ctx context.Context, r *dfsv1.CreateSnapshotReques
 	if err != nil {
 		return nil, err
 	}
+	login, err := authz.MirrorLogin(ctx, v, caller, dir)
+	if err != nil {
+		return nil, err
+	}
 	d, err := v.DirSnapshots(dir)
-	manages := isAdmin(ctx, caller) || authz.Provisions(ctx, v, caller, dir)
+	manages := login != "" || isAdmin(ctx, caller) || authz.Provisions(ctx, v, caller, dir)
 	switch {
 	case err != nil:
 		return nil, err
@@ -107,7 +111,7 @@ func (s *Service) newSnapshot(ctx context.Context, r *dfsv1.CreateSnapshotReques
 			return nil, err
 		}
 	}
-	cmd := &dfsv1.TakeSnapshotCommand{Directory: uint64(dir), Name: name, Creator: fsm.CallerOf(caller).UID, Protected: manages}
+	cmd := &dfsv1.TakeSnapshotCommand{Directory: uint64(dir), Name: name, Creator: fsm.CallerOf(caller).UID, Protected: manages, Mirror: login}
 	return cmd, checkRoomForSchedules(v, dir, d.GetSchedules())
 }
 
@@ -143,15 +147,21 @@ func checkRoomForSchedules(v *fsm.View, dir dfs.InodeID, rules []*dfsv1.Schedule
 // take takes a snapshot (ADR 72). h is nil for a schedule. The command is the only commit point, so
 // a failure leaves nothing behind.
 func (s *Service) take(ctx context.Context, h *dfsv1.MutationHeader, cmd *dfsv1.TakeSnapshotCommand) (*dfsv1.Result, error) {
+	return s.proposePaused(ctx, dfs.InodeID(cmd.GetDirectory()), &dfsv1.Command{Header: h, Op: &dfsv1.Command_TakeSnapshot{TakeSnapshot: cmd}})
+}
+
+// proposePaused commits a command while the chunks below a directory are synced and cannot be
+// written.
+func (s *Service) proposePaused(ctx context.Context, dir dfs.InodeID, cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	if err := s.replicas.Fleet.CheckSnapshotSupport(); err != nil {
 		return nil, err
 	}
 	for {
 		// Without a session, so that a delegation of the caller's own is recalled too.
 		deps := &term.Deps{}
-		res, err := s.tryToTake(term.WithDeps(ctx, deps), h, cmd)
+		res, err := s.tryPaused(term.WithDeps(ctx, deps), dir, cmd)
 		if !errors.Is(err, dfserr.ErrNamesHeld) || len(deps.Conflicts()) == 0 {
-			return res, s.nameFile(ctx, h, dfs.InodeID(cmd.GetDirectory()), err)
+			return res, s.nameFile(ctx, cmd.GetHeader(), dir, err)
 		}
 		if err := s.meta.RecallDirDelegations(ctx, deps); err != nil {
 			return nil, err
@@ -159,8 +169,7 @@ func (s *Service) take(ctx context.Context, h *dfsv1.MutationHeader, cmd *dfsv1.
 	}
 }
 
-func (s *Service) tryToTake(ctx context.Context, h *dfsv1.MutationHeader, cmd *dfsv1.TakeSnapshotCommand) (*dfsv1.Result, error) {
-	dir := dfs.InodeID(cmd.GetDirectory())
+func (s *Service) tryPaused(ctx context.Context, dir dfs.InodeID, cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	if err := s.meta.FlushSessions(ctx); err != nil {
 		return nil, err
 	}
@@ -182,7 +191,7 @@ func (s *Service) tryToTake(ctx context.Context, h *dfsv1.MutationHeader, cmd *d
 	}
 	ctx, done := s.Detach(ctx) // the pause must last until the command is applied
 	defer done()
-	return s.Propose(ctx, &dfsv1.Command{Header: h, Op: &dfsv1.Command_TakeSnapshot{TakeSnapshot: cmd}})
+	return s.Propose(ctx, cmd)
 }
 
 // patientRounds is how often drain lets moves continue while it waits for primaries.

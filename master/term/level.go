@@ -17,6 +17,9 @@ func (t *Term) fitLevel(cmd *dfsv1.Command) error {
 	if session := cmd.GetOpenSession(); session != nil && t.Level < fsm.LevelLosses {
 		session.Software = ""
 	}
+	if session := cmd.GetOpenSession(); session != nil && t.Level < fsm.LevelMirrors {
+		session.Mirror = 0
+	}
 	if t.Level < fsm.LevelGateway {
 		dropInnerLimits(cmd)
 	}

@@ -59,6 +59,9 @@ const (
 
 	quotasNearlyFull
 	schedulesFailing
+	mirrorsLagging
+	mirrorsStopped
+	mirrorSnapshotsOld
 	clocksWrong
 	timeInDoubt
 	expiryStopped
@@ -261,6 +264,21 @@ func Findings() []Finding {
 			"schedules", Warning, "DfsSnapshotScheduleFailing", "5m",
 			"{{ $value }} snapshot schedules keep failing.",
 			"Run 'dfs admin health' to see which, and why.",
+		},
+		mirrorsLagging: {
+			"mirror-lag", Warning, "DfsMirrorLagging", "5m",
+			"{{ $value }} mirrors lag behind their sources.",
+			"Run 'dfs mirror status' to see which, and why. Check that their timer runs.",
+		},
+		mirrorsStopped: {
+			"mirror-stopped", Warning, "DfsMirrorStopped", "5m",
+			"{{ $value }} mirrors are stopped.",
+			"Run 'dfs admin health' to see which, why, and how to continue.",
+		},
+		mirrorSnapshotsOld: {
+			"mirror-snapshots", Warning, "DfsMirrorSnapshotOld", "1h",
+			"{{ $value }} snapshots have waited for a mirror in another cluster for more than a week.",
+			"Run 'dfs admin health' to see which. Repair that mirror, or delete them if it has ended.",
 		},
 		clocksWrong: {
 			"clocks", Warning, "DfsClockWrong", "5m",

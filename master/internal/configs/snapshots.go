@@ -2,6 +2,7 @@ package configs
 
 import (
 	"context"
+	"errors"
 
 	"dfs/internal/async"
 	"dfs/internal/dfs"
@@ -58,8 +59,13 @@ func (co *Coordinator) accessOf(ctx context.Context, id dfs.ChunkID, r *chunks.R
 	if err == nil && !held {
 		held, err = v.AwaitsDate(r.Inode)
 	}
+	if err == nil {
+		err = v.CheckFrozen(r.Inode)
+	}
 	v.Close()
 	switch {
+	case errors.Is(err, dfserr.ErrReadOnly): // the writer asks the leader again, and learns why
+		return readOnly, nil
 	case err != nil:
 		return readOnly, err
 	case now.Version != r.Version || now.Inode != r.Inode: // the old version lacks the pin, even if the chunk is no longer held
@@ -82,8 +88,8 @@ func (co *Coordinator) keep(ctx context.Context, id dfs.ChunkID) error {
 	}
 	defer unlock()
 	_, err = co.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Keep{Keep: &dfsv1.KeepCommand{Chunk: uint64(id)}}})
-	if records.IsGone(err) {
-		return nil // the caller finds out whether the chunk is deleted or ownerless
+	if records.IsGone(err) || errors.Is(err, dfserr.ErrReadOnly) {
+		return nil // the caller finds out whether the chunk is deleted, ownerless or frozen
 	}
 	return err
 }

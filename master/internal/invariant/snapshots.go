@@ -24,6 +24,7 @@ type snapshotCheck struct {
 func Snapshots(v schema.Records) error {
 	c := snapshotCheck{Records: v}
 	c.checkPins(c.checkOldValues(c.checkRecords()))
+	c.checkMirrors()
 	return cmp.Or(v.Err(), c.difference)
 }
 
@@ -80,6 +81,27 @@ func (c *snapshotCheck) checkRecords() map[dfs.Index]int64 {
 		c.found("the totals are {%v}, want %d snapshots of %d directories, %d deleted, %d schedules", t, snapshots, len(own), deleting, schedules)
 	}
 	return retained
+}
+
+// checkMirrors compares the records of mirrors with the totals and with the snapshots.
+func (c *snapshotCheck) checkMirrors() {
+	var dirs []uint64
+	_ = c.ScanIDs([]byte{schema.KindDirSnaps, '/'}, 0, func(dir uint64, value any) bool {
+		d := value.(*dfsv1.DirectorySnapshots)
+		if m := d.GetMirror(); m != nil {
+			dirs = append(dirs, dir)
+			if !c.IsWithin(dfs.InodeID(dir), dfs.RootInode) || m.GetPair() != nil && !slices.Contains(d.GetSnapshots(), m.GetPair().GetOwn()) {
+				c.found("the mirror of directory %d has lost its directory or its snapshot", dir)
+			}
+			if m.GetSession() != 0 && !m.GetUnfinished() || m.GetUnfinished() && m.GetState() != dfsv1.MirrorRecord_COPY {
+				c.found("directory %d has the impossible round {%v}", dir, m)
+			}
+		}
+		return true
+	})
+	if got := schema.Record[*dfsv1.SnapshotTotals](c.Load, schema.KeySnapshots).GetMirrors(); !slices.Equal(got, dirs) {
+		c.found("the totals list the mirrors %v, want %v", got, dirs)
+	}
 }
 
 // checkOldValues compares the old values with their references, and returns the pins that they

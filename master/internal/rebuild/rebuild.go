@@ -443,7 +443,7 @@ func (r *restorer) pair(key, value []byte) error {
 		if keep, err := r.fileChunk(key); err != nil || !keep {
 			return err
 		}
-	case schema.KindInode, schema.KindChunk, schema.KindSetting, schema.KindSums:
+	case schema.KindInode, schema.KindChunk, schema.KindSetting, schema.KindSums, schema.KindDirSnaps:
 		v, err := schema.Decode(key, value)
 		if err != nil {
 			return err
@@ -473,6 +473,11 @@ func (r *restorer) pair(key, value []byte) error {
 			keep, err = r.chunk(dfs.ChunkID(id), v)
 		case *dfsv1.ExpiryRecord: // a file may have been written since the backup
 			v.Pause = dfsv1.ExpiryPause_EXPIRY_PAUSE_RESTORE
+		case *dfsv1.DirectorySnapshots: // the chunks may be from later rounds, or from after a promotion
+			if m := v.GetMirror(); m.GetState() == dfsv1.MirrorRecord_COPY {
+				m.Stopped, m.Unfinished = "this cluster's metadata was restored from a backup", true
+				m.Session, m.Target, m.Version = 0, 0, uint64(r.Index)
+			}
 		case *dfsv1.ClusterRecord:
 			r.raiseLevel(v)
 		case *dfsv1.SnapshotTotals:

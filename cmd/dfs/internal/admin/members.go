@@ -33,7 +33,7 @@ func runMembers(ctx context.Context, sh *shell.Shell, args []string) error {
 			line := map[string]any{"role": m.Role, "name": m.Name, "since": m.Since.Format(time.RFC3339), "expelled": m.Expelled, "admitted_by": m.AdmittedBy}
 			if m.Role == "client" {
 				line["users"], line["path"], line["gateway"] = m.Users.String(), m.Users.Path, m.Users.Gateway
-				line["provisioner"], line["name_prefix"] = m.Provisioner, m.NamePrefix
+				line["provisioner"], line["name_prefix"], line["mirror"] = m.Provisioner, m.NamePrefix, m.Mirror
 			}
 			if server != nil {
 				line["address"], line["last_contact"] = server.Addr, lastContact(sh, server).Format(time.RFC3339)
@@ -49,7 +49,7 @@ func runMembers(ctx context.Context, sh *shell.Shell, args []string) error {
 			t.Add(m.Role, m.Name, "set up without a token")
 			continue
 		case m.Role == "client":
-			state += ", for " + m.Users.String() + asProvisioner(m.Provisioner)
+			state += ", for " + m.Users.String() + extraRight(m.Provisioner, m.Mirror)
 		}
 		switch {
 		case server != nil:

@@ -59,6 +59,7 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	o := client.TokenOptions{Role: role, Name: name, Life: life, Joins: joins, KeepKeys: sh.Opts.On("keep-keys"), Provisioner: sh.Opts.On("provisioner")}
+	o.Mirror = sh.Opts.On("mirror")
 	prefix := sh.Opts.On("prefix")
 	switch {
 	case specified && (role != "client" || joins != 1 && !prefix):
@@ -67,6 +68,8 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 		return cli.Usagef("--prefix and --provisioner apply only to a client token")
 	case o.Provisioner && (!sh.Opts.On("root") || users.Path == ""):
 		return cli.Usagef("--provisioner requires --root, and --path with a directory other than /")
+	case o.Mirror && (!sh.Opts.On("root") || !users.ReadOnly || users.Gateway || prefix):
+		return cli.Usagef("--mirror requires a client token with --root and --read-only, and without --gateway and --prefix")
 	case prefix:
 		o.Name, o.NamePrefix = "", name
 	}

@@ -28,7 +28,7 @@ func runTokens(ctx context.Context, sh *shell.Shell, args []string) error {
 		}
 		text := fmt.Sprintf("until %s, admits %d, created by %s", k.Ends.In(sh.Env.Zone).Format(time.DateTime), k.Left, orUnknown(k.MadeBy))
 		if k.Role == "client" && k.Users != client.AllButRoot() {
-			text += "; " + k.Users.String() + asProvisioner(k.Provisioner)
+			text += "; " + k.Users.String() + extraRight(k.Provisioner, k.Mirror)
 		}
 		name := k.Name
 		if k.NamePrefix != "" {
@@ -47,14 +47,17 @@ func tokenJSON(t client.Token) map[string]any {
 	}
 	if t.Role == "client" {
 		line["users"], line["path"], line["gateway"] = t.Users.String(), t.Users.Path, t.Users.Gateway
-		line["provisioner"], line["name_prefix"] = t.Provisioner, t.NamePrefix
+		line["provisioner"], line["name_prefix"], line["mirror"] = t.Provisioner, t.NamePrefix, t.Mirror
 	}
 	return line
 }
 
-// asProvisioner returns the words that follow the description of a provisioner's users.
-func asProvisioner(is bool) string {
-	if is {
+// extraRight returns the words that follow the description of a client's users.
+func extraRight(provisioner, mirror bool) string {
+	switch {
+	case mirror:
+		return ", for a mirror"
+	case provisioner:
 		return ", as a provisioner"
 	}
 	return ""

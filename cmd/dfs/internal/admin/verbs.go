@@ -60,6 +60,7 @@ Examples:
   dfs admin token chunkserver --joins 5
   dfs admin token client ws1 --uids 1000-1999
   dfs admin token client backup --root --read-only
+  dfs admin token client dr --root --read-only --path /projects --mirror
   dfs admin token client lab --prefix --joins 50
   dfs admin token client k8s --root --path /k8s --provisioner`,
 			Flags: []shell.Flag{
@@ -74,6 +75,7 @@ Examples:
 				{Name: "path", Value: "dir", Help: "client only: restrict all users, including root, to this directory; its parents show only the path to it"},
 				{Name: "gateway", Help: "client only: allow the client to verify keys, which 'dfs gateway' requires"},
 				{Name: "provisioner", Help: "client only, with --root and --path: allow the client to manage quotas, snapshots and clients below that directory"},
+				{Name: "mirror", Help: "client only, with --root and --read-only: allow a mirror in another cluster to keep two snapshots of the directory in --path"},
 				{Name: "prefix", Help: "client only: use the name as a prefix, to which each machine adds its own with 'dfs login --name'"},
 				{Name: "keep-keys", Help: "keep the keys that were created under this name, as far as the new restrictions allow them"},
 				{Name: "revoke-keys", Help: "let the login revoke the keys that were created under this name"},

@@ -237,6 +237,8 @@ func (s MetricSink) risks(f master.Figures) {
 	s.gauge("snapshots_deleting", "Deleted snapshots whose space has not all been freed yet", float64(f.SnapshotsDeleting))
 	s.gauge("snapshot_retained_bytes", "Estimate of the file data that only snapshots keep", float64(f.SnapshotBytes))
 	s.gauge("snapshot_schedules_failing", "Snapshot schedules that have failed several times in a row", float64(r.SnapshotSchedulesFailing))
+	s.gauge("mirrors", "Directories that are copies of directories in other clusters", float64(f.Report.GetMirrors().GetCopies()))
+	s.gauge("mirror_lag_seconds", "The greatest lag of those copies", float64(f.Report.GetMirrors().GetLagNs())/1e9)
 	s.gauge("backup_scheduled", "1 if the leader writes a backup every hour", oneIf(r.BackupScheduled))
 	s.gauge("backup_failed", "1 if the leader's last hourly backup failed", oneIf(r.BackupFailed))
 	s.gauge("backup_on_master_disk", "1 if the only recent backups are on the leader's own disk", oneIf(r.BackupOnMasterDisk))
