@@ -96,6 +96,9 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	verb := "login"
+	if o.Mirror {
+		verb += " --keep-current"
+	}
 	if auth.Role(role).Numbered() {
 		verb = "join"
 	}

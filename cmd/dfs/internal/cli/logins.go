@@ -21,14 +21,19 @@ func (env *Env) LoginDir() string { return filepath.Join(env.ConfigDir, "login")
 // PendingKeyFile returns the file that holds the private key of an unfinished login.
 func (env *Env) PendingKeyFile() string { return filepath.Join(env.LoginDir(), "newcomer.key") }
 
-// SaveLogin stores a certificate and makes its cluster the current one. It removes the pending key
-// last, so that the retry of an interrupted login presents the same key.
-func (env *Env) SaveLogin(m *join.Membership) error {
+// SaveLogin stores a certificate and makes its cluster the current one.
+func (env *Env) SaveLogin(m *join.Membership) error { return env.StoreLogin(m, true) }
+
+// StoreLogin stores a certificate, and with current makes its cluster the current one. It removes
+// the pending key last, so that the retry of an interrupted login presents the same key.
+func (env *Env) StoreLogin(m *join.Membership, current bool) error {
 	if err := m.Save(join.FileIn(env.LoginDir(), m)); err != nil {
 		return fmt.Errorf("cannot save the certificate: %w", err)
 	}
-	if err := env.SetCurrent(m.Masters); err != nil {
-		return err
+	if current {
+		if err := env.SetCurrent(m.Masters); err != nil {
+			return err
+		}
 	}
 	if err := os.Remove(env.PendingKeyFile()); !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -24,6 +24,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/join"
 	"dfs/internal/vfs"
+	"dfs/internal/wording"
 )
 
 // JoinCommand returns `dfs join`.
@@ -247,7 +248,7 @@ func IdentityIn(dir string) (store.Identity, error) {
 
 // LoginCommand returns `dfs login`.
 func LoginCommand(env *cli.Env) *cobra.Command {
-	var asJSON bool
+	var asJSON, keepCurrent bool
 	var keyFile, name string
 	c := &cobra.Command{
 		Use: "login ADDRESS TOKEN", Short: "Log in to a cluster from this machine", Args: cobra.ExactArgs(2),
@@ -263,7 +264,7 @@ If the cluster has no administrator left, 'dfs login --ca-key FILE ADDRESS NAME'
 			if keys := member.EndedKeys; len(keys) > 0 {
 				fmt.Fprintf(env.Err, "dfs: these keys of earlier logins are no longer valid; their users need 'dfs key new':\n  %s\n", strings.Join(keys, "\n  "))
 			}
-			if err := env.SaveLogin(member); err != nil {
+			if err := env.StoreLogin(member, !keepCurrent); err != nil {
 				return err
 			}
 			who := member.Holder.Identity()
@@ -281,10 +282,14 @@ If the cluster has no administrator left, 'dfs login --ca-key FILE ADDRESS NAME'
 			if member.Holder.Users().Gateway {
 				next = "dfs gateway, or systemctl enable --now dfs-gateway"
 			}
+			if keepCurrent {
+				next = "dfs ls " + wording.QuoteOperand(cli.Scheme+cli.ShortAddress(member.Masters[0])+cmp.Or(member.Holder.Users().Path, "/"))
+			}
 			cli.PrintWrapped(env.Out, "Logged in to cluster %s as %s %s. Next, run: %s\n", who.Cluster, who.Role, who.ID, next)
 			return nil
 		},
 	}
+	c.Flags().BoolVar(&keepCurrent, "keep-current", false, "do not make this the current cluster, as for the source of a mirror")
 	c.Flags().StringVar(&keyFile, "ca-key", "", "file with the key of the cluster's certificate authority; pass the new administrator's name in place of the token")
 	c.Flags().StringVar(&name, "name", "", "for a token that was created with --prefix: the rest of this machine's name; other tokens assign the whole name")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
