@@ -21,6 +21,7 @@ import (
 	"dfs/cmd/dfs/internal/config"
 	"dfs/cmd/dfs/internal/daemon"
 	"dfs/cmd/dfs/internal/manual"
+	"dfs/cmd/dfs/internal/mirrorcmd"
 	"dfs/cmd/dfs/internal/mount"
 	"dfs/cmd/dfs/internal/policycmd"
 	"dfs/cmd/dfs/internal/setup"
@@ -211,7 +212,8 @@ File commands also accept the HDFS syntax: 'dfs -ls', 'dfs fs -ls' and 'dfs dfs 
 	quota := verbGroup(env, &cobra.Command{Use: "quota", Short: "Set, clear and list the quotas of directories", GroupID: "admin"}, admin.QuotaVerbs())
 	snapshot := verbGroup(env, &cobra.Command{Use: "snapshot", Aliases: []string{"snapshots"}, Short: "Take, list, compare, restore and schedule snapshots", GroupID: "files"}, snapcmd.Verbs())
 	policy := verbGroup(env, &cobra.Command{Use: "policy", Short: "Choose the disks and the erasure code for a directory's files", GroupID: "admin"}, policycmd.Verbs())
-	root.AddCommand(policy, quota, snapshot, key, verbCommand(env, admin.WebVerb(), "web"))
+	mirror := verbGroup(env, &cobra.Command{Use: "mirror", Short: "Keep a copy of a directory in a second cluster, and switch to it", GroupID: "admin"}, mirrorcmd.Verbs())
+	root.AddCommand(mirror, policy, quota, snapshot, key, verbCommand(env, admin.WebVerb(), "web"))
 	root.AddCommand(
 		verbGroup(env, &cobra.Command{Use: "ec", Short: "Set and print the erasure code of a directory", GroupID: "hdfs"}, admin.ECVerbs()),
 		verbGroup(env, &cobra.Command{Use: "storagepolicies", Short: "Set and print the class of a directory", GroupID: "hdfs"}, admin.StoragePolicyVerbs()),

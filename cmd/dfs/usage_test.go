@@ -10,6 +10,7 @@ import (
 
 	"dfs/cmd/dfs/internal/admin"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/mirrorcmd"
 	"dfs/cmd/dfs/internal/policycmd"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/cmd/dfs/internal/snapcmd"
@@ -52,7 +53,7 @@ func TestWrongUsage(t *testing.T) {
 	for _, v := range policycmd.Verbs() {
 		verbs["policy "+v.Name] = v
 	}
-	for _, v := range slices.Concat(admin.ECVerbs(), admin.StoragePolicyVerbs()) {
+	for _, v := range slices.Concat(admin.ECVerbs(), admin.StoragePolicyVerbs(), mirrorcmd.Verbs()) {
 		verbs[v.Parent+" "+v.Name] = v
 	}
 	for _, v := range snapcmd.Verbs() {

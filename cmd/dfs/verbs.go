@@ -14,6 +14,7 @@ import (
 	"dfs/cmd/dfs/internal/fscmd"
 	"dfs/cmd/dfs/internal/kube"
 	"dfs/cmd/dfs/internal/local"
+	"dfs/cmd/dfs/internal/mirrorcmd"
 	"dfs/cmd/dfs/internal/policycmd"
 	"dfs/cmd/dfs/internal/setup"
 	"dfs/cmd/dfs/internal/shell"
@@ -36,6 +37,8 @@ func verbOf(c *cobra.Command) *shell.Verb {
 		return shell.VerbNamed(admin.QuotaVerbs(), c.Name())
 	case "dfs policy":
 		return shell.VerbNamed(policycmd.Verbs(), c.Name())
+	case "dfs mirror":
+		return shell.VerbNamed(mirrorcmd.Verbs(), c.Name())
 	case "dfs ec":
 		return shell.VerbNamed(admin.ECVerbs(), c.Name())
 	case "dfs storagepolicies":

@@ -222,6 +222,8 @@ func mayImport() map[string][]string {
 		"cmd/dfs/internal/exclude":   {"cmd/dfs/internal/shell", "internal/conf"},
 		"cmd/dfs/internal/manual":    {"cmd/dfs/internal/setup", "cmd/dfs/internal/mount", "cmd/dfs/internal/shell", "cmd/dfs/internal/config", "cmd/dfs/internal/cli", "master/settings", "internal/…"},
 		"cmd/dfs/internal/expire":    {"cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "internal/…"},
+		"cmd/dfs/internal/mirrorcmd": {"cmd/dfs/internal/reconcile", "cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "internal/…"},
+		"cmd/dfs/internal/reconcile": {"cmd/dfs/internal/guard", "cmd/dfs/internal/cli", "client", "internal/…"},
 		"cmd/dfs/internal/policycmd": {"cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "internal/…"},
 		"cmd/dfs/internal/synccmd":   {"cmd/dfs/internal/transfer", "cmd/dfs/internal/guard", "cmd/dfs/internal/exclude", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "fusefs", "internal/…"},
 		"cmd/dfs/internal/snapcmd":   {"cmd/dfs/internal/transfer", "cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "cmd/dfs/internal/synccmd", "internal/…"},

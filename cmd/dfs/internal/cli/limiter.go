@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/async"
+	"dfs/internal/conf"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 )
@@ -37,6 +39,19 @@ type Limiter struct {
 
 	mu     sync.Mutex
 	paidAt time.Time // guarded by mu: when the debt ends
+}
+
+// ParseLimit returns the rate of the option --bwlimit, or 0 for no limit.
+func ParseLimit(opts Options) (bytesPerSecond int64, _ error) {
+	text, ok := opts["bwlimit"]
+	if !ok {
+		return 0, nil
+	}
+	var rate conf.Size
+	if err := rate.UnmarshalText([]byte(strings.TrimSuffix(strings.ToLower(text), "/s"))); err != nil || rate != 0 && rate < MinLimit {
+		return 0, Usagef("Option --bwlimit needs bytes per second from 64K up, such as 500K or 20M, or 0 for no limit, not %q", text)
+	}
+	return int64(rate), nil
 }
 
 // NewLimiter returns the Limiter for a rate of at least MinLimit, or nil for 0.

@@ -363,7 +363,7 @@ type Link struct {
 
 // Connect selects the cluster of the operands, and opens the verb's session.
 func (sh *Shell) Connect(ctx context.Context, link Link, operands ...string) (err error) {
-	admin := sh.Verb.Parent == "admin" || sh.Verb.Parent == "quota" || sh.Verb.Parent == "policy"
+	admin := slices.Contains([]string{"admin", "quota", "policy", "mirror"}, sh.Verb.Parent)
 	if admin && !sh.Verb.ForAnyUser {
 		if err := sh.RequireSuperuser(); err != nil {
 			return err

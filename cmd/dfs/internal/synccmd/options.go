@@ -12,7 +12,6 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/exclude"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/conf"
 	"dfs/internal/dfs"
 )
 
@@ -68,12 +67,8 @@ func parseSync(ctx context.Context, sh *shell.Shell, args []string) (o syncOptio
 	if o.maxDelete, err = parseMaxDelete(opts); err != nil {
 		return o, err
 	}
-	if text, ok := opts["bwlimit"]; ok {
-		var rate conf.Size
-		err := rate.UnmarshalText([]byte(strings.TrimSuffix(strings.ToLower(text), "/s")))
-		if o.bytesPerSecond = int64(rate); err != nil || rate != 0 && rate < cli.MinLimit {
-			return o, cli.Usagef("Option --bwlimit needs bytes per second from 64K up, such as 500K or 20M, or 0 for no limit, not %q", text)
-		}
+	if o.bytesPerSecond, err = cli.ParseLimit(opts); err != nil {
+		return o, err
 	}
 	o.excluded, err = parseExclusions(ctx, sh)
 	return o, err

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/transfer"
 )
 
@@ -33,16 +34,5 @@ func (s *syncJob) settingOf(ctx context.Context, parent *syncedDir, e transfer.D
 	if !ok {
 		return "", nil
 	}
-	ctx = s.sh.PinnedContext(ctx, o)
-	sums, _, err := s.sh.FS.Sums(ctx, o.Path)
-	if err != nil {
-		return "", err
-	}
-	if sums.Quota.IsSet() {
-		return "quota", nil
-	}
-	if p, err := s.sh.FS.Admin().PolicyAt(ctx, o.Path); p == nil || p.Inherited {
-		return "", err
-	}
-	return "storage policy", nil
+	return guard.SettingOf(s.sh.PinnedContext(ctx, o), s.sh.FS.Client, o.Path)
 }

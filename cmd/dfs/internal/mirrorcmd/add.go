@@ -1,0 +1,129 @@
+package mirrorcmd
+
+import (
+	"context"
+	"errors"
+	"path"
+	"strings"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/conf"
+	"dfs/internal/wording"
+)
+
+func runAdd(ctx context.Context, sh *shell.Shell, args []string) (err error) {
+	o := client.MirrorOptions{Adopt: sh.Opts.On("adopt")}
+	if text, ok := sh.Opts["max-lag"]; ok {
+		if o.MaxLag, err = conf.ParseDuration(text); err != nil || o.MaxLag <= 0 {
+			return cli.Usagef("Option --max-lag needs an age such as 30m or 2d, not %q", text)
+		}
+	}
+	if masters, _, _ := cli.SplitURI(args[0]); masters == "" {
+		return cli.Usagef("The source comes first, and needs its cluster's address, as in dfs://primary/projects")
+	}
+	if err := connect(ctx, sh, args[1]); err != nil {
+		return err
+	}
+	source, err := dialSource(ctx, sh, args[0], nil)
+	if err != nil {
+		return err
+	}
+	defer source.close()
+	if source.Client.ClusterID() == sh.FS.ClusterID() {
+		return cli.Failuref(args[1], "is in the source's cluster, or in a clone of that; name the copy's cluster, as in dfs://standby/projects")
+	}
+	if err := checkNoCopy(source); err != nil {
+		return err
+	}
+	own, err := makeSite(ctx, sh, args[1])
+	if err != nil {
+		return err
+	}
+	o.Source = client.MirrorSource{Address: args[0], Cluster: source.Client.ClusterID(), Dir: source.Attr.Inode}
+	if o.MaxLag == 0 {
+		o.MaxLag = own.record.MaxLag
+	}
+	if o.Adopt {
+		o.Pair = lastPair(own, source)
+		if err := checkAdoption(ctx, sh, own, source); err != nil {
+			return err
+		}
+	}
+	switch err := own.advance(own.Client.Admin().AddMirror(own.Pin(ctx), own.Path, o)); {
+	case errors.Is(err, client.ErrNotEmpty):
+		return cli.Failuref(own.Shown, "has files, which the mirror would replace; check the order of the operands, or add --adopt to keep them in a snapshot")
+	case err != nil:
+		return err
+	}
+	return own.report(ctx, sh, "%s is now a read-only copy of %s. Next, run: dfs mirror run %s", own.Shown, source.Shown, wording.QuoteOperand(own.Shown))
+}
+
+// checkNoCopy refuses a source whose snapshots could show the middle of a round.
+func checkNoCopy(source *site) error {
+	if source.record.State == client.MirrorCopy {
+		return cli.Failuref(source.Shown, "is itself a copy of %s; mirror that, or first run 'dfs mirror promote' there", source.record.Source.Address)
+	}
+	return nil
+}
+
+// makeSite returns the directory that an operand names, and creates it if it is missing.
+func makeSite(ctx context.Context, sh *shell.Shell, arg string) (*site, error) {
+	dir, err := guard.Destination(ctx, sh, arg)
+	if err == nil && !dir.Exists() {
+		_, err = sh.FS.As(client.Caller{}).NewDir(ctx, dir.Path, 0o700)
+	}
+	if err != nil {
+		return nil, cli.WithPath(arg, err)
+	}
+	return openSite(ctx, sh.FS.Client, dir.Path, dir.Shown)
+}
+
+// lastPair returns the newest usable pair that either site has recorded with the other, if any.
+func lastPair(own, source *site) (pair client.MirrorPair) {
+	if own.follows(source) && own.pairWith(source, own.record.Pair) != nil {
+		pair = own.record.Pair
+	}
+	back := client.MirrorPair{Own: source.record.Pair.Source, Source: source.record.Pair.Own}
+	if source.follows(own) && own.pairWith(source, back) != nil && back.Own > pair.Own {
+		pair = back
+	}
+	return pair
+}
+
+// checkAdoption refuses to replace files by nothing, and names the settings that may be lost.
+func checkAdoption(ctx context.Context, sh *shell.Shell, own, source *site) error {
+	if empty, err := own.isEmpty(ctx); empty || err != nil {
+		return err
+	}
+	if empty, err := source.isEmpty(ctx); err != nil {
+		return err
+	} else if empty {
+		return cli.Failuref(source.Shown, "is empty, so the mirror would delete everything in %s; check the order of the operands", own.Shown)
+	}
+	warn := func(dir, fate string) {
+		rest, below := strings.CutPrefix(dir, strings.TrimSuffix(own.Path, "/")+"/")
+		if !below {
+			return
+		}
+		if info, err := source.Client.Lstat(ctx, path.Join(source.Path, rest)); err != nil || !info.IsDir() {
+			sh.Notify("The source lacks %s. Unless it has renamed that since the last round, %s.", dir, fate)
+		}
+	}
+	admin := own.Client.Admin()
+	quotas, quotaErr := admin.Quotas(ctx)
+	for _, q := range quotas {
+		warn(q.Path, "the next round deletes it with its quota")
+	}
+	policies, policyErr := admin.Policies(ctx)
+	for _, p := range policies {
+		warn(p.Dir, "the next round deletes it with its storage policy")
+	}
+	dirs, err := admin.SnapshotDirs(ctx)
+	for _, d := range dirs {
+		warn(d.Path, "rounds fail as long as it has snapshots, and then delete it with its schedules")
+	}
+	return cli.Explain(own.Shown, errors.Join(quotaErr, policyErr, err))
+}

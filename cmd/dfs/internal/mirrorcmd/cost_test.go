@@ -1,0 +1,139 @@
+package mirrorcmd
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/dfs"
+	"dfs/internal/rpc"
+	"dfs/internal/suite"
+)
+
+// cost runs a command, and returns its unary calls to the source and its bytes on the link.
+func (c *cluster) cost(line string) (calls, bytes int64) {
+	c.t.Helper()
+	var n atomic.Int64
+	before := c.far.carried()
+	code, out := c.command(c.ctx, line, func(far bool, _ string) rpc.Fault {
+		if far {
+			n.Add(1)
+		}
+		return rpc.Fault{}
+	})
+	calls, bytes = n.Load(), c.far.carried()-before
+	if c.t.Logf("%s: %d calls, %d bytes: %s", line, calls, bytes, out); code != 0 {
+		c.t.FailNow()
+	}
+	return calls, bytes
+}
+
+func TestCostOfNames(t *testing.T) {
+	mirrored(t, setUp{tls: true}, "", func(primary, standby *cluster) {
+		ctx, files := primary.ctx, suite.Effort(60, 10_000)
+		for i := range files {
+			name := fmt.Sprint("/p/a/", i)
+			primary.put(name, string(noise(2000)))
+			primary.do(primary.Setxattr(ctx, name, "user.s3", []byte("etag"), client.XattrSet))
+		}
+		cheap := func(what string) {
+			if calls, bytes := standby.cost("run /p"); calls > 48 || bytes > int64(30_000+300*files) {
+				t.Errorf("%s costs %d calls and %d bytes", what, calls, bytes)
+			}
+		}
+		standby.almostRound()
+		cheap("resuming")
+		primary.put("/p/a/7", "changed")
+		cheap("one changed file")
+		primary.do(primary.Rename(ctx, "/p/a", "/p/b"), primary.Mkdir(ctx, "/p/a", 0o755))
+		cheap("a renamed tree")
+		for i := range files {
+			primary.do(primary.Link(ctx, fmt.Sprint("/p/b/", i), fmt.Sprint("/p/a/", i)))
+		}
+		cheap("cp -al")
+		standby.round("wrote 0 files")
+	})
+}
+
+func TestCostOfBlocks(t *testing.T) {
+	mirrored(t, setUp{tls: true}, "", func(source, own *cluster) {
+		const size, writes = 4 * dfs.MiB, 20
+		source.do(source.write("/p/image", 0, size))
+		own.round("")
+		for _, what := range []string{"a round", "a failback"} {
+			for i := range int64(writes) {
+				source.do(source.write("/p/image", i*50*dfs.BlockSize, dfs.BlockSize))
+			}
+			if _, bytes := own.cost("run /p"); bytes > 2*writes*dfs.BlockSize {
+				t.Errorf("%s costs %d bytes", what, bytes)
+			}
+			if _, bytes := own.cost("run --checksum /p"); bytes > size/100 {
+				t.Errorf("--checksum costs %d bytes", bytes)
+			}
+			own.ok("promote /p", "")
+			own.has("/p", source.tree("/p"))
+			source, own = own, source
+			own.ok("add --adopt dfs://far/p /p", "")
+		}
+	})
+}
+
+func TestBandwidthLimit(t *testing.T) {
+	mirrored(t, setUp{tls: true}, "", func(primary, standby *cluster) {
+		const limit = 64 * dfs.KiB
+		primary.do(primary.write("/p/large", 0, 20*limit))
+		for i := range 32 {
+			primary.put(fmt.Sprint("/p/small/", i), string(noise(dfs.InlineMax)))
+		}
+		totals, peak := []int64{primary.carried()}, int64(0)
+		var done atomic.Bool
+		go func() {
+			defer done.Store(true)
+			standby.command(standby.ctx, "run --bwlimit 64K /p", nil)
+		}()
+		for !done.Load() {
+			time.Sleep(100 * time.Millisecond)
+			totals = append(totals, primary.carried())
+			peak = max(peak, totals[len(totals)-1]-totals[max(0, len(totals)-101)])
+		}
+		if t.Logf("the peak is %.3f times the limit", float64(peak)/(10*limit)); peak > 11*limit || peak < 8*limit {
+			t.Fail()
+		}
+		standby.round("wrote 0 files")
+	})
+}
+
+func TestCodedCopy(t *testing.T) {
+	suite.Long(t)
+	mirrored(t, setUp{chunkservers: 4}, "", func(primary, standby *cluster) {
+		coded := func(c *cluster) (n int) {
+			for _, chunk := range must(c.Admin().Chunks(c.ctx, "/p/f")) {
+				if chunk.Code() != (client.Code{}) {
+					n++
+				}
+			}
+			return n
+		}
+		encode := func(c *cluster) {
+			c.do(c.Admin().SetPolicy(c.ctx, "/p", client.Policy{Code: must(dfs.ParseCode("2+1")), LessRedundancy: true}))
+			for deadline := time.Now().Add(time.Hour); coded(c) < 3; time.Sleep(time.Second) {
+				if time.Now().After(deadline) {
+					c.t.Fatal("the file is not coded")
+				}
+			}
+			c.do(c.Admin().UnsetPolicy(c.ctx, "/p"))
+		}
+		primary.do(primary.write("/p/f", 0, 3*dfs.MiB))
+		encode(primary)
+		standby.round("")
+		encode(standby)
+		primary.do(primary.write("/p/f", dfs.MiB, 10))
+		standby.round("wrote 1 file")
+		standby.ok("run --checksum /p", "wrote 0 files")
+		if coded(primary) != 2 || coded(standby) != 2 {
+			t.Errorf("%d and %d chunks are still coded, want 2", coded(primary), coded(standby))
+		}
+	})
+}

@@ -1,0 +1,141 @@
+package mirrorcmd
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/reconcile"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/wording"
+)
+
+// eachMirror connects, and calls do for the operand's mirror, or else for all of them. The failure
+// of one does not hold up the others.
+func eachMirror(ctx context.Context, sh *shell.Shell, args []string, do func(*site) error) error {
+	if len(args) > 0 {
+		own, err := operandMirror(ctx, sh, args[0])
+		if err != nil {
+			return err
+		}
+		return do(own)
+	}
+	if err := connect(ctx, sh); err != nil {
+		return err
+	}
+	all, err := sh.FS.Admin().Mirrors(ctx)
+	slices.SortFunc(all, func(a, b client.Mirror) int { return strings.Compare(a.Path, b.Path) })
+	for _, m := range all {
+		own, err := openSite(ctx, sh.FS.Client, m.Path, m.Path)
+		if err == nil {
+			err = do(own)
+		}
+		sh.Fail(err)
+	}
+	return cli.Explain(sh.FS.URI(), err)
+}
+
+func runStatus(ctx context.Context, sh *shell.Shell, args []string) error {
+	var t cli.Table
+	var notes []string
+	t.Add("DIRECTORY", "STATE", "LAG", "SOURCE", "SNAPSHOT")
+	err := eachMirror(ctx, sh, args, func(s *site) error {
+		if sh.JSON {
+			sh.PrintJSON(s.object())
+			return nil
+		}
+		m, state, lag := s.record, string(s.record.State), "-"
+		if m.State == client.MirrorCopy {
+			lag = m.Lag.Round(time.Second).String()
+		}
+		switch {
+		case m.State == client.MirrorPending:
+			notes = append(notes, s.Shown+" is still writable; repeat the interrupted 'dfs mirror add' or 'dfs mirror demote'.")
+		case m.Stopped != "":
+			state, notes = state+", stopped", append(notes, s.stoppedError().Error())
+		case m.Running:
+			state += ", running"
+		case m.Failure != "":
+			state, notes = state+", failed", append(notes, "The last run of "+s.Shown+" failed: "+m.Failure)
+		case m.Unfinished:
+			state += ", unfinished"
+		}
+		t.Add(sh.Text(s.Shown), state, lag, sh.Text(cmp.Or(m.Source.Address, "-")), sh.Text(cmp.Or(s.lastRound(), "-")))
+		return nil
+	})
+	if len(t.Rows) > 1 {
+		t.Print(sh.Out)
+	} else if err == nil && !sh.JSON && !sh.Failed {
+		sh.Notify("The cluster %s has no mirrors.", sh.FS.URI())
+	}
+	for _, note := range notes {
+		sh.Printf("%s\n", note)
+	}
+	return err
+}
+
+func (s *site) stoppedError() error {
+	dir := wording.QuoteOperand(s.Shown)
+	return cli.Failuref(s.Shown, "the mirror has stopped: %s. If the copy has the better data, run 'dfs mirror promote %s'. "+
+		"To keep it in a snapshot and follow the source again, run 'dfs mirror add --adopt %s %s'",
+		s.record.Stopped, dir, wording.Quote(s.record.Source.Address), dir)
+}
+
+// lastRound returns the name of the snapshot of the last complete round, or "".
+func (s *site) lastRound() string {
+	last, _ := s.snapshot(s.record.Pair.Own)
+	return last.Name
+}
+
+// object returns the JSON form of the record.
+func (s *site) object() shell.Object {
+	m := s.record
+	o := shell.Object{
+		"state": cmp.Or(string(m.State), "none"), "source": m.Source.Address, "snapshot": s.lastRound(),
+		"unfinished": m.Unfinished, "running": m.Running, "failure": m.Failure, "stopped": m.Stopped,
+	}
+	if m.State == client.MirrorCopy {
+		o["lag_seconds"], o["max_lag_seconds"] = int64(m.Lag.Seconds()), int64(m.MaxLag.Seconds())
+	}
+	if !m.Synced.IsZero() {
+		o["synced"] = m.Synced.UTC().Format(time.RFC3339)
+	}
+	if m.Kept != "" {
+		o["kept"] = m.Kept
+	}
+	return o.WithPath("path", s.Path)
+}
+
+// report prints the result of a command that has changed the record.
+func (s *site) report(ctx context.Context, sh *shell.Shell, format string, args ...any) error {
+	if sh.JSON {
+		err := s.listSnapshots(ctx)
+		sh.PrintJSON(s.object())
+		return err
+	}
+	if s.record.Kept != "" {
+		sh.Printf("The snapshot %s keeps the earlier files of %s until you delete it.\n", s.record.Kept, s.Shown)
+	}
+	sh.Printf(format+"\n", args...)
+	return nil
+}
+
+// reportRound lists the snapshots again, which the next round needs too, and prints the totals.
+func (s *site) reportRound(ctx context.Context, sh *shell.Shell, t reconcile.Totals) error {
+	if err := s.listSnapshots(ctx); err != nil {
+		return err
+	}
+	if sh.JSON {
+		o := s.object()
+		o["written"], o["bytes"], o["moved"], o["deleted"] = t.Written, t.Bytes, t.Moved, t.Deleted
+		sh.PrintJSON(o)
+	} else {
+		sh.Printf("%s: wrote %s (%s), renamed or linked %d, deleted %d; the snapshot is %s.\n",
+			s.Shown, wording.Count(t.Written, "file"), wording.Size(t.Bytes), t.Moved, t.Deleted, s.lastRound())
+	}
+	return sh.Out.Flush()
+}

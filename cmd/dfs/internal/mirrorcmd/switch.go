@@ -1,0 +1,96 @@
+package mirrorcmd
+
+import (
+	"context"
+	"time"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/reconcile"
+	"dfs/cmd/dfs/internal/shell"
+)
+
+// This file has the commands that change who may write a directory.
+
+func runDemote(ctx context.Context, sh *shell.Shell, args []string) error {
+	own, err := operandSite(ctx, sh, args[0])
+	if err != nil {
+		return err
+	}
+	if err := own.advance(own.Client.Admin().DemoteMirror(own.Pin(ctx), own.Path)); err != nil {
+		return err
+	}
+	return own.report(ctx, sh, "%s is read-only. In the copy's cluster, run one more round, and then 'dfs mirror promote'.", own.Shown)
+}
+
+// takeAsItIs is the advice for a copy that cannot return to its last round.
+const takeAsItIs = "'dfs mirror rm' makes it writable as it is, and 'dfs snapshot rollback' can then return it to any of its snapshots"
+
+func runPromote(ctx context.Context, sh *shell.Shell, args []string) error {
+	own, err := operandMirror(ctx, sh, args[0])
+	if err != nil {
+		return err
+	}
+	was, kept := own.record, ""
+	if was.State == client.MirrorCopy && was.Unfinished {
+		if err := rollBack(ctx, sh, own); err != nil {
+			return err
+		}
+		kept = own.record.Kept
+	}
+	if err := own.advance(own.Client.Admin().PromoteMirror(ctx, own.record)); err != nil {
+		return err
+	}
+	if own.record.Kept = kept; was.State != client.MirrorCopy || was.Synced.IsZero() {
+		return own.report(ctx, sh, "%s is writable.", own.Shown)
+	}
+	return own.report(ctx, sh, "%s is writable, and has the source's files of %s. Keep all clients away from %s.",
+		own.Shown, sh.LocalTime(was.Synced), was.Source.Address)
+}
+
+// rollBack undoes an unfinished round.
+func rollBack(ctx context.Context, sh *shell.Shell, own *site) error {
+	id := own.record.Pair.Own
+	last, ok := own.snapshot(id)
+	if !ok {
+		return cli.Failuref(own.Shown, "has no snapshot of a complete round; %s", takeAsItIs)
+	}
+	if err := own.advance(own.Client.Admin().OpenRound(ctx, own.record, 0, time.Now())); err != nil {
+		return err
+	}
+	job := reconcile.Job{Source: own.Dir, Copy: own.Dir, Target: last, Pair: own.pairWith(own, client.MirrorPair{Own: id, Source: id}), Notify: sh.Notify}
+	if _, err := job.Run(ctx); err != nil {
+		sh.Fail(err)
+		return cli.Failuref(own.Shown, "is not promoted yet, so repeat the command; otherwise, %s", takeAsItIs)
+	}
+	return nil
+}
+
+// releaseTime bounds the wait of `dfs mirror rm` for a source that may be gone.
+const releaseTime = 10 * time.Second
+
+func runRemove(ctx context.Context, sh *shell.Shell, args []string) error {
+	own, err := operandMirror(ctx, sh, args[0])
+	if err != nil {
+		return err
+	}
+	removed, err := own.Client.Admin().RemoveMirror(own.Pin(ctx), own.Path)
+	if err != nil {
+		return cli.Explain(own.Shown, err)
+	}
+	if own.record.Unfinished {
+		sh.Notify("The last round of %s was not finished, so files may be missing or partly written.", own.Shown)
+	}
+	if address := own.record.Source.Address; address != "" {
+		ctx, cancel := context.WithTimeout(ctx, releaseTime)
+		defer cancel()
+		if source, err := dialSource(ctx, sh, address, nil); err != nil {
+			sh.Notify("Cannot reach %s. Delete its snapshots that begin with %s there.", address, own.targetPrefix())
+		} else {
+			defer source.close()
+			source.release(ctx, sh, own.targetsAt(source, 0))
+		}
+	}
+	own.record = client.Mirror{Kept: removed.Kept}
+	return own.report(ctx, sh, "%s is an ordinary directory.", own.Shown)
+}

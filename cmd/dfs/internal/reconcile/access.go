@@ -1,0 +1,72 @@
+package reconcile
+
+import (
+	"context"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+)
+
+// This file changes who may use an inode while the walk works on it. After a kill, the copy's diff
+// names such inodes, so the next run completes them.
+
+// protection has the flags that forbid even root to change an inode's names and entries.
+const protection = client.Immutable | client.AppendOnly
+
+func unprotected(a *client.Attr) *client.Attr {
+	plain := *a
+	plain.Flags &^= protection
+	return &plain
+}
+
+// unprotect clears the protection of a live inode until the end of the walk.
+func (w *walk) unprotect(ctx context.Context, live *client.Attr) error {
+	if live.Flags&protection == 0 {
+		return nil
+	}
+	if err := w.flagging.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer w.flagging.Release(1)
+	if _, done := w.flags.Load(live.Inode); done {
+		return nil
+	}
+	// The record comes first, because another name of the inode may be listed without the flags.
+	w.flags.Store(live.Inode, live.Flags)
+	err := w.patcher.SetFlags(ctx, live, live.Flags&^protection)
+	if err != nil {
+		w.flags.Delete(live.Inode)
+	}
+	return err
+}
+
+// protectLater gives e's inode, which is not protected now, the target's flags at the end.
+func (w *walk) protectLater(e *entry) {
+	if _, waits := w.flags.Load(e.live.Inode); waits || e.from.Flags&protection != 0 {
+		w.flags.Store(e.live.Inode, e.from.Flags)
+	}
+}
+
+// protect sets the flags that have waited for the end of the walk.
+func (w *walk) protect(ctx context.Context) error {
+	for inode, flags := range w.flags.Range {
+		if err := w.patcher.SetFlags(ctx, &client.Attr{Inode: inode.(client.InodeID)}, flags.(client.Flags)); err != nil && !cli.IsGone(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+func sameAccess(a, b *client.Attr) bool {
+	return a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID && a.ACL == b.ACL
+}
+
+// restrict closes a directory to all users if its permissions are about to change, so that its
+// former readers cannot see its new contents. A Patcher does the same for files.
+func (w *walk) restrict(ctx context.Context, e *entry) error {
+	if sameAccess(e.from, e.live) {
+		return nil
+	}
+	_, err := w.inodes.SetAttr(ctx, client.Caller{}, e.live.Inode, client.AttrChange{Mode: new(uint32(0))})
+	return err
+}

@@ -1,0 +1,119 @@
+// Package reconcile makes a live tree equal to a snapshot, which may be in another cluster. It is
+// the one operation behind a mirror's rounds, promotion and failback (docs/design/mirror.md).
+//
+// A job keeps no state, and assumes nothing about the live tree that the diffs do not say. It can
+// therefore be killed at any step, and repeated with any target. Nobody else may change the live
+// tree meanwhile. Run joins all its goroutines. The package has no stable API.
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
+
+	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/async"
+)
+
+// Pair is two equal snapshots, one of the source and one of the copy.
+type Pair struct{ Source, Copy client.Snapshot }
+
+// Job describes one run.
+type Job struct {
+	Source, Copy Dir
+	Target       client.Snapshot // of Source
+	Pair         *Pair           // nil if there is none
+	Verify       bool            // compare everything by digest, whatever the diffs say
+	// TrustNew says that all inodes that the copy has gained since Pair were made for this Target.
+	TrustNew bool
+	Limit    *cli.Limiter // of the source; may be nil
+	Notify   func(format string, args ...any)
+}
+
+// Totals counts what a job has done.
+type Totals struct {
+	Written int64 // files that were created or changed
+	Moved   int64 // names that existing inodes have gained
+	Deleted int64 // directories, and files with one name
+	Bytes   int64 // of file data
+}
+
+// threads is how many entries a job works on at once, unless its limit allows fewer.
+const threads = 32
+
+// walk is the state of one run.
+type walk struct {
+	Job
+	*changes
+	patcher                 *client.Patcher
+	inodes                  client.Inodes // of the copy
+	slots                   async.Slots
+	sourcePair, copyPair    snapshotTree
+	written, moved, deleted atomic.Int64
+
+	files   sync.Map // the *sharedFile of each source inode with several names
+	claimed sync.Map // the copy's inodes with several names that already stand for a source inode
+
+	moving *semaphore.Weighted // held while a directory moves or the lot is created; before flagging
+	lot    entry               // its inode is nil until it is needed
+	parked sync.Map            // the former paths of the directories in the lot, by inode
+
+	flagging *semaphore.Weighted // held while an inode loses its protection
+	flags    sync.Map            // the client.Flags that inodes of the copy get at the end
+
+	mu        sync.Mutex
+	lateLinks []*entry // guarded by mu
+}
+
+// Run makes the copy equal to the target, and syncs it. It stops at the first error.
+func (j Job) Run(ctx context.Context) (Totals, error) {
+	found, err := j.loadChanges(ctx)
+	if errors.Is(err, client.ErrTooBig) {
+		j.Notify("%s has too many changes for a diff; comparing all files.", j.Copy.Shown)
+		j.Pair, j.TrustNew = nil, false
+		return j.Run(ctx)
+	} else if err != nil {
+		return Totals{}, err
+	}
+	w := &walk{
+		Job: j, changes: found, inodes: j.Copy.Client.Inodes(), slots: make(async.Slots, threads-1),
+		moving: semaphore.NewWeighted(1), flagging: semaphore.NewWeighted(1),
+	}
+	var pace client.Pacer
+	if j.Limit != nil {
+		pace, w.slots = j.Limit, make(async.Slots, min(threads, j.Limit.Threads())-1)
+	}
+	w.patcher = client.NewPatcher(j.Source.Client, j.Copy.Client, pace)
+	err = cli.WithPath(j.Copy.Shown, w.run(ctx))
+	return Totals{Written: w.written.Load(), Moved: w.moved.Load(), Deleted: w.deleted.Load(), Bytes: w.patcher.Copied()}, err
+}
+
+func (w *walk) run(ctx context.Context) error {
+	live, err := w.inodes.GetAttr(ctx, w.Copy.Attr.Inode)
+	if err != nil {
+		return err
+	}
+	root := &entry{from: &w.Target.Info.Attr, live: &live, change: &w.top, isNew: w.Pair == nil}
+	if w.Pair != nil {
+		root.paired = &w.Pair.Copy.Info.Attr
+		w.copyPair = snapshotTree{c: w.Copy.Client, root: root.paired}
+		w.sourcePair = snapshotTree{c: w.Source.Client, root: &w.Pair.Source.Info.Attr}
+	}
+	if err := w.fill(ctx, root); err != nil {
+		return err
+	}
+	if err := w.linkLate(ctx); err != nil {
+		return err
+	}
+	if err := w.removeLot(ctx); err != nil {
+		return err
+	}
+	if err := w.patch(ctx, root, nil); err != nil {
+		return err
+	}
+	return w.protect(ctx)
+}
