@@ -92,6 +92,8 @@ func systemPackages(binary, jar, version, out string) error {
 		{Source: "packages/files/dfs-master.service", Destination: "/usr/lib/systemd/system/dfs-master.service"},
 		{Source: "packages/files/dfs-gateway.service", Destination: "/usr/lib/systemd/system/dfs-gateway.service"},
 		{Source: "packages/files/dfs-chunkserver.service", Destination: "/usr/lib/systemd/system/dfs-chunkserver.service"},
+		{Source: "packages/files/dfs-mirror.service", Destination: "/usr/lib/systemd/system/dfs-mirror.service"},
+		{Source: "packages/files/dfs-mirror.timer", Destination: "/usr/lib/systemd/system/dfs-mirror.timer"},
 		{Source: "packages/files/sysusers.conf", Destination: "/usr/lib/sysusers.d/dfs.conf"},
 		{Destination: "/etc/dfs", Type: files.TypeDir},
 		{Destination: "/var/lib/dfs", Type: files.TypeDir},

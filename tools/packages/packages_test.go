@@ -307,7 +307,7 @@ func testDeb(t *testing.T, program string) {
 		t.Fatal("systemd-analyze is missing")
 	}
 	units, err := filepath.Glob(filepath.Join(root, "usr/lib/systemd/system/*.service"))
-	if err != nil || len(units) != 3 {
+	if err != nil || len(units) != 4 {
 		t.Fatalf("units: %v, %v", units, err)
 	}
 	for _, unit := range units {
