@@ -1,55 +1,31 @@
 package main
 
 import (
-	"fmt"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
-
-	"dfs/internal/suite"
 )
 
 // sites types the commands of docs/admin/disaster-recovery.md, which it reads from that page.
 type sites struct {
-	t                        *testing.T
-	page                     string
-	primary, standby, backup *host
+	t                *testing.T
+	page             string
+	primary, standby *host
 }
 
 func newSites(t *testing.T) *sites {
-	suite.Need(t, "jq")
-	hosts := newHosts(t, 3, ipv4)
-	s := &sites{t: t, primary: hosts[0], standby: hosts[1], backup: hosts[2]}
-	for _, h := range hosts[:2] {
+	hosts := newHosts(t, 2, ipv4)
+	s := &sites{t: t, primary: hosts[0], standby: hosts[1]}
+	for _, h := range hosts {
 		h.env = append(h.env, "DFS_MASTER_MIN_REPLICAS=1")
 		h.initCluster()
 	}
-	s.page = strings.NewReplacer("//primary", "//"+s.primary.addr, "//standby", "//"+s.standby.addr, "/var/lib/prometheus/node-exporter", s.backup.dir).
+	s.page = strings.NewReplacer("//primary", "//"+s.primary.addr, "//standby", "//"+s.standby.addr).
 		Replace(string(must(os.ReadFile("../../docs/admin/disaster-recovery.md"))))
-	s.backup.file("bin/dfs-copy", regexp.MustCompile("#!/bin/sh[^`]*").FindString(s.page))
-	s.backup.env = append(s.backup.env, "PATH="+s.backup.path("bin")+":"+os.Getenv("PATH"))
-	if err := os.Symlink(must(os.Executable()), s.backup.path("bin/dfs")); err != nil {
-		t.Fatal(err)
-	}
 	s.primary.awaitChunkservers(1)
 	s.standby.awaitChunkservers(1)
 	return s
-}
-
-// job runs the page's script.
-func (s *sites) job(options string) error {
-	shell := *s.backup
-	shell.program = "sh"
-	_, err := shell.typed("sh -eu bin/dfs-copy " + options)
-	return err
-}
-
-func (s *sites) mustCopy(options string) {
-	s.t.Helper()
-	if err := s.job(options); err != nil {
-		s.t.Fatal(err)
-	}
 }
 
 // follow types the commands of a section, and the logins that they print.
@@ -61,16 +37,15 @@ func (s *sites) follow(heading string) {
 	if len(commands) == 0 {
 		s.t.Fatalf("%q has no commands", heading)
 	}
+	out := ""
 	for _, c := range commands {
-		h, line := map[string]*host{"primary": s.primary, "standby": s.standby, "backup": s.backup}[c[1]], c[2]
-		if strings.Contains(line, "complete-TIME") { // the first must also be the newest
-			name := regexp.MustCompile(`complete-\S+`).FindString(s.standby.must("dfs snapshot ls /projects"))
-			line = strings.ReplaceAll(line, "complete-TIME", name)
-		}
-		if options, ok := strings.CutPrefix(line, "dfs-copy"); ok {
-			s.mustCopy(options)
-		} else if out := h.must(line); strings.Contains(line, "admin token") {
-			s.backup.must(lineOf(s.t, out, "dfs login"))
+		switch h, line := map[string]*host{"primary": s.primary, "standby": s.standby}[c[1]], c[2]; {
+		case strings.HasPrefix(line, "dfs login"):
+			h.must(lineOf(s.t, out, "dfs login"))
+		case strings.HasPrefix(line, "systemctl"):
+			h.must(strings.TrimSuffix(strings.TrimPrefix(unit(s.t, "mirror", "ExecStart"), "/usr/bin/"), " $OPTIONS"))
+		default:
+			out = h.must(line)
 		}
 	}
 }
@@ -87,15 +62,16 @@ func TestRunbookOfStandby(t *testing.T) {
 			t.Errorf("%s on %s has %d bytes, want %d", name, h.addr, len(got), len(want))
 		}
 	}
-	round := func() {
-		primary.must("dfs snapshot create /projects")
-		s.mustCopy("")
+	round := func() { standby.must("dfs mirror run") }
+	kept := func() string { // the newest snapshot of --adopt
+		names := regexp.MustCompile(`before-adopt-\S+`).FindAllString(primary.must("dfs snapshot ls /projects"), -1)
+		return ".snapshot/" + names[len(names)-1]
 	}
 	primary.must("dfs mkdir -p /projects/site")
 	add(primary, "site/index", "index")
 	add(primary, "orders.db", content(1))
-	s.follow("Setting up the copy")
-	round()
+	s.follow("Setting up a mirror")
+	standby.refused("dfs mkdir /projects/new", "mirror")
 
 	// Copying back after a restore destroyed the last write, which only the primary had.
 	primary.must("dfs admin backup " + primary.path("backup"))
@@ -108,27 +84,23 @@ func TestRunbookOfStandby(t *testing.T) {
 	primary.must("dfs admin restore --config " + primary.path("etc/master.toml") + " " + primary.path("backup"))
 	primary.server("master").start()
 	primary.awaitOutput("dfs snapshot create /projects", "")
-	if err := s.job(""); !strings.Contains(fmt.Sprint(err), "restored from a backup") {
-		t.Fatalf("the job after a restore: %v", err)
-	}
-	s.follow("After a restore of the primary")
-	s.follow("Resuming the job")
+	standby.refused("dfs mirror run", "restored")
+	s.follow("Failing over")
+	s.follow("Failing back")
 	holds(primary, "after-backup", "new")
-	holds(standby, "orders.db", content(1)+"23")
+	holds(primary, kept()+"/orders.db", content(1)+"23")
 
 	add(primary, "never-copied", "late")
-	standby.must("dfs mv /projects/site /projects/.renamed") // as a killed run leaves it
 	primary.unplug()
 	s.follow("Failing over")
-	holds(standby, "orders.db", content(1)+"23")
 	add(standby, "site/index", " of the standby")
+	round()
 
 	primary.plug()
 	s.follow("Failing back")
-	s.follow("Resuming the job")
-	holds(primary, ".snapshot/before-failback/never-copied", "late")
+	holds(primary, kept()+"/never-copied", "late")
 	primary.must("dfs mv /projects/site /projects/www")
-	round()
+	s.follow("Continuing a stopped mirror")
 	holds(standby, "www/index", "index of the standby")
-	s.backup.refused("dfs mkdir dfs://"+primary.addr+"/projects/new", "only")
+	standby.refused("dfs mkdir dfs://"+primary.addr+"/projects/new", "only")
 }
