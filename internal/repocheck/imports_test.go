@@ -185,6 +185,7 @@ func mayImport() map[string][]string {
 		"fusefs":               {"fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording", "internal/fdpass"},
 		"testcluster":          {"…"},
 		"testcluster/failslow": {},
+		"testcluster/patching": {},
 
 		// Of the servers' subpackages, only those whose types appear in their Config.
 		"cmd/dfs": {"cmd/dfs/internal/…", "master/settings", "internal/…"},
