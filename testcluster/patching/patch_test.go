@@ -341,18 +341,20 @@ func TestLostChunks(t *testing.T) {
 // A revert changes bytes without a write.
 func TestRevertedSource(t *testing.T) {
 	suite.NoRace(t)
-	run(t, 1, func(s *sites) {
+	run(t, 3, func(s *sites) {
+		s.check(s.c.Admin().UnsetPolicy(s.ctx, "/d"))
 		s.write(0, 10_000, 0)
 		s.round(true)
-		time.Sleep(time.Minute) // a younger image would not be recognized as one
-		image := s.disks[0].CrashKeepNothing()
-		s.reboot(0, s.disks[0].CrashKeepNothing)
+		s.check(s.KillChunkserver(s.ctx, 0))
 		s.write(0, 10_000, 0)
 		s.round(true)
-		time.Sleep(2 * time.Minute)
-		s.reboot(0, func() *vfstest.Crashable { return image })
-		time.Sleep(2 * time.Minute)
-		s.check(s.c.Admin().RevertFile(s.ctx, "/d/f", client.RevertOptions{}))
+		s.check(s.KillChunkserver(s.ctx, 1))
+		s.check(s.KillChunkserver(s.ctx, 2))
+		s.check(s.StartChunkserver(s.ctx, 0))
+		time.Sleep(time.Minute)
+		if all, err := s.c.Admin().RevertFile(s.ctx, "/d/f", client.RevertOptions{}); err != nil || len(all) != 1 {
+			s.t.Fatalf("revert: %+v, %v", all, err)
+		}
 		s.round(true)
 		if diff, err := s.c.DiffSnapshots(s.ctx, "/d", "2", "3"); err != nil || len(diff.Changes) != 1 {
 			s.t.Errorf("the diff is %+v, %v", diff, err)
