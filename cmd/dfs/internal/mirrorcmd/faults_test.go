@@ -14,7 +14,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
-	"dfs/internal/vfs/vfstest"
 )
 
 // TestFaultAtEachStep tries every fault at every call in the soak tier, and otherwise a sample.
@@ -216,7 +215,8 @@ func TestDeletedTarget(t *testing.T) {
 func TestLostChunkAtSource(t *testing.T) {
 	mirrored(t, setUp{}, "f", func(primary, standby *cluster) {
 		good := primary.tree("/p")
-		primary.do(primary.write("/p/lost", 0, 9000), primary.nodes.KillChunkserver(primary.ctx, 0))
+		primary.do(primary.write("/p/lost", 0, 9000))
+		primary.loseDisk()
 		standby.fails("run /p", "dfs admin fsck")
 		standby.ok("status", "failed: `/p/lost'")
 		standby.keeps(good)
@@ -230,9 +230,7 @@ func TestChecksumRepairsCopy(t *testing.T) {
 		primary.do(primary.write("/p/lost", 0, 9000))
 		standby.round("")
 		standby.ok("run --checksum /p", "wrote 0 files")
-		standby.do(standby.nodes.KillChunkserver(standby.ctx, 0))
-		standby.disks[0] = vfstest.NewCrashable()
-		standby.do(standby.nodes.StartChunkserver(standby.ctx, 0))
+		standby.loseDisk()
 		standby.ok("run --checksum /p", "wrote 1 file")
 		standby.round("wrote 0 files")
 	})
@@ -251,6 +249,35 @@ func TestFullCopy(t *testing.T) {
 		standby.fails("run /p", "quota")
 		primary.do(primary.RemoveAll(ctx, "/p/a/b"))
 		standby.round("")
+	})
+}
+
+func TestCopyBelowExpiryRule(t *testing.T) {
+	mirrored(t, setUp{}, "f", func(primary, standby *cluster) {
+		ctx := standby.ctx
+		standby.do(standby.Mkdir(ctx, "/scratch", 0o755))
+		standby.ok("add dfs://far/p /scratch/p", "")
+		standby.ok("run /scratch/p", "")
+		standby.put("/scratch/z", "")
+		standby.do(standby.Admin().SetExpiry(ctx, "/scratch", []client.ExpiryClause{{Age: time.Minute}}, client.ExpiryOptions{TrashUser: "root"}))
+		for len(must(standby.ReadDir(ctx, "/scratch"))) > 1 {
+			time.Sleep(time.Minute)
+		}
+		standby.has("/scratch/p", primary.tree("/p"))
+	})
+}
+
+// A file with the most links that it can have has no room for a new name beside the old one.
+func TestRenameAtLinkLimit(t *testing.T) {
+	suite.Soak(t)
+	suite.NoRace(t)
+	mirrored(t, setUp{}, "d/f", func(primary, standby *cluster) {
+		for i := range dfs.LinkMax - 1 {
+			primary.do(primary.Link(primary.ctx, "/p/d/f", fmt.Sprint("/p/", i)))
+		}
+		standby.ok("run /p", "")
+		primary.do(primary.Rename(primary.ctx, "/p/0", "/p/d/0"), primary.Rename(primary.ctx, "/p/1", "/p/d/1"))
+		standby.round("wrote 0 files")
 	})
 }
 

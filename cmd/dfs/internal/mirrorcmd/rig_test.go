@@ -226,6 +226,15 @@ func (c *cluster) cutPower() {
 	}
 }
 
+// loseDisk replaces the first disk by an empty one, and lets the leader declare the old one dead.
+func (c *cluster) loseDisk() {
+	time.Sleep(time.Minute)
+	c.do(c.nodes.KillChunkserver(c.ctx, 0))
+	c.disks[0] = vfstest.NewCrashable()
+	c.do(c.nodes.StartChunkserver(c.ctx, 0))
+	time.Sleep(time.Minute)
+}
+
 // backUp returns a function that restores the present metadata.
 func (c *cluster) backUp() (restore func()) {
 	file, dir := must(os.Create(filepath.Join(c.t.TempDir(), "backup"))), filepath.Join(c.dir, "master")

@@ -2,6 +2,7 @@ package mirrorcmd
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"dfs/client"
@@ -59,6 +60,13 @@ func rollBack(ctx context.Context, sh *shell.Shell, own *site) error {
 		return err
 	}
 	job := reconcile.Job{Source: own.Dir, Copy: own.Dir, Target: last, Pair: own.pairWith(own, client.MirrorPair{Own: id, Source: id}), Notify: sh.Notify}
+	if job.Pair == nil && own.record.Kept == "" { // after a restore, the masters may not know of all writes
+		kept, err := own.Client.CreateSnapshot(own.Pin(ctx), own.Path, fmt.Sprint("before-promote-", own.record.Version))
+		if err != nil {
+			return cli.Explain(own.Shown, err)
+		}
+		own.record.Kept = kept.Name
+	}
 	if _, err := job.Run(ctx); err != nil {
 		sh.Fail(err)
 		return cli.Failuref(own.Shown, "is not promoted yet, so repeat the command; otherwise, %s", takeAsItIs)
