@@ -307,6 +307,27 @@ groups:
         annotations:
           summary: "{{ $value }} snapshot schedules keep failing."
           description: "Run 'dfs admin health' to see which, and why."
+      - alert: DfsMirrorLagging
+        expr: max(dfs_master_health_finding{finding="mirror-lag"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} mirrors lag behind their sources."
+          description: "Run 'dfs mirror status' to see which, and why. Check that their timer runs."
+      - alert: DfsMirrorStopped
+        expr: max(dfs_master_health_finding{finding="mirror-stopped"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} mirrors are stopped."
+          description: "Run 'dfs admin health' to see which, why, and how to continue."
+      - alert: DfsMirrorSnapshotOld
+        expr: max(dfs_master_health_finding{finding="mirror-snapshots"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} snapshots have waited for a mirror in another cluster for more than a week."
+          description: "Run 'dfs admin health' to see which. Repair that mirror, or delete them if it has ended."
       - alert: DfsClockWrong
         expr: max(dfs_master_health_finding{finding="clocks"}) > 0
         for: 5m

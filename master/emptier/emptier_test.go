@@ -318,3 +318,14 @@ func TestCheckpointInASnapshot(t *testing.T) {
 }
 
 func (m *machine) Judge(time.Duration) (time.Time, string) { return m.now, m.doubt }
+
+func TestTrashOfADemotedTree(t *testing.T) {
+	m := newMachine(t)
+	m.files(annTrash + old + "/f")
+	for _, kind := range []dfsv1.MirrorStep_Kind{dfsv1.MirrorStep_DRAIN, dfsv1.MirrorStep_DEMOTE} {
+		m.must(&dfsv1.Command{Op: &dfsv1.Command_Mirror{Mirror: &dfsv1.MirrorCommand{Directory: 1, Step: &dfsv1.MirrorStep{Kind: kind}}}})
+	}
+	if m.emptier().pass(t.Context()); m.requests > 0 || m.log.Len() > 0 {
+		t.Errorf("%d requests:\n%s", m.requests, &m.log)
+	}
+}

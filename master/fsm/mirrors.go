@@ -205,7 +205,7 @@ func (t *txn) checkMirrorDir(dir, parent dfs.InodeID) error {
 
 // DelegationsBelow returns the delegations that live sessions hold on the directories of a tree.
 func (v *View) DelegationsBelow(top dfs.InodeID) ([]*dfsv1.BehindRight, error) {
-	r := reader{kv: v.reader.kv, at: v.at, checkHeld: true} // without the cache, which the walk would flush
+	r := reader{kv: v.kv, at: v.at, checkHeld: true} // without the cache, which the walk would flush
 	for left := []dfs.InodeID{top}; len(left) > 0 && r.err == nil; {
 		dir := left[len(left)-1]
 		left = left[:len(left)-1]
