@@ -119,7 +119,7 @@ func TestModel(t *testing.T) {
 					line = "run --checksum /p"
 				}
 				before := own.record().Pair
-				happened, code, out := own.suffer(line, f, atCall("", 1+rng.IntN(150)))
+				happened, code, out := own.suffer(line, f, atCall("", 1+rng.IntN(90)))
 				own.t.Logf("%s, fault %d (%v): %s", line, f, happened, out)
 				if code != 0 && (!happened || f > linkCut) {
 					own.t.Fatal("the run has failed")
