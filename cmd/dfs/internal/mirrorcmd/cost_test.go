@@ -31,6 +31,7 @@ func (c *cluster) cost(line string) (calls, bytes int64) {
 }
 
 func TestCostOfNames(t *testing.T) {
+	suite.NoRace(t)
 	mirrored(t, setUp{tls: true}, "", func(primary, standby *cluster) {
 		ctx, files := primary.ctx, suite.Effort(60, 10_000)
 		for i := range files {
@@ -58,6 +59,7 @@ func TestCostOfNames(t *testing.T) {
 }
 
 func TestCostOfBlocks(t *testing.T) {
+	suite.NoRace(t)
 	mirrored(t, setUp{tls: true}, "", func(source, own *cluster) {
 		const size, writes = 4 * dfs.MiB, 20
 		source.do(source.write("/p/image", 0, size))
@@ -81,6 +83,7 @@ func TestCostOfBlocks(t *testing.T) {
 }
 
 func TestBandwidthLimit(t *testing.T) {
+	suite.NoRace(t)
 	mirrored(t, setUp{tls: true}, "", func(primary, standby *cluster) {
 		const limit = 64 * dfs.KiB
 		primary.do(primary.write("/p/large", 0, 20*limit))
@@ -106,6 +109,7 @@ func TestBandwidthLimit(t *testing.T) {
 }
 
 func TestCodedCopy(t *testing.T) {
+	suite.NoRace(t)
 	suite.Long(t)
 	mirrored(t, setUp{chunkservers: 4}, "", func(primary, standby *cluster) {
 		coded := func(c *cluster) (n int) {

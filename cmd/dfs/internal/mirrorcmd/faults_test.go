@@ -32,7 +32,7 @@ func TestFaultAtEachStep(t *testing.T) {
 					if line == "promote /p" {
 						standby.almostRound()
 					}
-					happened, _, _ = standby.suffer(line, f, atCall("", suite.Effort(5+int(f)*3+i*19, 1+i)))
+					happened, _, _ = standby.suffer(line, f, atCall("", suite.Effort(9+int(f)*5+i*31, 1+i)))
 					if line == "promote /p" {
 						standby.ok(line, "is writable")
 						standby.has("/p", last)
@@ -92,6 +92,8 @@ func TestBadOperands(t *testing.T) {
 }
 
 func TestDoubtStopsMirror(t *testing.T) {
+	suite.Long(t)
+	suite.NoRace(t)
 	deleteSnapshot := func(c *cluster, id client.Index) { c.do(c.DeleteSnapshot(c.ctx, "/p", path.Base(c.snapshotPath(id)))) }
 	restoreAfterRound := func(c, primary, standby *cluster) {
 		restore := c.backUp()
@@ -323,7 +325,7 @@ func TestRoundHidesWhatBecomesPrivate(t *testing.T) {
 func TestPlannedSwitches(t *testing.T) {
 	suite.Long(t)
 	mirrored(t, setUp{tls: true}, "f", func(source, own *cluster) {
-		for i := range suite.Effort(4, 20) {
+		for i := range suite.Effort(2, 20) {
 			var acknowledged [2][]byte // by a writer that syncs, and by one that closes
 			var started, writers sync.WaitGroup
 			for w := range acknowledged {

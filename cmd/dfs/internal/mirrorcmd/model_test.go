@@ -127,12 +127,8 @@ func TestModel(t *testing.T) {
 				if rng.IntN(3) == 0 {
 					own.cutPower()
 				}
-				if pair := own.record().Pair; pair != before || code == 0 {
-					origin := "/p"
-					if code != 0 {
-						origin = source.snapshotPath(pair.Source)
-					}
-					last = source.tree(origin)
+				if pair := own.record().Pair; pair != before {
+					last = source.tree(source.snapshotPath(pair.Source))
 					own.has(own.snapshotPath(pair.Own), last)
 				}
 				if rng.IntN(8) > 0 {
@@ -147,11 +143,14 @@ func TestModel(t *testing.T) {
 					source, own = own, source
 				}
 				if len(must(source.ReadDir(source.ctx, "/p"))) == 0 { // nobody can adopt that
-					return
+					source.do(source.SetFlags(source.ctx, "/p", 0))
+					source.put("/p/a", "a")
 				}
 				own.ok("add --adopt dfs://far/p /p", "")
 			}
-			own.round("")
+			own.ok("run /p", "")
+			pair := own.record().Pair
+			own.has(own.snapshotPath(pair.Own), source.tree(source.snapshotPath(pair.Source)))
 		})
 	}
 }
