@@ -307,14 +307,25 @@ func TestFailbackAfterWritesToBoth(t *testing.T) {
 	})
 }
 
-// A file must not get its new contents while its directory still has the old permissions.
-func TestRoundHidesWhatBecomesPrivate(t *testing.T) {
-	mirrored(t, setUp{}, "d/f", func(primary, standby *cluster) {
-		primary.do(primary.Chmod(primary.ctx, "/p/d", 0o700))
+// No step of a round may show users what they could not read before it, and cannot read after it.
+func TestRoundHidesPrivateData(t *testing.T) {
+	mirrored(t, setUp{}, "d/f z/f", func(primary, standby *cluster) {
+		ctx := primary.ctx
+		primary.put("/p/private/file", "secret")
+		primary.put("/p/private/dir/f", "secret")
+		primary.do(primary.Chmod(ctx, "/p/private", 0o700))
+		standby.round("")
+		primary.put("/p/private/file", "public")
+		primary.put("/p/private/dir/f", "public")
+		primary.do(primary.Chmod(ctx, "/p/d", 0o700), primary.Rename(ctx, "/p/z/f", "/p/private/f"),
+			primary.Rename(ctx, "/p/private/file", "/p/file"), primary.Rename(ctx, "/p/private/dir", "/p/dir"))
 		primary.put("/p/d/f", "secret")
-		standby.command(standby.ctx, "run /p", func(bool, string) rpc.Fault {
-			if data, _ := standby.As(client.Caller{UID: 7, GID: 7}).ReadFile(standby.ctx, "/p/d/f"); string(data) == "secret" {
-				t.Error("another user has read the file")
+		primary.put("/p/private/f", "secret")
+		standby.command(ctx, "run --bwlimit 64K /p", func(bool, string) rpc.Fault { // the limit makes it sequential
+			for _, name := range []string{"/p/d/f", "/p/z/f", "/p/file", "/p/dir/f"} {
+				if data, _ := standby.As(client.Caller{UID: 7, GID: 7}).ReadFile(ctx, name); string(data) == "secret" {
+					t.Errorf("another user has read %s", name)
+				}
 			}
 			return rpc.Fault{}
 		})

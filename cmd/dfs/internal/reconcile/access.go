@@ -50,7 +50,11 @@ func (w *walk) protectLater(e *entry) {
 // protect sets the flags that have waited for the end of the walk.
 func (w *walk) protect(ctx context.Context) error {
 	for inode, flags := range w.flags.Range {
-		if err := w.patcher.SetFlags(ctx, &client.Attr{Inode: inode.(client.InodeID)}, flags.(client.Flags)); err != nil && !cli.IsGone(err) {
+		live, err := w.inodes.GetAttr(ctx, inode.(client.InodeID))
+		if err == nil && live.Nlink > 0 {
+			err = w.patcher.SetFlags(ctx, &live, flags.(client.Flags))
+		}
+		if err != nil && !cli.IsGone(err) {
 			return err
 		}
 	}
@@ -61,12 +65,12 @@ func sameAccess(a, b *client.Attr) bool {
 	return a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID && a.ACL == b.ACL
 }
 
-// restrict closes a directory to all users if its permissions are about to change, so that its
-// former readers cannot see its new contents. A Patcher does the same for files.
-func (w *walk) restrict(ctx context.Context, e *entry) error {
-	if sameAccess(e.from, e.live) {
-		return nil
+// hide closes a file or directory to all users until it is patched. While its permissions or its
+// place change, its old readers must not see its new contents, nor its new readers the old ones.
+func (w *walk) hide(ctx context.Context, live *client.Attr) error {
+	if err := w.unprotect(ctx, live); err != nil || !live.Mode.IsDir() && !live.Mode.IsRegular() {
+		return err
 	}
-	_, err := w.inodes.SetAttr(ctx, client.Caller{}, e.live.Inode, client.AttrChange{Mode: new(uint32(0))})
+	_, err := w.inodes.SetAttr(ctx, client.Caller{}, live.Inode, client.AttrChange{Mode: new(uint32(0))})
 	return err
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"golang.org/x/sync/errgroup"
+
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 )
@@ -53,7 +55,7 @@ func (w *walk) firstName(ctx context.Context, e *entry) error {
 	case e.isNew && w.TrustNew && !w.Verify && finished(e.from, e.live):
 		return nil
 	}
-	return w.update(ctx, e, nil)
+	return w.orReplace(ctx, e, w.patch(ctx, e, nil))
 }
 
 // finished reports whether an earlier run has completed a file that it has created as a copy of
@@ -86,35 +88,70 @@ func (w *walk) fetchFile(ctx context.Context, e *entry) (found bool, err error) 
 	} else if err != nil {
 		return false, err
 	}
-	err = w.link(ctx, e, &live)
+	if w.changed(e) {
+		err = w.hide(ctx, &live)
+	}
+	if err == nil {
+		err = w.link(ctx, e, &live)
+	}
 	if errors.Is(err, client.ErrReadOnly) && live.Nlink == 1 && w.lostInCopy(e.oldPath) { // its last name has left the copy
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// updatePaired patches an inode of the pair, if either side may have changed it.
+// changed reports whether either side may have changed the file that e has in the pair.
+func (w *walk) changed(e *entry) bool {
+	own := w.inodes.LiveInode(e.paired.Inode)
+	return w.sourceModified[w.Source.Client.Inodes().LiveInode(e.from.Inode)] || w.copyModified[own] || w.lostInCopy(e.oldPath)
+}
+
+// updatePaired brings an inode of the pair up to date. One with other names must wait, because those
+// may still be open to users who may not see the new data.
 func (w *walk) updatePaired(ctx context.Context, e *entry) error {
-	changed := w.sourceModified[w.Source.Client.Inodes().LiveInode(e.from.Inode)] || w.copyModified[e.live.Inode] || w.lostInCopy(e.oldPath)
-	if !changed && !w.Verify {
+	switch changed := w.changed(e); {
+	case !changed && !w.Verify:
 		return nil
+	case !changed || e.live.Nlink == 1 || !e.live.Mode.IsRegular():
+		return w.orReplace(ctx, e, w.patchPaired(ctx, e))
 	}
+	if err := w.hide(ctx, e.live); err != nil {
+		return w.orReplace(ctx, e, err)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.latePatches = append(w.latePatches, e)
+	return nil
+}
+
+// patchLate patches the files that have waited until all names are final.
+func (w *walk) patchLate(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(1 + cap(w.slots))
+	for _, e := range w.latePatches {
+		g.Go(func() error { return cli.Explain(w.shown(e), w.patchPaired(ctx, e)) })
+	}
+	return g.Wait()
+}
+
+// patchPaired patches an inode of the pair, and skips the chunks that neither side has changed.
+func (w *walk) patchPaired(ctx context.Context, e *entry) error {
 	if w.Verify || e.paired.Chunks == 0 {
-		return w.update(ctx, e, nil)
+		return w.patch(ctx, e, nil)
 	}
 	old, err := w.sourcePair.find(ctx, e.oldPath)
 	if err != nil {
 		return err
 	}
 	if !sameKind(e.from, old) {
-		return w.update(ctx, e, nil)
+		return w.patch(ctx, e, nil)
 	}
-	return w.update(ctx, e, &client.PatchBase{From: old, To: e.paired})
+	return w.patch(ctx, e, &client.PatchBase{From: old, To: e.paired})
 }
 
-// update patches a file, or replaces one that also has a name outside the copy.
-func (w *walk) update(ctx context.Context, e *entry, base *client.PatchBase) error {
-	err := w.patch(ctx, e, base)
+// orReplace returns the result of changing a file, but replaces one that cannot change because it
+// also has a name outside the copy.
+func (w *walk) orReplace(ctx context.Context, e *entry, err error) error {
 	if errors.Is(err, client.ErrReadOnly) && e.live.Nlink > 1 { // it differs, so the walk visits all its names
 		w.flags.Delete(e.live.Inode)
 		return w.create(ctx, e)

@@ -115,7 +115,7 @@ func (w *walk) fetchDir(ctx context.Context, e *entry) error {
 	if dir.Inode != inode {
 		return errors.New("the directory is not where the diffs say; repeat the command")
 	}
-	if err := errors.Join(w.unprotect(ctx, &parent), w.unprotect(ctx, &dir)); err != nil {
+	if err := errors.Join(w.unprotect(ctx, &parent), w.hide(ctx, &dir)); err != nil {
 		return err
 	}
 	e.live = &dir

@@ -65,8 +65,8 @@ type walk struct {
 	flagging *semaphore.Weighted // held while an inode loses its protection
 	flags    sync.Map            // the client.Flags that inodes of the copy get at the end
 
-	mu        sync.Mutex
-	lateLinks []*entry // guarded by mu
+	mu                     sync.Mutex
+	lateLinks, latePatches []*entry // guarded by mu
 }
 
 // Run makes the copy equal to the target, and syncs it. It stops at the first error.
@@ -106,11 +106,10 @@ func (w *walk) run(ctx context.Context) error {
 	if err := w.fill(ctx, root); err != nil {
 		return err
 	}
-	if err := w.linkLate(ctx); err != nil {
-		return err
-	}
-	if err := w.removeLot(ctx); err != nil {
-		return err
+	for _, step := range []func(context.Context) error{w.linkLate, w.patchLate, w.removeLot} {
+		if err := step(ctx); err != nil {
+			return err
+		}
 	}
 	if err := w.patch(ctx, root, nil); err != nil {
 		return err

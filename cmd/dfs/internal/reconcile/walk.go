@@ -80,10 +80,11 @@ func (w *walk) fill(ctx context.Context, dir *entry) error {
 	if dir.dir == nil {
 		w.findLot(dir, wanted, live)
 	}
-	if err := w.unprotect(ctx, dir.live); err != nil {
-		return err
+	prepare := w.hide
+	if sameAccess(dir.from, dir.live) {
+		prepare = w.unprotect
 	}
-	if err := w.restrict(ctx, dir); err != nil {
+	if err := prepare(ctx, dir.live); err != nil {
 		return err
 	}
 	extra := maps.Clone(live)
