@@ -169,6 +169,9 @@ func TestConfig(t *testing.T) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f, changed := fields.Get(i), proto.CloneOf(whole).ProtoReflect()
+		if f.Name() == "since" { // only clients read it
+			continue
+		}
 		switch f.Kind() {
 		case protoreflect.Uint64Kind:
 			if f.IsList() {
