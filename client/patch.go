@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"math"
 	"os"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -238,12 +237,19 @@ func (p *Patcher) content(ctx context.Context, from, live *Attr, base *PatchBase
 // write runs a patch and syncs it. It opens the file for writing only if something differs.
 func (p *Patcher) write(ctx context.Context, job *files.Patch, live *Attr) error {
 	var f *File
-	job.Writable = sync.OnceValues(func() (_ *files.File, err error) {
-		if f, _, err = p.c.openInode(ctx, live, os.O_RDWR); err != nil {
-			return nil, err
+	var refused error
+	opening := make(chan struct{}, 1) // guards both; a wait for a mutex would stop virtual time
+	job.Writable = func() (*files.File, error) {
+		opening <- struct{}{}
+		defer func() { <-opening }()
+		if f == nil && refused == nil {
+			f, _, refused = p.c.openInode(ctx, live, os.O_RDWR)
+		}
+		if refused != nil {
+			return nil, refused
 		}
 		return f.open, nil
-	})
+	}
 	err := job.Run(ctx)
 	if f == nil {
 		return err

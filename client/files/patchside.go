@@ -181,8 +181,8 @@ func (s *Side) awaitChunk(ctx context.Context, off int64) (end int64, err error)
 // even if the inode counts no holes, because that count omits the work of open and dead writers.
 func (s *Side) data(ctx context.Context, r dfs.Range) (found ranges, err error) {
 	const tries = 3
-	for range tries {
-		search, exact := dataSearch{pool: s.f.t.pool, unresponsive: &s.failed}, false
+	for try := range tries {
+		search, exact := dataSearch{pool: s.f.t.pool, unresponsive: &s.failed, askAll: try > 0}, false
 		err := s.query(ctx, r.Off, 0, func(l chunkio.Location) error {
 			exact = search.chunk(ctx, l, r.Off%s.f.chunkSize, r.Off%s.f.chunkSize+r.Len)
 			return nil
