@@ -166,7 +166,6 @@ type MirrorRecord struct {
 	SyncedNs      int64                  `protobuf:"varint,10,opt,name=synced_ns,json=syncedNs,proto3" json:"synced_ns,omitempty"` // target_ns of the last complete round; 0 if there was none
 	AddedNs       int64                  `protobuf:"varint,11,opt,name=added_ns,json=addedNs,proto3" json:"added_ns,omitempty"`
 	MaxLagNs      int64                  `protobuf:"varint,12,opt,name=max_lag_ns,json=maxLagNs,proto3" json:"max_lag_ns,omitempty"` // health reports a greater lag
-	FencedAt      uint64                 `protobuf:"varint,13,opt,name=fenced_at,json=fencedAt,proto3" json:"fenced_at,omitempty"`   // as in Inode, for every file of the tree
 	Failure       string                 `protobuf:"bytes,14,opt,name=failure,proto3" json:"failure,omitempty"`                      // why the last run failed
 	Stopped       string                 `protobuf:"bytes,15,opt,name=stopped,proto3" json:"stopped,omitempty"`                      // why no round may be opened
 	Note          []byte                 `protobuf:"bytes,16,opt,name=note,proto3" json:"note,omitempty"`                            // what one run leaves for the next
@@ -284,13 +283,6 @@ func (x *MirrorRecord) GetAddedNs() int64 {
 func (x *MirrorRecord) GetMaxLagNs() int64 {
 	if x != nil {
 		return x.MaxLagNs
-	}
-	return 0
-}
-
-func (x *MirrorRecord) GetFencedAt() uint64 {
-	if x != nil {
-		return x.FencedAt
 	}
 	return 0
 }
@@ -772,8 +764,8 @@ type MirrorReport struct {
 	Copies        int64                  `protobuf:"varint,1,opt,name=copies,proto3" json:"copies,omitempty"`
 	Lagging       int64                  `protobuf:"varint,2,opt,name=lagging,proto3" json:"lagging,omitempty"` // The copies that are not stopped, and whose lag exceeds their limit.
 	Stopped       int64                  `protobuf:"varint,3,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	LagNs         int64                  `protobuf:"varint,4,opt,name=lag_ns,json=lagNs,proto3" json:"lag_ns,omitempty"` // The greatest lag.
-	Mirrors       []*MirrorInfo          `protobuf:"bytes,5,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
+	LagNs         int64                  `protobuf:"varint,4,opt,name=lag_ns,json=lagNs,proto3" json:"lag_ns,omitempty"`                      // The greatest lag.
+	Mirrors       []*MirrorInfo          `protobuf:"bytes,5,rep,name=mirrors,proto3" json:"mirrors,omitempty"`                                // Some of those that are lagging or stopped.
 	OldSnapshots  int64                  `protobuf:"varint,6,opt,name=old_snapshots,json=oldSnapshots,proto3" json:"old_snapshots,omitempty"` // The snapshots that mirrors in other clusters have long failed to replace.
 	OldPaths      [][]byte               `protobuf:"bytes,7,rep,name=old_paths,json=oldPaths,proto3" json:"old_paths,omitempty"`              // Some of them.
 	unknownFields protoimpl.UnknownFields
@@ -863,7 +855,7 @@ var File_dfs_v1_mirror_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_mirror_proto_rawDesc = "" +
 	"\n" +
-	"\x13dfs/v1/mirror.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xb1\x04\n" +
+	"\x13dfs/v1/mirror.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\x94\x04\n" +
 	"\fMirrorRecord\x120\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1a.dfs.v1.MirrorRecord.StateR\x05state\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1a\n" +
@@ -880,8 +872,7 @@ const file_dfs_v1_mirror_proto_rawDesc = "" +
 	" \x01(\x03R\bsyncedNs\x12\x19\n" +
 	"\badded_ns\x18\v \x01(\x03R\aaddedNs\x12\x1c\n" +
 	"\n" +
-	"max_lag_ns\x18\f \x01(\x03R\bmaxLagNs\x12\x1b\n" +
-	"\tfenced_at\x18\r \x01(\x04R\bfencedAt\x12\x18\n" +
+	"max_lag_ns\x18\f \x01(\x03R\bmaxLagNs\x12\x18\n" +
 	"\afailure\x18\x0e \x01(\tR\afailure\x12\x18\n" +
 	"\astopped\x18\x0f \x01(\tR\astopped\x12\x12\n" +
 	"\x04note\x18\x10 \x01(\fR\x04note\"9\n" +

@@ -1367,7 +1367,7 @@ type SnapshotTotals struct {
 	Directories   int64                  `protobuf:"varint,2,opt,name=directories,proto3" json:"directories,omitempty"`                          // directories that have snapshots
 	Deleting      int64                  `protobuf:"varint,3,opt,name=deleting,proto3" json:"deleting,omitempty"`                                // values under j/
 	Newest        uint64                 `protobuf:"varint,4,opt,name=newest,proto3" json:"newest,omitempty"`                                    // the highest index at which a snapshot was ever taken
-	NewestDeleted uint64                 `protobuf:"varint,5,opt,name=newest_deleted,json=newestDeleted,proto3" json:"newest_deleted,omitempty"` // the highest index at which a snapshot was taken that has been deleted
+	NewestDeleted uint64                 `protobuf:"varint,5,opt,name=newest_deleted,json=newestDeleted,proto3" json:"newest_deleted,omitempty"` // the highest index of a deleted snapshot, or of a step that has fenced a mirror's round
 	Schedules     int64                  `protobuf:"varint,6,opt,name=schedules,proto3" json:"schedules,omitempty"`
 	// From apply level 15: the key after which the review of the pins' replication factors continues; empty if it is done.
 	ReviewAfter   []byte   `protobuf:"bytes,7,opt,name=review_after,json=reviewAfter,proto3" json:"review_after,omitempty"`
