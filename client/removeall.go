@@ -18,12 +18,12 @@ import (
 
 // RemoveAll removes path and everything below it. Space is reclaimed in the background. It succeeds
 // if path does not exist. As with rm -r, the caller needs permission to remove everything in the
-// tree. Otherwise nothing is removed, and the error is ErrPermission or ErrNotPermitted. A tree with
-// snapshots stays too, with ErrNotEmpty.
+// tree. Otherwise nothing is removed, and the error is ErrPermission or ErrNotPermitted. A tree
+// with snapshots stays too, with ErrNotEmpty.
 //
-// If the tree is too large for the leader to check in one step, RemoveAll first reads all of it, and
-// then removes it in parts. An outage, or a change that another client makes in between, can then
-// leave some of the parts.
+// If the tree is too large for the leader to check in one step, RemoveAll first reads all of it,
+// and then removes it in parts. An outage, or a change that another client makes in between, can
+// then leave some of the parts.
 func (c *Client) RemoveAll(ctx context.Context, path string) error {
 	parent, name, err := parentRef(ctx, path)
 	if err == nil {
@@ -137,9 +137,9 @@ func isGone(err error) bool {
 	return errors.Is(err, dfserr.ErrNotExist) || errors.Is(err, dfserr.ErrStaleInode)
 }
 
-// CheckEmptying returns the error at which a recursive delete would stop in a directory: ErrNotEmpty
-// if it has snapshots, and ErrPermission or ErrNotPermitted if an entry must stay. It does not look
-// into subdirectories, and changes nothing.
+// CheckEmptying returns the error at which a recursive delete would stop in a directory:
+// ErrNotEmpty if it has snapshots, and ErrPermission or ErrNotPermitted if an entry must stay. It
+// does not look into subdirectories, and changes nothing.
 func (i Inodes) CheckEmptying(ctx context.Context, who Caller, dir Attr) error {
 	return removal{c: i.c.As(who), slots: make(async.Slots, removalsAtOnce), shallow: true}.check(ctx, &FileInfo{name: ".", Attr: dir})
 }

@@ -8,11 +8,11 @@ import (
 )
 
 const (
-	// maxUnsentBytes bounds what a socket queues beyond the bytes in flight, so it does not limit the
-	// rate on a long link.
+	// maxUnsentBytes bounds what a socket queues beyond the bytes in flight, so it does not limit
+	// the rate on a long link.
 	maxUnsentBytes = 128 << 10
-	// boundedBytes is how much a connection sends with that bound, which costs system calls. By then a
-	// download has its full read-ahead.
+	// boundedBytes is how much a connection sends with that bound, which costs system calls. By
+	// then a download has its full read-ahead.
 	boundedBytes = 4 << 20
 )
 

@@ -12,7 +12,8 @@ import (
 	"dfs/internal/namespace"
 )
 
-// These steps name directories by inode, or act without the key, so a limited login matters to them.
+// These steps name directories by inode, or act without the key, so a limited login matters to
+// them.
 func TestTreesWithAConfinedKey(t *testing.T) {
 	r, ctx := newRig(t, true), t.Context()
 	root, top := r.admin, "/webhdfs/v1/s3/b/t"

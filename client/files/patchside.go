@@ -197,7 +197,8 @@ func (s *Side) data(ctx context.Context, r dfs.Range) (found ranges, err error) 
 	return nil, dfserr.Errorf(dfserr.ErrUnavailable, "no chunkserver reports the holes at offset %d", r.Off)
 }
 
-// askDigests has a chunkserver hash r in pieces of size bytes. It may omit trailing pieces of zeros.
+// askDigests has a chunkserver hash r in pieces of size bytes. It may omit trailing pieces of
+// zeros.
 func (s *Side) askDigests(ctx context.Context, r dfs.Range, size int64) (pieces [][]byte, ok bool, err error) {
 	err = s.link.admit(ctx, r.Len/2, func() error { // too many at once would time out on a hard disk
 		return s.query(ctx, r.Off, r.Len/size*digestBytes, func(l chunkio.Location) error {

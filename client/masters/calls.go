@@ -135,9 +135,9 @@ func (m *Conn) pick() (dfsv1.MasterClient, *resolver.Choice, error) {
 	return dfsv1.NewMasterClient(callConn{cc, m}), chosen, nil
 }
 
-// expectedCluster returns the cluster to which the master at addr must belong, or 0 for any. Learned
-// addresses are always checked, because another cluster may use them by now. With certificates,
-// the handshake makes this check.
+// expectedCluster returns the cluster to which the master at addr must belong, or 0 for any.
+// Learned addresses are always checked, because another cluster may use them by now. With
+// certificates, the handshake makes this check.
 func (m *Conn) expectedCluster(addr string) dfs.ServerID {
 	if slices.Contains(m.cfg.Addrs, addr) && !m.cfg.SameCluster {
 		return 0

@@ -131,8 +131,8 @@ func (d *download) next(ctx context.Context) ([]byte, error) {
 	return d.relay, nil
 }
 
-// depth returns how many pieces the download may hold. It triples with each round trip, because many
-// clients ask for the rest of a file, take a little, and hang up.
+// depth returns how many pieces the download may hold. It triples with each round trip, because
+// many clients ask for the rest of a file, take a little, and hang up.
 func (d *download) depth() int {
 	if total := d.sent + d.end - d.off; total <= 2*pieceBytes {
 		return maxPiecesPerUser

@@ -31,8 +31,9 @@ const (
 // IsHold reports whether the name of an extended attribute is that of a hold.
 func IsHold(name string) bool { return strings.HasPrefix(name, holdPrefix) }
 
-// Hold keeps S3 from pruning the directory dir at a path, at every gateway, until release is called.
-// It reports no error, because the upload's own calls fail if the directory is gone or closed.
+// Hold keeps S3 from pruning the directory dir at a path, at every gateway, until release is
+// called. It reports no error, because the upload's own calls fail if the directory is gone or
+// closed.
 func (p *Principal) Hold(ctx context.Context, at string, dir *client.FileInfo) (release func()) {
 	ctx = client.Below(ctx, at, dir.Dir())
 	if dir.Attr.Xattrs > 1 { // Expired holds would pile up in a directory that never becomes empty.

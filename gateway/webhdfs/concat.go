@@ -23,8 +23,8 @@ func (q *request) concat(quick context.Context) error {
 	if q.paramErr != nil {
 		return q.paramErr
 	}
-	// distcp takes FileNotFoundException to mean that it has skipped the file. A missing source must
-	// not give that, because it may come from a CONCAT that has failed partway.
+	// distcp takes FileNotFoundException to mean that it has skipped the file. A missing source
+	// must not give that, because it may come from a CONCAT that has failed partway.
 	if _, err := q.FS.Peek(quick, q.path, true); err != nil {
 		return q.notFoundError(err)
 	}

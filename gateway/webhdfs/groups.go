@@ -28,10 +28,11 @@ func (q *request) mkdirSetgid(ctx context.Context, dir string, existing *client.
 	return q.FS.MkdirAll(ctx, dir, mode|fs.ModeSetgid)
 }
 
-// restoreSetgid follows a change of permissions that the master has allowed. was describes the inode
-// before it. The master clears setgid if the owner is not in the directory's group, which is usual
-// in HDFS, so the gateway sets that one bit again as a member. The bit stays clear if the gateway's
-// login may not use the group. mode is what the request has set, or nil after a change of the ACL.
+// restoreSetgid follows a change of permissions that the master has allowed. was describes the
+// inode before it. The master clears setgid if the owner is not in the directory's group, which is
+// usual in HDFS, so the gateway sets that one bit again as a member. The bit stays clear if the
+// gateway's login may not use the group. mode is what the request has set, or nil after a change of
+// the ACL.
 func (q *request) restoreSetgid(ctx context.Context, was *client.Attr, mode *fs.FileMode) error {
 	who := q.User
 	if !was.Mode.IsDir() || was.Mode&fs.ModeSetgid == 0 || who.UID == 0 || who.GID == was.GID || slices.Contains(who.Groups, was.GID) {
@@ -44,8 +45,8 @@ func (q *request) restoreSetgid(ctx context.Context, was *client.Attr, mode *fs.
 	} else if err != nil {
 		return err
 	}
-	// As drops the limits of the key, so the call names the inode. It has no condition, because every
-	// new entry changes a directory's version.
+	// As drops the limits of the key, so the call names the inode. It has no condition, because
+	// every new entry changes a directory's version.
 	err = q.FS.As(who).Chmod(client.Below(ctx, q.path, now.Dir()), q.path, *cmp.Or(mode, &now.Attr.Mode)|fs.ModeSetgid)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil

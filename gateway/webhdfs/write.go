@@ -106,7 +106,8 @@ func (q *request) begin(ctx context.Context, c *creation) error {
 	return err
 }
 
-// beginTries bounds how often a CREATE looks for its directory, which S3 can prune until it is held.
+// beginTries bounds how often a CREATE looks for its directory, which S3 can prune until it is
+// held.
 const beginTries = 8
 
 // withRequestPath puts the request's path into the error of an unnamed file, which names only the

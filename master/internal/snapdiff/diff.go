@@ -201,7 +201,8 @@ func (d *differ) recordOnly(kind findingKind, first link) {
 	}
 	var todo []dfs.InodeID
 	visit := func(l link) {
-		// A directory that is moved in can bring a further name of a file without touching the file.
+		// A directory that is moved in can bring a further name of a file without touching the
+		// file.
 		if !l.implied || d.touched.has(l.Inode) || kind == foundGained && d.mayBeLink(&l) {
 			d.found(kind, l)
 		}

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// cleanStart is the record's note if the copy equalled its pair, or was empty, when the round got
-	// its target.
+	// cleanStart is the record's note if the copy equalled its pair, or was empty, when the round
+	// got its target.
 	cleanStart = "clean"
 	// noTarget is the target of a round that has given one up, and has not taken the next yet.
 	noTarget = client.Index(math.MaxInt64)

@@ -106,8 +106,8 @@ func (w *walk) changed(e *entry) bool {
 	return w.sourceModified[w.Source.Client.Inodes().LiveInode(e.from.Inode)] || w.copyModified[own] || w.lostInCopy(e.oldPath)
 }
 
-// updatePaired brings an inode of the pair up to date. One with other names must wait, because those
-// may still be open to users who may not see the new data.
+// updatePaired brings an inode of the pair up to date. One with other names must wait, because
+// those may still be open to users who may not see the new data.
 func (w *walk) updatePaired(ctx context.Context, e *entry) error {
 	switch changed := w.changed(e); {
 	case !changed && !w.Verify:

@@ -166,7 +166,8 @@ func (w *walk) create(ctx context.Context, e *entry) error {
 // patch makes e's live inode equal to the target's. base may be nil.
 func (w *walk) patch(ctx context.Context, e *entry, base *client.PatchBase) error {
 	from := e.from
-	// A file whose names are final needs no change of flags, whose new ctime would delay its coding.
+	// A file whose names are final needs no change of flags, whose new ctime would delay its
+	// coding.
 	if _, waits := w.flags.Load(e.live.Inode); waits || from.Mode.IsDir() || from.Nlink > 1 || e.live.Nlink > 1 {
 		if err := w.unprotect(ctx, e.live); err != nil {
 			return err
