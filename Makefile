@@ -52,9 +52,10 @@ sim: ## SEEDS (200) seeds of the simulations from FIRST on, or one SEED twice, s
 interop.webhdfs    = tools/interop/run $(CLIENTS)
 interop.s3         = tools/interop/s3/run $(CLIENTS)
 interop.nfs        = tools/interop/nfs/run
+interop.jobs       = $(MAKE) hadoop && tools/interop/jobs/run $(STEPS)
 interop.kubernetes = $(MAKE) bin/static/dfs && tools/kubernetes/run test $(STEPS)
-interop: build ## other projects' clients use dfs; ONLY=webhdfs (the default), s3, nfs or kubernetes; CLIENTS or STEPS selects some
-	$(or $(interop.$(or $(ONLY),webhdfs)),$(error ONLY must be webhdfs, s3, nfs or kubernetes))
+interop: build ## other projects' clients use dfs; ONLY=webhdfs (the default), s3, nfs, jobs or kubernetes; CLIENTS or STEPS selects some
+	$(or $(interop.$(or $(ONLY),webhdfs)),$(error ONLY must be webhdfs, s3, nfs, jobs or kubernetes))
 
 bench.speed  = ./bench $(if $(BASE),,-json out/bench.json) $(if $(PLAIN),-plain) $(call flags,BASE ROUNDS MIB)
 bench.disks  = ./bench -hard-disks -mib 256 -rounds 3 $(call flags,ROUNDS MIB)

@@ -43,6 +43,15 @@ func TestBoto3(t *testing.T) {
 	suite.Run(t, "tools/interop/s3/run", "boto3")
 }
 
+// TestJobs follows the manual's pages on Spark and on moving from HDFS. It leaves out the
+// comparison of CPU times, which needs an idle machine.
+func TestJobs(t *testing.T) {
+	suite.Soak(t)
+	suite.Need(t, suite.Downloads, suite.Root, suite.FUSE, "ip", "unshare", "nsenter", "setpriv", "python3", "javac", "mvn")
+	suite.Program(t)
+	suite.Run(t, "make", "interop", "ONLY=jobs", "STEPS=distcp move columns gateways locality tables")
+}
+
 func TestAlertRules(t *testing.T) {
 	suite.Long(t)
 	suite.Need(t, "promtool")
