@@ -6,7 +6,7 @@ from collections import Counter
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 
-from hosts import MIB, create_hosts
+from hosts import MIB, create_hosts, wait_for
 
 METRICS_PORTS = {"gateway": 7470, "master": 7480, "chunkserver": 7490}
 
@@ -70,8 +70,8 @@ class Cluster:
                 host.run(re.search("dfs login .*", self.admin.run(f"dfs admin token client {host.name}-mount --root"))[0])
             host.run(f"dfs mount -d -o log_file=/var/log/jobs/{host.name}-mount.log /mnt/dfs")
 
-    def _start(self, host, role):
-        command = f"dfs {role} --config /etc/dfs/{role}.toml --http-listen :{METRICS_PORTS[role]}"
+    def _start(self, host, role, options=""):
+        command = f"dfs {role} --config /etc/dfs/{role}.toml --http-listen :{METRICS_PORTS[role]} {options}"
         self.servers[host, role] = host.start(role, command)
 
     def leader(self):
@@ -83,11 +83,19 @@ class Cluster:
         self.servers[host, role].kill()
         self.servers[host, role].wait()
 
+    def restart_chunkservers(self, options=""):
+        for node in self.nodes:
+            self.kill(node, "chunkserver")
+            self._start(node, "chunkserver", options)
+        self.heal()
+
     def heal(self):
         """Starts the killed servers, and waits until the cluster is complete."""
         for server, process in self.servers.items():
             if process.returncode is not None:
                 self._start(*server)
+        for host, role in self.servers:
+            wait_for(f"the {role} of {host.name}", lambda: server_metrics(host, role)[f"dfs_{role}_serving"])
         self.admin.wait_until("[ $(dfs admin masters | grep -cE '(leads|follows)$') = 3 ]")
         self.admin.wait_until("[[ $(dfs admin health) = *'chunkservers=5 short=0 missing=0'* ]]")
 

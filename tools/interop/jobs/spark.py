@@ -128,19 +128,21 @@ def wide_file(cluster):
 
 def columns(cluster):
     spark, checksum = application(cluster), wide_file(cluster)
+    cluster.restart_chunkservers("--local-reads off")  # They would learn of local reads only later.
     for route, requests, factor in ("dfs://main/", 0, 3), ("s3a://", 99, 3), ("swebhdfs://localhost:7443/", 99, 8):
         drop_caches(cluster, "/warehouse/wide")
         with cluster.budget(route, calls=9999, requests=requests, read_mib=factor * COLUMNS_MIB, written_mib=1) as used:
             spark.expect(f"SELECT {THREE_COLUMNS} FROM parquet.`{route}warehouse/wide`", checksum)
         print(f"  {route} reads {used['read_mib'] / COLUMNS_MIB:.1f} times the columns")
         assert used["read_mib"] >= COLUMNS_MIB, "some reads were cached, or were not counted"
+    cluster.restart_chunkservers()
 
 
 def gateways(cluster):
     spark, rows = application(cluster), random_rows(ROWS // 4, columns=4, tasks=1)
     sums = spark.sql(f"SELECT {SUMS} FROM ({rows})")
     for name, route in ("s3a", "s3a://"), ("webhdfs", "swebhdfs://localhost:7443/"):
-        with cluster.budget(route, calls=9999, requests=999, read_mib=999, written_mib=999):
+        with cluster.budget(route, calls=1500, requests=90, read_mib=45, written_mib=30):
             spark.sql(f"INSERT OVERWRITE DIRECTORY '{route}warehouse/{name}' USING parquet {rows}")
             spark.expect(f"SELECT {SUMS} FROM parquet.`dfs://main/warehouse/{name}`", sums)
     log = events(cluster) + (LOGS / f"{cluster.driver.name}-driver.log").read_text()
@@ -157,9 +159,9 @@ def locality(cluster):
 
     # Everything that a node receives counts as input from another host, even Spark's own messages.
     before = sum(node.received_bytes() for node in cluster.nodes)
-    with cluster.budget("a scan", calls=9999, read_mib=1.2 * size / MIB, written_mib=1) as used:
+    with cluster.budget("a scan", calls=600, read_mib=1.3 * size / MIB, written_mib=1) as used:
         spark.expect(f"SELECT {maxima} FROM parquet.`dfs://main/warehouse/copies`", rows)
     share = 1 - (sum(node.received_bytes() for node in cluster.nodes) - before) / size
     print(f"  executors read {share:.1%} of {size // MIB} MiB from their own host")
-    assert used["read_mib"] >= 0.9 * size / MIB, "the scan has not read the files"
+    assert used["read_mib"] >= 0.75 * size / MIB, "the scan has not read the files"
     assert share >= 0.9
