@@ -45,7 +45,7 @@ def cpu(cluster):
         return spent(fs) - before
 
     def one_round():
-        with cluster.budget("a round", calls=9999, read_mib=1.1 * SIZE_MIB, written_mib=1.1 * SIZE_MIB) as used:
+        with cluster.budget("a round", calls=2000, read_mib=1.1 * SIZE_MIB, written_mib=1.1 * SIZE_MIB) as used:
             times = {("write", fs): measure(fs, "write") for fs in systems}
             drop_cache(gw, "/stream")
             times |= {("scan", fs): measure(fs, "scan") for fs in systems}

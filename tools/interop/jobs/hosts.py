@@ -64,11 +64,11 @@ class Host:
         """Returns the path by which this process reaches a file of the host."""
         return Path(f"/proc/{self.pid}/root{path}")
 
-    def _popen(self, script, user, **streams):
+    def _popen(self, script, user, **options):
         enter = f"nsenter -t {self.pid} -m -n -u setpriv --reuid {user} --regid {user} --init-groups"
         return subprocess.Popen(
             [*enter.split(), "bash", "--norc", "-eo", "pipefail", "-c", f"cd; . /usr/lib/jobs/functions.sh; {script}"],
-            env={**ENVIRONMENT, "HOME": f"/home/{user}", "USER": user}, text=True, **streams)
+            env={**ENVIRONMENT, "HOME": f"/home/{user}", "USER": user}, text=True, **options)
 
     def run(self, script, user="root"):
         """Runs a script, which must succeed, and returns its output."""
@@ -86,7 +86,9 @@ class Host:
     def start(self, name, command, user="root", piped=False):
         """Starts a program with a log of that name. If it is piped, ask() talks to it."""
         with open(LOGS / f"{self.name}-{name}.log", "a") as log:
-            return self._popen(f"exec {command}", user, stdin=subprocess.PIPE, stdout=subprocess.PIPE if piped else log, stderr=log)
+            # Linux shares the CPU among sessions, so a JVM's many threads cannot starve a master.
+            return self._popen(f"exec {command}", user, start_new_session=True,
+                               stdin=subprocess.PIPE, stdout=subprocess.PIPE if piped else log, stderr=log)
 
     def add(self, path, text, user="root"):
         """Adds settings to a configuration file."""

@@ -23,8 +23,8 @@ def distcp(cluster):
 
     def copy(fs, options, written_mib, spare_mib=0, result=SOURCE):
         admin.run(f"dfs quota set --space {3 * (SIZE_MIB + spare_mib)}M {PARENT}")
-        limits = {"requests": 999, "read_mib": 3 * SIZE_MIB} if fs == GATEWAY else {}
-        with cluster.budget(f"{fs} {options}", calls=9999, written_mib=written_mib, **limits):
+        limits = {"requests": 150, "read_mib": 3 * SIZE_MIB} if fs == GATEWAY else {}
+        with cluster.budget(f"{fs} {options}", calls=500, written_mib=written_mib, **limits):
             gw.run(f"hadoop distcp -D mapreduce.client.progressmonitor.pollinterval=100 -pbugp {options} {SOURCE} {fs}{TARGET}")
         check_bytes(gw, result, TARGET)
 

@@ -1,6 +1,7 @@
 """The steps with Spark, which has an executor on each node. They share one application."""
 
 import json
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 
@@ -71,8 +72,8 @@ def drop_caches(cluster, directory):
 
 
 def with_faults(cluster, metric, work, *args):
-    """Does some work. Once a mount has moved 1 MiB for it, that mount restarts, and the leader and the mount's chunkserver die."""
-    leader = wait_for("a leader", cluster.leader)
+    """Does some work. Once a mount has moved 1 MiB for it, its chunkserver dies, it restarts, and the leader dies."""
+    driver = application(cluster).process
     before = {node: mount_metrics(node)[metric] for node in cluster.nodes}
     running = ThreadPoolExecutor().submit(work, *args)
 
@@ -84,12 +85,13 @@ def with_faults(cluster, metric, work, *args):
         return next((node for node in cluster.nodes if mount_metrics(node)[metric] > before[node] + MIB), None)
 
     node = wait_for("a busy mount", busy_node)
-    restart = node.start("restart", "dfs mount --restart /mnt/dfs")
+    driver.send_signal(signal.SIGSTOP)  # The running tasks continue, but the job cannot end.
     cluster.kill(node, "chunkserver")
-    cluster.kill(leader, "master")
+    node.wait_until("dfs mount --restart /mnt/dfs")  # It refuses while there is no leader.
+    cluster.kill(wait_for("a leader", cluster.leader), "master")
     check_running()
+    driver.send_signal(signal.SIGCONT)
     running.result()
-    assert restart.wait() == 0, f"the mount of {node.name} did not restart"
     cluster.heal()
 
 
@@ -102,7 +104,7 @@ def tables(cluster):
     spark, rows = application(cluster), random_rows(ROWS, columns=4, tasks=10)
     sums = spark.sql(f"SELECT {SUMS} FROM ({rows})")
     for kind, table in TABLES.items():
-        with cluster.budget(kind, calls=99999, read_mib=999, written_mib=999):
+        with cluster.budget(kind, calls=4000, read_mib=110, written_mib=55):
             with_faults(cluster, "dfs_fuse_written_bytes_total", spark.sql, f"CREATE TABLE {table} USING {kind} AS {rows}")
             drop_caches(cluster, "/warehouse")
             with_faults(cluster, "dfs_fuse_read_bytes_total", spark.expect, f"SELECT {SUMS} FROM {table}", sums)
@@ -129,9 +131,9 @@ def wide_file(cluster):
 def columns(cluster):
     spark, checksum = application(cluster), wide_file(cluster)
     cluster.restart_chunkservers("--local-reads off")  # They would learn of local reads only later.
-    for route, requests, factor in ("dfs://main/", 0, 3), ("s3a://", 99, 3), ("swebhdfs://localhost:7443/", 99, 8):
+    for route, requests, factor in ("dfs://main/", 0, 3), ("s3a://", 50, 3), ("swebhdfs://localhost:7443/", 50, 8):
         drop_caches(cluster, "/warehouse/wide")
-        with cluster.budget(route, calls=9999, requests=requests, read_mib=factor * COLUMNS_MIB, written_mib=1) as used:
+        with cluster.budget(route, calls=1000, requests=requests, read_mib=factor * COLUMNS_MIB, written_mib=1) as used:
             spark.expect(f"SELECT {THREE_COLUMNS} FROM parquet.`{route}warehouse/wide`", checksum)
         print(f"  {route} reads {used['read_mib'] / COLUMNS_MIB:.1f} times the columns")
         assert used["read_mib"] >= COLUMNS_MIB, "some reads were cached, or were not counted"
