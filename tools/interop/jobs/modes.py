@@ -23,9 +23,10 @@ def distcp(cluster):
 
     def copy(fs, options, written_mib, spare_mib=0, result=SOURCE):
         admin.run(f"dfs quota set --space {3 * (SIZE_MIB + spare_mib)}M {PARENT}")
-        limits = {"requests": 150, "read_mib": 3 * SIZE_MIB} if fs == GATEWAY else {}
+        limits = {"requests": 100, "read_mib": 3 * SIZE_MIB} if fs == GATEWAY else {}
+        options += " -pbugp" if fs == GATEWAY else " -pugp"  # The adapter cannot preserve the block size.
         with cluster.budget(f"{fs} {options}", calls=500, written_mib=written_mib, **limits):
-            gw.run(f"hadoop distcp -D mapreduce.client.progressmonitor.pollinterval=100 -pbugp {options} {SOURCE} {fs}{TARGET}")
+            gw.run(f"hadoop distcp -D mapreduce.client.progressmonitor.pollinterval=100 {options} {SOURCE} {fs}{TARGET}")
         check_bytes(gw, result, TARGET)
 
     def copy_anew(fs, options, written_mib=SIZE_MIB, spare_mib=0):

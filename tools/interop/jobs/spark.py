@@ -13,7 +13,8 @@ from manual import Page
 SETTINGS = """
 # A retry must not hide an error of the file system.
 spark.task.maxFailures 1
-# The test searches the event log.
+# The test searches the logs for the secret. Every event counts as slow.
+spark.scheduler.listenerbus.logSlowEvent.threshold 0
 spark.eventLog.compress false
 # All executors share a few cores.
 spark.locality.wait 60s
@@ -100,6 +101,12 @@ def events(cluster):
     return "".join(file.read_text() for file in cluster.gw.path("/mnt/dfs/spark-logs").glob("*/events_*"))
 
 
+def check_secret(cluster):
+    log = events(cluster) + (LOGS / f"{cluster.driver.name}-driver.log").read_text()
+    assert "oauth2.credential" in log, "the event log lacks the settings"
+    assert application(cluster).page.values["SECRET"] not in log, "Spark has logged the key's secret"
+
+
 def tables(cluster):
     spark, rows = application(cluster), random_rows(ROWS, columns=4, tasks=10)
     sums = spark.sql(f"SELECT {SUMS} FROM ({rows})")
@@ -118,6 +125,7 @@ def tables(cluster):
     tasks = [event["Task Info"] for event in log if event["Event"] == "SparkListenerTaskEnd"]
     assert sorted(task["Task ID"] for task in tasks) == list(range(len(tasks))), "the event log lacks tasks"
     assert len({task["Host"] for task in tasks}) == len(cluster.nodes), "some executors had no task"
+    check_secret(cluster)
 
 
 @cache
@@ -147,8 +155,7 @@ def gateways(cluster):
         with cluster.budget(route, calls=1500, requests=90, read_mib=45, written_mib=30):
             spark.sql(f"INSERT OVERWRITE DIRECTORY '{route}warehouse/{name}' USING parquet {rows}")
             spark.expect(f"SELECT {SUMS} FROM parquet.`dfs://main/warehouse/{name}`", sums)
-    log = events(cluster) + (LOGS / f"{cluster.driver.name}-driver.log").read_text()
-    assert "oauth2.credential" in log and spark.page.values["SECRET"] not in log, "Spark has logged the key's secret"
+    check_secret(cluster)
 
 
 def locality(cluster):
