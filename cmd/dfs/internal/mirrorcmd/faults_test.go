@@ -359,7 +359,7 @@ func TestPlannedSwitches(t *testing.T) {
 			}
 			source, own = own, source
 			own.ok("add --adopt dfs://far/p /p", "")
-			own.round("wrote 0 files")
+			own.ok("run /p", "(0 B)")
 		}
 	})
 }

@@ -127,6 +127,9 @@ func TestModel(t *testing.T) {
 				if rng.IntN(3) == 0 {
 					own.cutPower()
 				}
+				if happened && f >= leaderRestarts { // EachData finds holes only on registered chunkservers
+					time.Sleep(10 * time.Second)
+				}
 				if pair := own.record().Pair; pair != before {
 					last = source.tree(source.snapshotPath(pair.Source))
 					own.has(own.snapshotPath(pair.Own), last)

@@ -340,16 +340,14 @@ func (c *cluster) contents(name string, size int64) string {
 	f := must(c.Open(c.ctx, name))
 	defer f.Close()
 	var bounds []int64
-	sum := crc32.NewIEEE()
+	data := make([]byte, size)
 	read := func(from, to int64) error {
 		if n := len(bounds); n > 0 && bounds[n-1] == from {
 			bounds[n-1] = to
 		} else {
 			bounds = append(bounds, from, to)
 		}
-		data := make([]byte, to-from)
-		_, err := f.ReadAt(data, from)
-		sum.Write(data)
+		_, err := f.ReadAt(data[from:to], from)
 		return err
 	}
 	if size > dfs.InlineMax {
@@ -357,12 +355,23 @@ func (c *cluster) contents(name string, size int64) string {
 	} else if size > 0 { // an inline file cannot have holes
 		c.do(read(0, size))
 	}
-	return fmt.Sprintf(" size=%d data=%v crc=%x", size, bounds, sum.Sum32())
+	text := fmt.Sprintf(" size=%d crc=%x", size, crc32.ChecksumIEEE(data))
+	if !slices.Equal(bounds, []int64{0, size}) {
+		text += fmt.Sprint(" data=", bounds)
+	}
+	return text
 }
 
 func (c *cluster) has(root string, want map[string]string) {
 	c.t.Helper()
-	if diff := cmp.Diff(want, c.tree(root)); diff != "" {
+	got := c.tree(root)
+	for name, text := range got {
+		// After a truncation, an inode may count no holes. EachData then finds none, but a patch does.
+		if dense, _, _ := strings.Cut(text, " data="); dense == want[name] {
+			got[name] = dense
+		}
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
 		c.t.Fatalf("%s differs (-want +got):\n%s", root, diff)
 	}
 }

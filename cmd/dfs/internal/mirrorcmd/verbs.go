@@ -1,6 +1,5 @@
 // Package mirrorcmd implements `dfs mirror`, which keeps a copy of a directory of another cluster
-// (docs/design/mirror.md). The copy's masters keep all state, and package reconcile does the
-// copying.
+// (docs/design/mirror.md). The copy's masters keep all state, and package reconcile copies.
 //
 // The package has no locks or goroutines. It is implementation of the dfs command, and has no
 // stable API.

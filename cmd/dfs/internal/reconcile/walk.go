@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"path"
 	"slices"
@@ -53,7 +54,10 @@ func (w *walk) each(ctx context.Context, dir *entry, names, live listing, do fun
 		}
 		e := &entry{dir: dir, name: name, live: live[name], isNew: w.isNew(dir, live[name])}
 		_ = w.slots.Run(g.Go, func() error {
-			if err := do(ctx, e); err != nil {
+			err := do(ctx, e)
+			if _, named := errors.AsType[*cli.OperandError](err); named {
+				cancel(err)
+			} else if err != nil {
 				cancel(cli.Explain(w.shown(e), err))
 			}
 			return nil
