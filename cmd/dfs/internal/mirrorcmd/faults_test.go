@@ -48,6 +48,17 @@ func TestFaultAtEachStep(t *testing.T) {
 	}
 }
 
+// The model test excuses a file that reports no holes at all.
+func TestCopyIsSparse(t *testing.T) {
+	mirrored(t, setUp{}, "", func(primary, standby *cluster) {
+		primary.do(primary.write("/p/f", 50_000, 100))
+		standby.round("(100 B)")
+		if got := standby.tree("/p")["/f"]; !strings.HasSuffix(got, "data=[50000 50100]") {
+			t.Error(got)
+		}
+	})
+}
+
 func TestBadOperands(t *testing.T) {
 	mirrored(t, setUp{}, "f", func(primary, standby *cluster) {
 		before := primary.tree("/p")

@@ -291,9 +291,12 @@ func (c *cluster) write(name string, off int64, n int) error {
 	return errors.Join(err, f.Sync(c.ctx), f.Close())
 }
 
+var noises atomic.Int64
+
+// noise returns other bytes at each call.
 func noise(n int) []byte {
 	var seed [32]byte
-	copy(seed[:], fmt.Sprint(rand.Uint64()))
+	copy(seed[:], fmt.Sprint(noises.Add(1)))
 	data := make([]byte, n)
 	_, _ = rand.NewChaCha8(seed).Read(data)
 	return data
@@ -366,9 +369,9 @@ func (c *cluster) has(root string, want map[string]string) {
 	c.t.Helper()
 	got := c.tree(root)
 	for name, text := range got {
-		// After a truncation, an inode may count no holes. EachData then finds none, but a patch does.
-		if dense, _, _ := strings.Cut(text, " data="); dense == want[name] {
-			got[name] = dense
+		// After a truncation, either inode may count no holes, and EachData then finds none.
+		if strings.HasPrefix(text, want[name]+" data=") || strings.HasPrefix(want[name], text+" data=") {
+			got[name] = want[name]
 		}
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
