@@ -63,7 +63,6 @@ type dataSearch struct {
 	found        ranges    // not passed to each yet
 	unresponsive *sync.Map // has the servers that do not return read plans
 	checksums    bool      // the plans must have them
-	askAll       bool      // even the servers that have not registered with a new leader yet
 }
 
 // flush passes the collected ranges to each.
@@ -104,7 +103,7 @@ func (s *dataSearch) plan(ctx context.Context, l chunkio.Location, off, n int64)
 		valid = chunkio.ValidPlan
 	}
 	for _, r := range l.ReplicasFor(off, 1) {
-		if _, failed := s.unresponsive.Load(r.Server); failed || !r.Alive && !s.askAll || r.Addr == "" {
+		if _, failed := s.unresponsive.Load(r.Server); failed || !r.Alive || r.Addr == "" {
 			continue
 		}
 		cc, err := s.pool.GetCalls(r.Addr, r.Server)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"math"
+	"slices"
+	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 
@@ -59,6 +61,9 @@ type Side struct {
 	link   *Link
 	attr   *dfsv1.Attr
 	inline []byte
+	// asksAll makes queries try the servers that the leader does not count as alive, as reads do. A
+	// new leader has not heard from any yet.
+	asksAll atomic.Bool
 
 	page   []*dfsv1.ChunkConfig // the listed chunks that next has not passed
 	listed int64                // the index at which the next page begins
@@ -153,6 +158,10 @@ func (s *Side) query(ctx context.Context, off, n int64, ask func(chunkio.Locatio
 	return s.failedAt(off, s.link.Pace(ctx, int(min(callBytes+n, s.link.Piece)), func() error {
 		found, err := s.f.locate(ctx, []part{{index: index}}, false)
 		if l, ok := found[index]; ok {
+			l.Replicas = slices.Clone(l.Replicas)
+			for i, r := range l.Replicas {
+				l.Replicas[i].Alive = r.Alive || s.asksAll.Load()
+			}
 			return ask(l)
 		}
 		if err == nil {
@@ -174,6 +183,7 @@ func (s *Side) awaitChunk(ctx context.Context, off int64) (end int64, err error)
 		return err
 	})
 	s.failed.Clear()
+	s.asksAll.Store(true)
 	return end, err
 }
 
@@ -181,8 +191,8 @@ func (s *Side) awaitChunk(ctx context.Context, off int64) (end int64, err error)
 // even if the inode counts no holes, because that count omits the work of open and dead writers.
 func (s *Side) data(ctx context.Context, r dfs.Range) (found ranges, err error) {
 	const tries = 3
-	for try := range tries {
-		search, exact := dataSearch{pool: s.f.t.pool, unresponsive: &s.failed, askAll: try > 0}, false
+	for range tries {
+		search, exact := dataSearch{pool: s.f.t.pool, unresponsive: &s.failed}, false
 		err := s.query(ctx, r.Off, 0, func(l chunkio.Location) error {
 			exact = search.chunk(ctx, l, r.Off%s.f.chunkSize, r.Off%s.f.chunkSize+r.Len)
 			return nil
@@ -197,8 +207,7 @@ func (s *Side) data(ctx context.Context, r dfs.Range) (found ranges, err error) 
 	return nil, dfserr.Errorf(dfserr.ErrUnavailable, "no chunkserver reports the holes at offset %d", r.Off)
 }
 
-// askDigests has a chunkserver hash r in pieces of size bytes. It may omit trailing pieces of
-// zeros.
+// askDigests has a chunkserver hash r in pieces of size bytes. It may omit trailing zeros.
 func (s *Side) askDigests(ctx context.Context, r dfs.Range, size int64) (pieces [][]byte, ok bool, err error) {
 	err = s.link.admit(ctx, r.Len/2, func() error { // too many at once would time out on a hard disk
 		return s.query(ctx, r.Off, r.Len/size*digestBytes, func(l chunkio.Location) error {
