@@ -191,7 +191,11 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 			return nil, err
 		}
 	}
-	if _, err := c.fullyPreparedView(ctx, cfg.version); err != nil {
+	v, err := c.fullyPreparedView(ctx, cfg.version)
+	if err == nil && !cfg.born && v.committed == 0 {
+		err = c.syncEmpty(cfg, v.rep)
+	}
+	if err != nil {
 		return nil, err
 	}
 	state, err := c.describe()
@@ -199,6 +203,22 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 		return nil, err
 	}
 	return &dfsv1.ActivateReply{Replica: state}, nil
+}
+
+// syncEmpty makes the replicas of an unwritten chunk durable before the leader marks it as born. No
+// fsync covers them, so a power failure would turn a hole into a lost chunk. It does not wait for
+// the secondaries, because repair can copy the primary's replica.
+func (c *chunk) syncEmpty(cfg *chunkConfig, own *store.Replica) error {
+	for _, server := range cfg.replicas[1:] {
+		c.srv.start(func() {
+			ctx, cancel := context.WithTimeout(c.srv.ctx, c.srv.cfg.PeerTimeout)
+			defer cancel()
+			if peer, err := c.srv.peer(server); err == nil {
+				_, _ = peer.ConfirmSync(ctx, &dfsv1.ConfirmSyncRequest{Config: cfg.wire})
+			}
+		})
+	}
+	return own.Sync()
 }
 
 // reactivate makes an active primary prepare its replicas again, because some may have restarted.

@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/vfs/vfstest"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // powered gives each host a disk that can lose what was not synced.
@@ -209,6 +210,25 @@ func TestActivationClearsTornMark(t *testing.T) {
 		w.mustRead(w.nodes[0], w.master.configure(testChunk, nil, w.nodes...).GetVersion(), 0, want)
 		if rep, err := nd.srv().store().Replica(testChunk); err != nil || rep.Torn() {
 			t.Errorf("the replica still counts as torn, or is missing: %v", err)
+		}
+	})
+}
+
+// The leader marks a chunk as born once it has activated it. A hole of a synced file must not
+// become a lost chunk then.
+func TestEmptyChunkSurvivesPowerLoss(t *testing.T) {
+	p := powered{}
+	inBubble(t, 3, p.tune, func(w *world) {
+		cfg := w.master.configure(testChunk, nil, w.nodes...)
+		if _, err := w.client(w.nodes[0]).Activate(w.ctx, &dfsv1.ActivateRequest{Config: cfg}); err != nil {
+			w.t.Fatal(err)
+		}
+		time.Sleep(time.Second) // virtual: the secondaries sync after the reply
+		p.losePower(w, w.nodes...)
+		for _, nd := range w.nodes {
+			if _, err := nd.srv().store().Replica(testChunk); err != nil {
+				w.t.Errorf("%s: %v", nd.host, err)
+			}
 		}
 	})
 }
