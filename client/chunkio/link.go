@@ -9,7 +9,8 @@ import (
 	"dfs/internal/rpc"
 )
 
-// This file sizes windows by the link's bandwidth and latency (docs/adr/0058-read-window.md).
+// This file sizes windows by the link's bandwidth and latency
+// (docs/design/read-path.md#read-ahead-of-file-data).
 
 const (
 	// windowGain is a window in multiples of the bandwidth-delay product. The surplus lets the rate

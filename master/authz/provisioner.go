@@ -12,8 +12,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What a provisioner may do beyond any other client that is confined to its subtree (ADR 97). The
-// table of methods has already kept other clients from the calls about quotas and tokens.
+// What a provisioner may do beyond any other client that is confined to its subtree
+// (docs/design/security.md#provisioners). The table of methods has already kept other clients from
+// the calls about quotas and tokens.
 
 // Provisions reports whether the sender of a call is a provisioner that may manage the quota and
 // the snapshots of a directory. That excludes the top of its subtree, where administrators set

@@ -6,8 +6,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// A chunk's file and each of its pins have a replication factor of their own (ADR 78). A pin keeps
-// the factor that the record had when the pin was added.
+// A chunk's file and each of its pins have a replication factor of their own
+// (docs/design/snapshots.md#replication). A pin keeps the factor that the record had when the pin
+// was added.
 
 // SetReplication copies the file's replication to its chunk records. It changes at most
 // MaxPerCommand records and reports whether more remain; another call continues the work. It calls

@@ -1,5 +1,5 @@
 // Package expiry is the leader's service that deletes old files by the rules of their directories
-// (docs/guide/expiry.md, docs/adr/0087-expiry.md), and abandoned uploads of S3. It is
+// (docs/guide/expiry.md, docs/design/deletion.md#expiry), and abandoned uploads of S3. It is
 // implementation and may change.
 //
 // What a scan has read is only a hint. Each deletion is a batch that fails if the file, a directory

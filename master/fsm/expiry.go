@@ -16,7 +16,7 @@ import (
 )
 
 // This file stores the directories' expiry rules, and guards the batches with which package expiry
-// applies them (docs/adr/0087-expiry.md).
+// applies them (docs/design/deletion.md#expiry).
 
 // formerOwner replaces the owner in a rule whose directory has been given away. It is the -1 of
 // chown(2), which no user has.

@@ -13,8 +13,8 @@ import (
 )
 
 // This file stores the directories' storage policies, and applies them to new files and chunks
-// (docs/adr/0099-storage-policies.md). The state machine does that itself, so that no client or
-// delegation can keep an outdated policy.
+// (docs/design/repair.md#storage-policies). The state machine does that itself, so that no client
+// or delegation can keep an outdated policy.
 
 // Policy is a storage policy, which is shared, and the directory that has it. The zero value stands
 // for none, and its getters return the defaults.

@@ -8,9 +8,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// This file spreads concurrent writers over the servers (docs/adr/0088-busy-servers.md). The chunks
-// that are being written are the newest ones, at any speed of the network. So among busy servers,
-// the one that has waited longest for a chunk probably has the fewest writers.
+// This file spreads concurrent writers over the servers (docs/design/repair.md#placement). The
+// chunks that are being written are the newest ones, at any speed of the network. So among busy
+// servers, the one that has waited longest for a chunk probably has the fewest writers.
 
 const (
 	// busyRate is the rate of writes, in bytes per second, from which a server is busy.

@@ -144,8 +144,8 @@ func checkRoomForSchedules(v *fsm.View, dir dfs.InodeID, rules []*dfsv1.Schedule
 	return err
 }
 
-// take takes a snapshot (ADR 72). h is nil for a schedule. The command is the only commit point, so
-// a failure leaves nothing behind.
+// take takes a snapshot (docs/design/snapshots.md#taking-a-snapshot). h is nil for a schedule. The
+// command is the only commit point, so a failure leaves nothing behind.
 func (s *Service) take(ctx context.Context, h *dfsv1.MutationHeader, cmd *dfsv1.TakeSnapshotCommand) (*dfsv1.Result, error) {
 	return s.proposePaused(ctx, dfs.InodeID(cmd.GetDirectory()), &dfsv1.Command{Header: h, Op: &dfsv1.Command_TakeSnapshot{TakeSnapshot: cmd}})
 }

@@ -8,9 +8,9 @@ import (
 	"dfs/master/chunks"
 )
 
-// A snapshot need not wait for a chunk that nobody can write (ADR 72). It contains whatever the
-// replicas have when they return, as after a power failure. They settle and sync that state before
-// they serve it.
+// A snapshot need not wait for a chunk that nobody can write
+// (docs/design/snapshots.md#taking-a-snapshot). It contains whatever the replicas have when they
+// return, as after a power failure. They settle and sync that state before they serve it.
 
 // errOutOfReach ends the calls to a chunk for which outOfReach holds.
 var errOutOfReach = errors.New("no replica can be reached or written")

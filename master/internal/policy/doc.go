@@ -1,6 +1,6 @@
 // Package policy is the leader's service for storage policies (docs/admin/storage-policies.md,
-// docs/adr/0099-storage-policies.md). It answers the calls about them, and makes idle files follow
-// them. The state machine applies a policy to new files and chunks.
+// docs/design/repair.md#storage-policies). It answers the calls about them, and makes idle files
+// follow them. The state machine applies a policy to new files and chunks.
 //
 // The walker counts the files of each tree, a page at a time, and queues the chunks that need work.
 // Workers take chunks from the queues, and decide again from the present state, so an outdated page

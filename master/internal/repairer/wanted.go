@@ -12,7 +12,8 @@ import (
 
 // Wanted returns how many replicas a chunk should have while the servers are in the given states:
 // the highest factor of its file and its snapshots. Nobody can lower a snapshot's factor, so that
-// counts only as far as servers are available (ADR 78). A stripe should have all its fragments.
+// counts only as far as servers are available (docs/design/snapshots.md#replication). A stripe
+// should have all its fragments.
 func Wanted(r *chunks.Record, states map[dfs.ServerID]cluster.Server) int {
 	if r.Fragments != nil {
 		return len(r.Replicas)

@@ -15,7 +15,7 @@ import (
 	"dfs/master"
 )
 
-// This file sizes a master for its machine (docs/admin/memory.md).
+// This file sizes a master for its machine (docs/admin/sizing.md).
 
 const (
 	// heapShare is the part of the machine's memory that a master's heap may take by default. The
