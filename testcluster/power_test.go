@@ -268,3 +268,46 @@ func TestLastCopyOfUnsynced(t *testing.T) {
 		wantContent(ctx, t, c, "/f", now)
 	})
 }
+
+// TestPowerCutAfterAHoleAtTheStart: a file leaves its inode by a write beyond its first chunk. If
+// that chunk were allocated, no sync would cover it, and the leader would take it for lost.
+func TestPowerCutAfterAHoleAtTheStart(t *testing.T) {
+	const off = dfs.MinChunkSize + 10
+	files := map[string]struct {
+		inline string
+		flag   int
+	}{
+		"/write":                    {"", os.O_WRONLY},
+		"/append":                   {"", os.O_WRONLY | os.O_APPEND},
+		"/write after inline data":  {"head", os.O_WRONLY},
+		"/append after inline data": {"head", os.O_WRONLY | os.O_APPEND},
+	}
+	disks, on := disksOf(1, vfstest.NewCrashable)
+	forWeeks(t, Config{Chunkservers: 1, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		for name, file := range files {
+			f, err := c.CreateFile(ctx, name, file.flag, 0o644, client.CreateOptions{ChunkSize: dfs.MinChunkSize, Replication: 1})
+			check(t, err)
+			_, err = f.Write([]byte(file.inline))
+			check(t, err)
+			if file.flag&os.O_APPEND != 0 {
+				check(t, f.Truncate(ctx, off))
+				_, err = f.Write(now)
+			} else {
+				_, err = f.WriteAt(now, off)
+			}
+			check(t, errors.Join(err, f.Sync(ctx), f.Close()))
+		}
+		cl.kills(ctx, t, 0)
+		disks[0] = disks[0].CrashKeepNothing()
+		cl.starts(ctx, t, 0)
+		time.Sleep(time.Minute)
+		for name, file := range files {
+			want := append(make([]byte, off), now...)
+			copy(want, file.inline)
+			if got, err := cl.dial(ctx, t).ReadFile(ctx, name); err != nil || !bytes.Equal(got, want) {
+				t.Errorf("%s: %d bytes, %v", name, len(got), err)
+			}
+		}
+	})
+}

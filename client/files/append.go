@@ -125,10 +125,27 @@ func (f *File) appendInline(ctx context.Context, p []byte) (off int64, done bool
 			return off, err == nil, err
 		}
 	}
-	if err := f.leaveInode(ctx); err != nil {
+	if err := f.leaveInodeAtEnd(ctx); err != nil {
 		return 0, false, err
 	}
 	return 0, false, f.awaitReplicated(ctx) // the append must follow the bytes that left the inode
+}
+
+// leaveInodeAtEnd is leaveInode for an append. A truncation may have extended the file beyond its
+// first chunk.
+func (f *File) leaveInodeAtEnd(ctx context.Context) error {
+	if a, ok := f.t.Tree.Attr(f.id); ok && a.InInode() {
+		return f.leaveInode(ctx, a.Length/f.chunkSize)
+	}
+	reply, err := f.t.Locate(ctx, f.id, 0, 1, false)
+	if err != nil {
+		return err
+	}
+	if !reply.GetAttr().GetInline() {
+		f.setInline(false)
+		return nil
+	}
+	return f.leaveInode(ctx, reply.GetAttr().GetLength()/f.chunkSize)
 }
 
 // appendFrame sends one APPEND and waits for it.

@@ -183,11 +183,6 @@ func (f *File) writer(ctx context.Context, index int64) (*chunkio.Writer, error)
 		if k := reply.GetChunks(); len(k) > 0 && k[0].GetIndex() == index {
 			return f.keepWriter(index, k[0]), nil
 		}
-		if reply.GetAttr().GetInline() && index > 0 { // the file was truncated meanwhile
-			if _, err := f.addChunk(ctx, 0); err != nil {
-				return nil, err
-			}
-		}
 	}
 	if _, err := f.addChunk(ctx, index); err != nil {
 		return nil, err

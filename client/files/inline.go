@@ -25,7 +25,7 @@ func (f *File) writeInlineAt(ctx context.Context, p []byte, off int64) (done boo
 			return err == nil, err
 		}
 	}
-	return false, f.leaveInode(ctx)
+	return false, f.leaveInode(ctx, off/f.chunkSize)
 }
 
 // leavesInode reports whether an inline write was refused because the file has, or needs, chunks.
@@ -65,16 +65,21 @@ func (f *File) lockInline(ctx context.Context) (release func(), err error) {
 	return release, err
 }
 
-// leaveInode moves the file's content to chunks.
-func (f *File) leaveInode(ctx context.Context) error {
+// leaveInode moves the file's content to chunks, for a write to the chunk at an index. The leader
+// adds the first chunk too if there are inline bytes. Otherwise that chunk must stay a hole: no
+// sync covers an unwritten chunk, so it would count as lost after a power failure.
+func (f *File) leaveInode(ctx context.Context, index int64) error {
 	for {
 		release, err := f.lockInline(ctx)
 		if release == nil {
 			return err
 		}
-		m := f.pending.Move(f.wantsWriteBack.Load(), nil, 0)
+		var m *pending.Move
+		if index == 0 {
+			m = f.pending.Move(f.wantsWriteBack.Load(), nil, 0)
+		}
 		if m == nil {
-			_, err = f.addChunk(ctx, 0)
+			_, err = f.addChunk(ctx, index)
 			release()
 			return err
 		}

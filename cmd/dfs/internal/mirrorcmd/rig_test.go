@@ -283,11 +283,6 @@ func (c *cluster) write(name string, off int64, n int) error {
 	if err != nil {
 		return err
 	}
-	// A first chunk that is never written becomes unreadable if all its servers lose power
-	// (docs/known-problems.md).
-	if must(f.Info(c.ctx)).Attr.Chunks == 0 && off >= dfs.MinChunkSize {
-		must(f.WriteAt(noise(1), dfs.InlineMax))
-	}
 	_, err = f.WriteAt(noise(n), off)
 	return errors.Join(err, f.Sync(c.ctx), f.Close())
 }
