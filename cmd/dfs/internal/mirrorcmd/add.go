@@ -55,6 +55,8 @@ func runAdd(ctx context.Context, sh *shell.Shell, args []string) (err error) {
 	switch err := own.advance(own.Client.Admin().AddMirror(own.Pin(ctx), own.Path, o)); {
 	case errors.Is(err, client.ErrNotEmpty):
 		return cli.Failuref(own.Shown, "has files, which the mirror would replace; check the order of the operands, or add --adopt to keep them in a snapshot")
+	case errors.Is(err, client.ErrExist):
+		return cli.Failuref(own.Shown, "already belongs to a mirror; add --adopt to keep its files in a snapshot, and follow this source")
 	case err != nil:
 		return err
 	}

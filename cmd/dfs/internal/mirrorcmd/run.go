@@ -40,7 +40,7 @@ func runRounds(ctx context.Context, sh *shell.Shell, args []string) error {
 		case m.State != client.MirrorCopy && len(args) == 0:
 			return nil
 		case m.State != client.MirrorCopy:
-			return cli.Failuref(own.Shown, "is %s, so no round may change it; 'dfs mirror add --adopt' makes it a copy", m.State)
+			return cli.Failuref(own.Shown, "is %s, so no round may change it; run 'dfs mirror add --adopt' in the cluster whose files are to be replaced", m.State)
 		}
 		if found = true; own.record.Running && len(args) == 0 {
 			sh.Notify("Skipping %s, where another run is at work.", own.Shown)
@@ -129,10 +129,13 @@ func (r *run) newRound(ctx context.Context) error {
 	}
 	asked := time.Now()
 	target, err := source.Client.CreateSnapshot(source.Pin(ctx), source.Path, own.targetPrefix()+rand.Text()[:8])
-	if errors.Is(err, client.ErrPermission) || errors.Is(err, client.ErrReadOnly) {
-		return cli.Failuref(source.Shown, "cannot take a snapshot (%s); the login needs a token with --root --read-only --path %s --mirror",
-			cli.Sentence(cli.Cause(err)), wording.QuoteOperand(source.Path))
-	} else if err != nil {
+	switch {
+	case errors.Is(err, client.ErrPermission), errors.Is(err, client.ErrReadOnly):
+		return cli.Failuref(source.Shown, "cannot take a snapshot (%s); %s", cli.Sentence(cli.Cause(err)), tokenAdvice(source.Path))
+	case errors.Is(err, client.ErrTooBig):
+		return cli.Failuref(source.Shown, "cannot take a snapshot (%s); delete those of former copies there with 'dfs snapshot rm', but keep %s*",
+			cli.Sentence(cli.Cause(err)), own.targetPrefix())
+	case err != nil:
 		return cli.Explain(source.Shown, err)
 	}
 	return r.round(ctx, target, asked)
@@ -163,19 +166,9 @@ func (r *run) recordFailure(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil || r.own.record.Stopped != "" {
 		return err
 	}
-	text := cli.FirstLine(cli.WithPath(r.own.Shown, err).Error())
-	switch {
-	case errors.Is(err, client.ErrSourceUnreadable):
-		text += "; check the link, and run 'dfs admin fsck' on this file in the source's cluster"
-	case errors.Is(err, client.ErrCopyUnreadable):
-		text += "; 'dfs mirror run --checksum' repairs the copy"
-	case errors.Is(err, client.ErrQuota):
-		text += "; raise or clear the copy's quota"
-	case errors.Is(err, client.ErrNoSpace):
-		text += "; add space to the copy's cluster, or delete old snapshots there"
-	}
-	if errors.Is(r.own.Client.Admin().FailRound(ctx, r.own.record, text), client.ErrConflict) {
+	err = r.own.advise(err)
+	if errors.Is(r.own.Client.Admin().FailRound(ctx, r.own.record, err.Error()), client.ErrConflict) {
 		return cli.Failuref(r.own.Shown, "another command has taken over this mirror; see 'dfs mirror status'")
 	}
-	return &cli.Refusal{Text: text, Err: err}
+	return err
 }

@@ -50,7 +50,7 @@ func operandMirror(ctx context.Context, sh *shell.Shell, arg string) (*site, err
 func openSite(ctx context.Context, c *client.Client, path, shown string) (*site, error) {
 	c = c.As(client.Caller{})
 	if c.CountsAs(client.Caller{}).UID != 0 {
-		return nil, cli.Failuref(shown, "the login for this cluster lacks --root; 'dfs mirror add --help' says which logins a mirror needs")
+		return nil, cli.Failuref(shown, "your login for this cluster cannot act as root; 'dfs mirror add --help' says which logins a mirror needs")
 	}
 	info, err := c.Stat(ctx, path)
 	if err != nil {
@@ -73,12 +73,15 @@ func dialSource(ctx context.Context, sh *shell.Shell, address string, limit *cli
 		return nil, err
 	}
 	at.SameCluster, at.Limit, at.Source = true, limit, "the mirror's source"
+	_, path, _ := cli.SplitURI(address)
+	path = shell.CleanPath(path)
 	c, err := sh.Env.Dial(ctx, at)
-	if err != nil {
+	if errors.Is(err, client.ErrNoAccess) {
+		return nil, cli.Failuref(address, "%s; %s", cli.Describe(err), tokenAdvice(path))
+	} else if err != nil {
 		return nil, sh.Env.Unreachable(at, err)
 	}
-	_, path, _ := cli.SplitURI(address)
-	s, err := openSite(ctx, c, shell.CleanPath(path), address)
+	s, err := openSite(ctx, c, path, address)
 	if err != nil {
 		_ = c.Close() // it has written nothing
 	}

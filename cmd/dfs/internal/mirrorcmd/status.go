@@ -78,13 +78,6 @@ func runStatus(ctx context.Context, sh *shell.Shell, args []string) error {
 	return err
 }
 
-func (s *site) stoppedError() error {
-	dir := wording.QuoteOperand(s.Shown)
-	return cli.Failuref(s.Shown, "the mirror has stopped: %s. If the copy has the better data, run 'dfs mirror promote %s'. "+
-		"To keep it in a snapshot and follow the source again, run 'dfs mirror add --adopt %s %s'",
-		s.record.Stopped, dir, wording.Quote(s.record.Source.Address), dir)
-}
-
 // lastRound returns the name of the snapshot of the last complete round, or "".
 func (s *site) lastRound() string {
 	last, _ := s.snapshot(s.record.Pair.Own)

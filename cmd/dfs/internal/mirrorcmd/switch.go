@@ -3,12 +3,15 @@ package mirrorcmd
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/reconcile"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/wording"
 )
 
 // This file has the commands that change who may write a directory.
@@ -23,9 +26,6 @@ func runDemote(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	return own.report(ctx, sh, "%s is read-only. In the copy's cluster, run one more round, and then 'dfs mirror promote'.", own.Shown)
 }
-
-// takeAsItIs is the advice for a copy that cannot return to its last round.
-const takeAsItIs = "'dfs mirror rm' makes it writable as it is, and 'dfs snapshot rollback' can then return it to any of its snapshots"
 
 func runPromote(ctx context.Context, sh *shell.Shell, args []string) error {
 	own, err := operandMirror(ctx, sh, args[0])
@@ -42,11 +42,21 @@ func runPromote(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := own.advance(own.Client.Admin().PromoteMirror(ctx, own.record)); err != nil {
 		return err
 	}
-	if own.record.Kept = kept; was.State != client.MirrorCopy || was.Synced.IsZero() {
+	if own.record.Kept = kept; was.State != client.MirrorCopy {
 		return own.report(ctx, sh, "%s is writable.", own.Shown)
 	}
-	return own.report(ctx, sh, "%s is writable, and has the source's files of %s. Keep all clients away from %s.",
-		own.Shown, sh.LocalTime(was.Synced), was.Source.Address)
+	if !was.Synced.IsZero() {
+		return own.report(ctx, sh, "%s is writable, and has the source's files of %s. Keep all clients away from %s.",
+			own.Shown, sh.LocalTime(was.Synced), was.Source.Address)
+	}
+	undo := ""
+	for _, one := range slices.Backward(own.snapshots) {
+		if one.ID > was.Pair.Own && !one.Inherited && strings.HasPrefix(one.Name, "before-adopt-") {
+			undo = fmt.Sprintf(" For the files that it had at --adopt, run: dfs snapshot rollback %s %s", wording.QuoteOperand(own.Shown), wording.Quote(one.Name))
+			break
+		}
+	}
+	return own.report(ctx, sh, "%s is writable, but has returned to the last round before 'dfs mirror add --adopt'.%s", own.Shown, undo)
 }
 
 // rollBack undoes an unfinished round.
@@ -68,7 +78,10 @@ func rollBack(ctx context.Context, sh *shell.Shell, own *site) error {
 		own.record.Kept = kept.Name
 	}
 	if _, err := job.Run(ctx); err != nil {
-		sh.Fail(err)
+		sh.Fail(own.advise(err))
+		if own.record.Kept != "" {
+			sh.Notify("The snapshot %s keeps the unfinished round. Delete it if the promotion needs its space.", own.record.Kept)
+		}
 		return cli.Failuref(own.Shown, "is not promoted yet, so repeat the command; otherwise, %s", takeAsItIs)
 	}
 	return nil
