@@ -103,4 +103,10 @@ func TestRunbookOfStandby(t *testing.T) {
 	s.follow("Continuing a stopped mirror")
 	holds(standby, "www/index", "index of the standby")
 	standby.refused("dfs mkdir dfs://"+primary.addr+"/projects/new", "only")
+	primary.refused("dfs mirror status /projects", "is not a mirror") // its snapshot would raise an alert
+
+	// The login still has the snapshot of an earlier copy, as after the loss of a standby.
+	standby.must("dfs mirror add dfs://" + primary.addr + "/projects /rebuilt")
+	standby.must("dfs mirror run /rebuilt")
+	standby.refused("dfs mirror run /rebuilt", "dfs snapshot rm")
 }
