@@ -126,3 +126,8 @@ func (a *Attr) Allocated() int64 {
 	}
 	return max(0, n)
 }
+
+// SameAccess reports whether two inodes have the same type, mode, owner, group and access ACL.
+func (a *Attr) SameAccess(other *Attr) bool {
+	return a.Mode == other.Mode && a.UID == other.UID && a.GID == other.GID && a.ACL == other.ACL
+}

@@ -166,7 +166,7 @@ func (p *Patcher) patch(ctx context.Context, from, live *Attr, base *PatchBase) 
 	if !from.Mode.IsRegular() {
 		return p.attributes(ctx, from, live)
 	}
-	if !sameAccess(from, live) && live.Mode != 0 { // those who could read the old data must not see the new
+	if !from.SameAccess(live) && live.Mode != 0 { // those who could read the old data must not see the new
 		if live, err = p.setAttr(ctx, live, &dfsv1.SetAttrRequest{Mode: new(uint32(0))}); err != nil {
 			return nil, err
 		}
@@ -274,7 +274,7 @@ func (p *Patcher) attributes(ctx context.Context, from, live *Attr) (*Attr, erro
 	case err != nil:
 	case !complete || live.UID != from.UID || live.GID != from.GID:
 		err = dfserr.Errorf(dfserr.ErrNotPermitted, "copying the owner and all extended attributes needs root in both clusters")
-	case !sameAccess(from, live) || !from.Mtime.Equal(live.Mtime) || live.BeingWritten && !live.MtimeSet:
+	case !from.SameAccess(live) || !from.Mtime.Equal(live.Mtime) || live.BeingWritten && !live.MtimeSet:
 		// The leader would date the file of a dead writer later, unless its time has been set.
 		live, err = p.modeAndTimes(ctx, from, live)
 	case !sameAttributes(from, live):

@@ -55,12 +55,7 @@ func (r *restore) unchanged(ctx context.Context, from, live *Attr) bool {
 // sameAttributes reports whether restore.attributes would certainly change nothing but the access
 // time.
 func sameAttributes(from, live *Attr) bool {
-	return sameAccess(from, live) && from.Mtime.Equal(live.Mtime) && from.DefaultACL == live.DefaultACL && from.Xattrs == 0 && live.Xattrs == 0
-}
-
-// sameAccess reports whether two inodes give the same users the same permissions.
-func sameAccess(from, live *Attr) bool {
-	return from.Mode == live.Mode && from.UID == live.UID && from.GID == live.GID && from.ACL == live.ACL
+	return from.SameAccess(live) && from.Mtime.Equal(live.Mtime) && from.DefaultACL == live.DefaultACL && from.Xattrs == 0 && live.Xattrs == 0
 }
 
 // openToOwner lets the owner change a directory's entries, and returns the result. If it fails and

@@ -61,10 +61,6 @@ func (w *walk) protect(ctx context.Context) error {
 	return nil
 }
 
-func sameAccess(a, b *client.Attr) bool {
-	return a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID && a.ACL == b.ACL
-}
-
 // hide closes a file or directory to all users until it is patched. While its permissions or its
 // place change, its old readers must not see its new contents, nor its new readers the old ones.
 func (w *walk) hide(ctx context.Context, live *client.Attr) error {

@@ -24,11 +24,9 @@ func (d Dir) Pin(ctx context.Context) context.Context {
 	return client.Below(ctx, d.Path, (&client.FileInfo{Attr: *d.Attr}).Dir())
 }
 
-// pinned is the path of a directory in the context that pin returns.
-const pinned = "/dir"
-
-func pin(ctx context.Context, dir *client.Attr) context.Context {
-	return Dir{Path: pinned, Attr: dir}.Pin(ctx)
+// rootedAt returns a context in which "/" is dir, and "/name" its entry.
+func rootedAt(ctx context.Context, dir *client.Attr) context.Context {
+	return Dir{Path: "/", Attr: dir}.Pin(ctx)
 }
 
 // listing has the entries of a directory by name.
@@ -40,7 +38,7 @@ func list(ctx context.Context, c *client.Client, dir *client.Attr) (listing, err
 	if dir == nil {
 		return all, nil
 	}
-	return all, c.ReadDirFunc(pin(ctx, dir), pinned, "", func(e *client.FileInfo) error {
+	return all, c.ReadDirFunc(rootedAt(ctx, dir), "/", "", func(e *client.FileInfo) error {
 		all[e.Name()] = &e.Attr
 		return dfs.CheckName([]byte(e.Name()))
 	})
@@ -69,7 +67,7 @@ func (t *snapshotTree) find(ctx context.Context, path string) (*client.Attr, err
 	if dir == nil || !dir.Mode.IsDir() {
 		return nil, err
 	}
-	info, err := t.c.Peek(pin(ctx, dir), pinned+"/"+name, true)
+	info, err := t.c.Peek(rootedAt(ctx, dir), "/"+name, true)
 	switch {
 	case errors.Is(err, client.ErrNotExist):
 		return nil, nil

@@ -50,7 +50,7 @@ func (w *walk) firstName(ctx context.Context, e *entry) error {
 		return err
 	case found:
 		return w.updatePaired(ctx, e)
-	case !sameKind(e.from, e.live), !e.isNew && (!e.replaced || !sameAccess(e.from, e.live)), !w.claim(e.live):
+	case !sameKind(e.from, e.live), !e.isNew && (!e.replaced || !e.from.SameAccess(e.live)), !w.claim(e.live):
 		return w.create(ctx, e)
 	case e.isNew && w.TrustNew && !w.Verify && finished(e.from, e.live):
 		return nil
@@ -62,7 +62,7 @@ func (w *walk) firstName(ctx context.Context, e *entry) error {
 // from. A Patcher sets the time only after it has synced the data.
 func finished(from, live *client.Attr) bool {
 	return from.Mtime.Equal(live.Mtime) && from.Size == live.Size && from.Flags == live.Flags && from.Xattrs == live.Xattrs &&
-		sameAccess(from, live) && !live.BeingWritten
+		from.SameAccess(live) && !live.BeingWritten
 }
 
 // claim reserves a live inode for one of the source's. It fails if another has come first.

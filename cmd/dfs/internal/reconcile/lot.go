@@ -138,7 +138,7 @@ func (w *walk) remove(ctx context.Context, e *entry, inner func(context.Context,
 		if err := w.each(ctx, e, live, live, inner); err != nil {
 			return err
 		}
-		if setting, err = guard.SettingOf(pin(ctx, e.live), w.Copy.Client, pinned); err != nil {
+		if setting, err = guard.SettingOf(rootedAt(ctx, e.live), w.Copy.Client, "/"); err != nil {
 			return err
 		}
 	}

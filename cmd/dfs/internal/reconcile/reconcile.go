@@ -8,7 +8,6 @@ package reconcile
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 
@@ -72,11 +71,7 @@ type walk struct {
 // Run makes the copy equal to the target, and syncs it. It stops at the first error.
 func (j Job) Run(ctx context.Context) (Totals, error) {
 	found, err := j.loadChanges(ctx)
-	if errors.Is(err, client.ErrTooBig) {
-		j.Notify("%s has too many changes for a diff; comparing all files.", j.Copy.Shown)
-		j.Pair, j.TrustNew = nil, false
-		return j.Run(ctx)
-	} else if err != nil {
+	if err != nil {
 		return Totals{}, err
 	}
 	w := &walk{

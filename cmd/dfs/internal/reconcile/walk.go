@@ -85,7 +85,7 @@ func (w *walk) fill(ctx context.Context, dir *entry) error {
 		w.findLot(dir, wanted, live)
 	}
 	prepare := w.hide
-	if sameAccess(dir.from, dir.live) {
+	if dir.from.SameAccess(dir.live) {
 		prepare = w.unprotect
 	}
 	if err := prepare(ctx, dir.live); err != nil {
