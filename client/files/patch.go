@@ -35,12 +35,15 @@ type Patch struct {
 
 // Run applies the patch, once. An error in reading a chunk is an *UnreadableError.
 func (p *Patch) Run(ctx context.Context) error {
+	var unsynced error
 	if p.To.attr.GetChunks() > 0 {
 		// A killed run may have left writes that compare as equal, and that a power cut would undo.
-		if err := p.To.f.Sync(ctx, true); err != nil {
-			return p.To.failedAt(0, err)
-		}
+		unsynced = p.To.failedAt(0, p.To.f.Sync(ctx, true))
 	}
+	return cmp.Or(p.apply(ctx), unsynced) // if a chunk is lost, only a read can tell which
+}
+
+func (p *Patch) apply(ctx context.Context) error {
 	if err := p.layOut(ctx); err != nil || p.From.attr.GetChunks() == 0 {
 		return err
 	}

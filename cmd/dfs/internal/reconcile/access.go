@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"context"
+	"errors"
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
@@ -36,6 +37,10 @@ func (w *walk) unprotect(ctx context.Context, live *client.Attr) error {
 	err := w.patcher.SetFlags(ctx, live, live.Flags&^protection)
 	if err != nil {
 		w.flags.Delete(live.Inode)
+	}
+	if errors.Is(err, client.ErrReadOnly) && !live.Mode.IsDir() && live.Nlink > 1 {
+		return &cli.Refusal{Err: err, Text: "is immutable or append-only, and has a hard link outside the copy; " +
+			"run 'dfs mirror rm', clear the flag, and add the mirror again with --adopt"}
 	}
 	return err
 }

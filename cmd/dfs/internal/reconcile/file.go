@@ -8,6 +8,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/dfserr"
 )
 
 // This file handles everything but directories. A renamed file is a new link and a removed name.
@@ -19,8 +20,30 @@ type sharedFile struct {
 	err  error
 }
 
-// file puts an equal file under e's name.
+// file puts an equal file under e's name. If it must replace an inode with several names, that
+// takes a further walk, because the diffs may not lead to all of them.
 func (w *walk) file(ctx context.Context, e *entry) error {
+	err := w.anyName(ctx, e)
+	switch {
+	case !w.needsNewInode(err), w.recreate[e.from.Inode]:
+		return err
+	case e.from.Nlink == 1:
+		return w.create(ctx, e)
+	}
+	w.mu.Lock()
+	w.refused[e.from.Inode] = true
+	w.mu.Unlock()
+	return w.vacate(ctx, e)
+}
+
+// needsNewInode reports whether an error says that no round can change a file. Either it also has a
+// name outside the copy, or its length was lost with its last chunk, which prevents a truncation.
+func (w *walk) needsNewInode(err error) bool {
+	return errors.Is(err, client.ErrReadOnly) || w.Verify && errors.Is(err, dfserr.ErrBusy) && !errors.Is(err, client.ErrSourceUnreadable)
+}
+
+// anyName gives e the same inode as the file's other names.
+func (w *walk) anyName(ctx context.Context, e *entry) error {
 	if e.from.Nlink == 1 {
 		return w.firstName(ctx, e)
 	}
@@ -45,17 +68,26 @@ func (w *walk) file(ctx context.Context, e *entry) error {
 
 // firstName chooses a file's inode: that of the pair, else the one under its name, else a new one.
 func (w *walk) firstName(ctx context.Context, e *entry) error {
+	if w.recreate[e.from.Inode] {
+		return w.create(ctx, e)
+	}
 	switch found, err := w.fetchFile(ctx, e); {
 	case err != nil:
 		return err
 	case found:
 		return w.updatePaired(ctx, e)
-	case !sameKind(e.from, e.live), !e.isNew && (!e.replaced || !e.from.SameAccess(e.live)), !w.claim(e.live):
+	case !e.reusable(), !w.claim(e.live):
 		return w.create(ctx, e)
 	case e.isNew && w.TrustNew && !w.Verify && finished(e.from, e.live):
 		return nil
 	}
-	return w.orReplace(ctx, e, w.patch(ctx, e, nil))
+	return w.patch(ctx, e, nil)
+}
+
+// reusable reports whether the file under e's name may become the copy of another one. A patch
+// keeps the chunk size, on which the readers of records depend.
+func (e *entry) reusable() bool {
+	return sameKind(e.from, e.live) && e.from.ChunkSize == e.live.ChunkSize && (e.isNew || e.replaced && e.from.SameAccess(e.live))
 }
 
 // finished reports whether an earlier run has completed a file that it has created as a copy of
@@ -94,7 +126,7 @@ func (w *walk) fetchFile(ctx context.Context, e *entry) (found bool, err error) 
 	if err == nil {
 		err = w.link(ctx, e, &live)
 	}
-	if errors.Is(err, client.ErrReadOnly) && live.Nlink == 1 && w.lostInCopy(e.oldPath) { // its last name has left the copy
+	if errors.Is(err, client.ErrReadOnly) && e.from.Nlink == 1 { // an earlier run may have begun its replacement
 		return false, nil
 	}
 	return err == nil, err
@@ -113,10 +145,10 @@ func (w *walk) updatePaired(ctx context.Context, e *entry) error {
 	case !changed && !w.Verify:
 		return nil
 	case !changed || e.live.Nlink == 1 || !e.live.Mode.IsRegular():
-		return w.orReplace(ctx, e, w.patchPaired(ctx, e))
+		return w.patchPaired(ctx, e)
 	}
 	if err := w.hide(ctx, e.live); err != nil {
-		return w.orReplace(ctx, e, err)
+		return err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -149,16 +181,6 @@ func (w *walk) patchPaired(ctx context.Context, e *entry) error {
 	return w.patch(ctx, e, &client.PatchBase{From: old, To: e.paired})
 }
 
-// orReplace returns the result of changing a file, but replaces one that cannot change because it
-// also has a name outside the copy.
-func (w *walk) orReplace(ctx context.Context, e *entry, err error) error {
-	if errors.Is(err, client.ErrReadOnly) && e.live.Nlink > 1 { // it differs, so the walk visits all its names
-		w.flags.Delete(e.live.Inode)
-		return w.create(ctx, e)
-	}
-	return err
-}
-
 // link gives e's name to a live file.
 func (w *walk) link(ctx context.Context, e *entry, file *client.Attr) error {
 	if e.live != nil && e.live.Inode == file.Inode {
@@ -176,8 +198,6 @@ func (w *walk) link(ctx context.Context, e *entry, file *client.Attr) error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.lateLinks, linked = append(w.lateLinks, e), *file
-	case errors.Is(err, client.ErrReadOnly):
-		return &cli.OperandError{Path: w.shown(e), Text: cli.Describe(err) + "; if the file has a hard link outside the copy, remove that", Err: err}
 	case err != nil:
 		return err
 	}

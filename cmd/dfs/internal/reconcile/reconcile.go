@@ -8,6 +8,7 @@ package reconcile
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"sync/atomic"
 
@@ -31,6 +32,8 @@ type Job struct {
 	TrustNew bool
 	Limit    *cli.Limiter // of the source; may be nil
 	Notify   func(format string, args ...any)
+
+	recreate map[client.InodeID]bool // the files of Target that need new inodes; see walk.file
 }
 
 // Totals counts what a job has done.
@@ -44,7 +47,7 @@ type Totals struct {
 // threads is how many entries a job works on at once, unless its limit allows fewer.
 const threads = 32
 
-// walk is the state of one run.
+// walk is the state of one pass over the tree.
 type walk struct {
 	Job
 	*changes
@@ -65,26 +68,34 @@ type walk struct {
 	flags    sync.Map            // the client.Flags that inodes of the copy get at the end
 
 	mu                     sync.Mutex
-	lateLinks, latePatches []*entry // guarded by mu
+	lateLinks, latePatches []*entry                // guarded by mu
+	refused                map[client.InodeID]bool // guarded by mu: what the next walk must add to recreate
 }
 
 // Run makes the copy equal to the target, and syncs it. It stops at the first error.
-func (j Job) Run(ctx context.Context) (Totals, error) {
-	found, err := j.loadChanges(ctx)
-	if err != nil {
-		return Totals{}, err
-	}
-	w := &walk{
-		Job: j, changes: found, inodes: j.Copy.Client.Inodes(), slots: make(async.Slots, threads-1),
-		moving: semaphore.NewWeighted(1), flagging: semaphore.NewWeighted(1),
-	}
+func (j Job) Run(ctx context.Context) (t Totals, _ error) {
 	var pace client.Pacer
+	width := threads
 	if j.Limit != nil {
-		pace, w.slots = j.Limit, make(async.Slots, min(threads, j.Limit.Threads())-1)
+		pace, width = j.Limit, min(threads, j.Limit.Threads())
 	}
-	w.patcher = client.NewPatcher(j.Source.Client, j.Copy.Client, pace)
-	err = cli.WithPath(j.Copy.Shown, w.run(ctx))
-	return Totals{Written: w.written.Load(), Moved: w.moved.Load(), Deleted: w.deleted.Load(), Bytes: w.patcher.Copied()}, err
+	patcher := client.NewPatcher(j.Source.Client, j.Copy.Client, pace)
+	for j.recreate = make(map[client.InodeID]bool); ; {
+		found, err := j.loadChanges(ctx)
+		if err != nil {
+			return t, err
+		}
+		w := &walk{
+			Job: j, changes: found, patcher: patcher, inodes: j.Copy.Client.Inodes(), slots: make(async.Slots, width-1),
+			moving: semaphore.NewWeighted(1), flagging: semaphore.NewWeighted(1), refused: map[client.InodeID]bool{},
+		}
+		err = w.run(ctx)
+		t = Totals{t.Written + w.written.Load(), t.Moved + w.moved.Load(), t.Deleted + w.deleted.Load(), patcher.Copied()}
+		if err != nil || len(w.refused) == 0 {
+			return t, cli.WithPath(j.Copy.Shown, err)
+		}
+		maps.Copy(j.recreate, w.refused)
+	}
 }
 
 func (w *walk) run(ctx context.Context) error {

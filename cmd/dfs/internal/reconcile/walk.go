@@ -101,7 +101,7 @@ func (w *walk) fill(ctx context.Context, dir *entry) error {
 		switch err := w.findPaired(ctx, e, paired[e.name]); {
 		case err != nil:
 			return err
-		case e.change == nil && !w.Verify && w.same(e.paired, e.live):
+		case e.change == nil && !w.Verify && len(w.recreate) == 0 && w.same(e.paired, e.live):
 			return nil
 		case e.from.Mode.IsDir():
 			return w.directory(ctx, e)
