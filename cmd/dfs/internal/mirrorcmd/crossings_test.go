@@ -6,6 +6,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/internal/vfs/vfstest"
 )
@@ -43,6 +44,26 @@ func TestImmutableLinkAcrossBorder(t *testing.T) {
 		primary.do(primary.SetFlags(ctx, "/out", 0))
 		primary.ok("add --adopt dfs://far/p /p", "")
 		primary.ok("run /p", "")
+	})
+}
+
+// Without a pair, the walk reuses the file under each name, which may still have a public one.
+func TestSplitLinkHidesPrivateData(t *testing.T) {
+	mirrored(t, setUp{}, "private/f", func(primary, standby *cluster) {
+		ctx := primary.ctx
+		primary.do(primary.Chmod(ctx, "/p/private", 0o700), primary.Link(ctx, "/p/private/f", "/p/public"))
+		standby.round("")
+		standby.ok("rm /p", "")
+		primary.do(primary.Remove(ctx, "/p/private/f"))
+		primary.put("/p/private/f", "secret")
+		standby.ok("add --adopt dfs://far/p /p", "")
+		standby.command(ctx, "run --bwlimit 64K /p", func(bool, string) rpc.Fault { // the limit makes it sequential
+			if data, _ := standby.As(client.Caller{UID: 7, GID: 7}).ReadFile(ctx, "/p/public"); string(data) == "secret" {
+				t.Error("another user has read the private file")
+			}
+			return rpc.Fault{}
+		})
+		standby.round("wrote 0 files")
 	})
 }
 

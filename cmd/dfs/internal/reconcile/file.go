@@ -80,6 +80,9 @@ func (w *walk) firstName(ctx context.Context, e *entry) error {
 		return w.create(ctx, e)
 	case e.isNew && w.TrustNew && !w.Verify && finished(e.from, e.live):
 		return nil
+	case e.live.Nlink > 1 && e.live.Mode.IsRegular() && !finished(e.from, e.live):
+		e.paired = nil
+		return w.patchLater(ctx, e)
 	}
 	return w.patch(ctx, e, nil)
 }
@@ -138,8 +141,7 @@ func (w *walk) changed(e *entry) bool {
 	return w.sourceModified[w.Source.Client.Inodes().LiveInode(e.from.Inode)] || w.copyModified[own] || w.lostInCopy(e.oldPath)
 }
 
-// updatePaired brings an inode of the pair up to date. One with other names must wait, because
-// those may still be open to users who may not see the new data.
+// updatePaired brings an inode of the pair up to date.
 func (w *walk) updatePaired(ctx context.Context, e *entry) error {
 	switch changed := w.changed(e); {
 	case !changed && !w.Verify:
@@ -147,6 +149,12 @@ func (w *walk) updatePaired(ctx context.Context, e *entry) error {
 	case !changed || e.live.Nlink == 1 || !e.live.Mode.IsRegular():
 		return w.patchPaired(ctx, e)
 	}
+	return w.patchLater(ctx, e)
+}
+
+// patchLater makes a file with several names wait for patchLate, because the others may still be
+// open to users who may not see the new data.
+func (w *walk) patchLater(ctx context.Context, e *entry) error {
 	if err := w.hide(ctx, e.live); err != nil {
 		return err
 	}
@@ -166,9 +174,9 @@ func (w *walk) patchLate(ctx context.Context) error {
 	return g.Wait()
 }
 
-// patchPaired patches an inode of the pair, and skips the chunks that neither side has changed.
+// patchPaired patches a file, and skips the chunks that neither side has changed since the pair.
 func (w *walk) patchPaired(ctx context.Context, e *entry) error {
-	if w.Verify || e.paired.Chunks == 0 {
+	if w.Verify || e.paired == nil || e.paired.Chunks == 0 {
 		return w.patch(ctx, e, nil)
 	}
 	old, err := w.sourcePair.find(ctx, e.oldPath)
