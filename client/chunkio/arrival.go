@@ -58,9 +58,10 @@ func (a *arrival) look() int64 {
 	return came
 }
 
-// readTimer cancels a read that makes no progress for AckTimeout.
+// readTimer cancels a read that makes no progress for the time wait.
 type readTimer struct {
-	end func(error)
+	end  func(error)
+	wait time.Duration
 
 	mu     sync.Mutex
 	answer arrival     // guarded by mu
@@ -69,12 +70,12 @@ type readTimer struct {
 
 // await returns a context for a read of n bytes. It ends with errOverdue when the reply stalls.
 func (x *IO) await(ctx context.Context, r Replica, s *server, n int64) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(ctx, x.cfg.OpTimeout)
+	ctx, cancel := context.WithTimeout(ctx, slowFactor*x.cfg.OpTimeout) // without one, the pool sets its own
 	ctx, end := context.WithCancelCause(ctx)
-	p := &readTimer{end: end, answer: x.expect(r, s, n)}
+	p := &readTimer{end: end, wait: min(x.cfg.AckTimeout, x.cfg.OpTimeout), answer: x.expect(r, s, n)}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.timer = time.AfterFunc(x.cfg.AckTimeout, p.look)
+	p.timer = time.AfterFunc(p.wait, p.look)
 	return ctx, func() {
 		p.timer.Stop()
 		end(nil)
@@ -85,10 +86,9 @@ func (x *IO) await(ctx context.Context, r Replica, s *server, n int64) (context.
 func (t *readTimer) look() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	wait := t.answer.x.cfg.AckTimeout
 	if t.answer.look() >= arrivalLeast {
-		t.timer.Reset(wait)
+		t.timer.Reset(t.wait)
 		return
 	}
-	t.end(dfserr.Errorf(errOverdue, "%s has sent nothing for %v", t.answer.r.Addr, wait))
+	t.end(dfserr.Errorf(errOverdue, "%s has sent nothing for %v", t.answer.r.Addr, t.wait))
 }

@@ -101,7 +101,7 @@ func (d *digester) ask(ctx context.Context, l chunkio.Location, in dfs.Range, si
 		if _, failed := d.failed.Load(r.Server); failed || !r.Alive || r.Addr == "" {
 			continue
 		}
-		cc, err := d.f.t.pool.GetCalls(r.Addr, r.Server)
+		cc, err := d.f.t.pool.GetDedicated(r.Addr, r.Server)
 		if err != nil {
 			continue
 		}

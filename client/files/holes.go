@@ -106,7 +106,7 @@ func (s *dataSearch) plan(ctx context.Context, l chunkio.Location, off, n int64)
 		if _, failed := s.unresponsive.Load(r.Server); failed || !r.Alive || r.Addr == "" {
 			continue
 		}
-		cc, err := s.pool.GetCalls(r.Addr, r.Server)
+		cc, err := s.pool.GetDedicated(r.Addr, r.Server)
 		if err != nil {
 			continue
 		}

@@ -32,6 +32,7 @@ type Target struct {
 	LoginDir    string      // "" means the user's login directory
 	Umask       fs.FileMode // applied to new inodes, unless a default ACL decides their mode
 	SameCluster bool        // as in client.Config
+	NoHedging   bool        // all servers are behind one link, so a second request cannot be faster
 	Limit       *Limiter    // nil: the traffic has no limit
 }
 

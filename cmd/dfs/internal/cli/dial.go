@@ -24,6 +24,9 @@ func (t Target) Config(network rpc.Network) client.Config {
 	if t.logLevel != "" && t.logLevel != "off" {
 		cfg.Logger = hclog.New(&hclog.LoggerOptions{Name: "client", Level: hclog.LevelFromString(t.logLevel), Output: os.Stderr})
 	}
+	if t.NoHedging {
+		cfg.HedgeAfter = -1
+	}
 	if t.Limit != nil {
 		t.Limit.configure(&cfg)
 	}
