@@ -102,3 +102,13 @@ func TestAgeNameTakesNoPlainText(t *testing.T) {
 		t.Errorf("wrote %d bytes: %v", len(f.data), err)
 	}
 }
+
+func TestOtherFormsOfAgeGetAdvice(t *testing.T) {
+	for start, want := range map[string]string{
+		"-----BEGIN AGE ENCRYPTED FILE-----\n": "age -d", ageMagic: "age -d", "age-encryption.org/v1\r\n": "as text",
+	} {
+		if _, err := openBytes([]byte(start + strings.Repeat("x", 200))); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want %q", start, err, want)
+		}
+	}
+}

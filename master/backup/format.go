@@ -55,7 +55,7 @@ func parseHeader(b []byte) (h Header, err error) {
 		return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "its header is damaged (%v)", err)
 	}
 	if !bytes.HasPrefix(b, []byte(magic)) {
-		return Header{}, dfserr.Errorf(dfserr.ErrFormat, "it is not a dfs master backup%s", compressionHint(b))
+		return Header{}, dfserr.Errorf(dfserr.ErrFormat, "it is not a dfs master backup%s", formatHint(b))
 	}
 	var version int
 	if _, err := fmt.Sscanf(string(b[len(magic):]), "format %d\n", &version); err != nil {
@@ -90,8 +90,14 @@ func parseHeader(b []byte) (h Header, err error) {
 	return h, nil
 }
 
-// compressionHint returns advice for an error message if b starts like a compressed file.
-func compressionHint(b []byte) string {
+// formatHint returns advice for an error message if b starts like an encrypted or compressed file.
+func formatHint(b []byte) string {
+	switch text := string(b); {
+	case strings.HasPrefix(text, ageMagic), strings.HasPrefix(text, "-----BEGIN AGE ENCRYPTED FILE"):
+		return "; another program has encrypted it: run 'age -d' on it first"
+	case strings.HasPrefix(text, strings.TrimSpace(ageMagic)+"\r"):
+		return "; it was transferred as text: copy it again in binary mode"
+	}
 	for mark, name := range map[string]string{"\x1f\x8b": "gzip", "\x28\xb5\x2f\xfd": "zstd", "\xfd7zXZ": "xz", "BZh": "bzip2"} {
 		if strings.HasPrefix(string(b), mark) {
 			return "; it is compressed with " + name + ": decompress it first"
