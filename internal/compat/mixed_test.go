@@ -11,6 +11,6 @@ import (
 func TestMixedReleases(t *testing.T) {
 	suite.Long(t)
 	suite.NoRace(t)
-	suite.Need(t, suite.FUSE, "flock", "setpriv")
+	suite.Need(t, suite.FUSE, "fallocate", "flock", "setpriv")
 	suite.Run(t, "internal/compat/mixed", suite.LastRelease(t), suite.Program(t))
 }
