@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
@@ -21,31 +23,33 @@ func TestFaultAtEachStep(t *testing.T) {
 	suite.Long(t)
 	suite.NoRace(t)
 	for f := range faults {
-		for _, line := range []string{"run /p", "promote /p"} {
-			if line == "promote /p" && (f == linkCut || f == farLeaderRestarts) {
-				continue
-			}
-			mirrored(t, setUp{}, "a/1 b/2 0", func(primary, standby *cluster) {
-				for i, happened := 0, true; happened; i++ {
-					ctx, last := primary.ctx, primary.tree("/p")
-					primary.do(primary.Exchange(ctx, "/p/a", "/p/b"), primary.Rename(ctx, fmt.Sprint("/p/", i), fmt.Sprint("/p/", i+1)), primary.write("/p/big", 0, 9000))
-					if line == "promote /p" {
-						standby.almostRound()
-					}
-					happened, _, _ = standby.suffer(line, f, atCall("", suite.Effort(9+int(f)*5+i*31, 1+i)))
-					if line == "promote /p" {
-						standby.ok(line, "is writable")
-						standby.has("/p", last)
-						standby.ok("add --adopt dfs://far/p /p", "")
-					}
-					standby.round("")
-					if n := len(primary.snapshots()); n != 1 {
-						standby.t.Fatalf("the source has %d snapshots", n)
-					}
-				}
-			})
+		t.Run(fmt.Sprint("run/", f), func(t *testing.T) { faultAtEachStep(t, "run /p", f) })
+		if f != linkCut && f != farLeaderRestarts {
+			t.Run(fmt.Sprint("promote/", f), func(t *testing.T) { faultAtEachStep(t, "promote /p", f) })
 		}
 	}
+}
+
+func faultAtEachStep(t *testing.T, line string, f fault) {
+	mirrored(t, setUp{}, "a/1 b/2 0", func(primary, standby *cluster) {
+		for i, happened := 0, true; happened; i++ {
+			ctx, last := primary.ctx, primary.tree("/p")
+			primary.do(primary.Exchange(ctx, "/p/a", "/p/b"), primary.Rename(ctx, fmt.Sprint("/p/", i), fmt.Sprint("/p/", i+1)), primary.write("/p/big", 0, 9000))
+			if line == "promote /p" {
+				standby.almostRound()
+			}
+			happened, _, _ = standby.suffer(line, f, atCall("", suite.Effort(9+int(f)*5+i*31, 1+i)))
+			if line == "promote /p" {
+				standby.ok(line, "is writable")
+				standby.has("/p", last)
+				standby.ok("add --adopt dfs://far/p /p", "")
+			}
+			standby.round("")
+			if n := len(primary.snapshots()); n != 1 {
+				standby.t.Fatalf("the source has %d snapshots", n)
+			}
+		}
+	})
 }
 
 // The model test excuses a file that reports no holes at all.
@@ -285,9 +289,12 @@ func TestRenameAtLinkLimit(t *testing.T) {
 	suite.Soak(t)
 	suite.NoRace(t)
 	mirrored(t, setUp{}, "d/f", func(primary, standby *cluster) {
+		var links errgroup.Group
+		links.SetLimit(64) // concurrent calls share the masters' commits
 		for i := range dfs.LinkMax - 1 {
-			primary.do(primary.Link(primary.ctx, "/p/d/f", fmt.Sprint("/p/", i)))
+			links.Go(func() error { return primary.Link(primary.ctx, "/p/d/f", fmt.Sprint("/p/", i)) })
 		}
+		primary.do(links.Wait())
 		standby.ok("run /p", "")
 		primary.do(primary.Rename(primary.ctx, "/p/0", "/p/d/0"), primary.Rename(primary.ctx, "/p/1", "/p/d/1"))
 		standby.round("wrote 0 files")
