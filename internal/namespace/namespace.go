@@ -182,6 +182,9 @@ type Inode struct {
 	Shared        bool      // while TailOpen: the file was dated for another client, or reopened; it stays Unclosed
 
 	Home dfs.InodeID // for all but directories: whose sums include the file; package fsm maintains it
+	// RestoredIn is the mirror's copy or demoted directory in whose tree the last restore found the
+	// file. It protects the file until the names have been counted, and then means nothing.
+	RestoredIn dfs.InodeID
 
 	Moves *Moves // nil unless the inode gained or lost a name while there were snapshots; package fsm maintains it
 

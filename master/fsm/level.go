@@ -79,8 +79,10 @@ const (
 	LevelEncryptedBackups = 22
 	// LevelMirrors added mirrors and their logins.
 	LevelMirrors = dfs.LevelMirrors
+	// LevelRestoredIn added Inode.RestoredIn, which no older state contains.
+	LevelRestoredIn = schema.LevelRestoredIn
 	// Level is the highest apply level that this version supports.
-	Level = 22
+	Level = 23
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.

@@ -71,12 +71,14 @@ func (v *View) MirrorAbove(dir dfs.InodeID) (Mirror, error) { return v.mirrorAbo
 func (t *txn) hasMirrors() bool { return len(t.snapshots.GetMirrors()) > 0 }
 
 // placesOf returns the directories that decide whether an inode is protected. There are none for a
-// file without a name, and for one that the count after a restore has not reached.
+// file without a name, and for an unprotected one that the count after a restore has not reached.
 func (r *reader) placesOf(id dfs.InodeID) []dfs.InodeID {
 	n := schema.Record[*namespace.Inode](r.load, schema.AppendInodeKey(nil, id))
 	switch {
 	case n != nil && n.IsDir():
 		return []dfs.InodeID{id}
+	case n != nil && n.RestoredIn != 0 && !r.count().GetComplete():
+		return []dfs.InodeID{n.RestoredIn}
 	case n == nil || n.Home == 0:
 		return nil
 	}

@@ -235,6 +235,36 @@ func TestMirrorStopsInDoubt(t *testing.T) {
 	m.wantSnapshots("before-adopt before-adopt mirror")
 }
 
+// The files have no homes until the leader has counted the names. A backup from that time has none
+// either.
+func TestRestoreKeepsTreesProtected(t *testing.T) {
+	for _, demoted := range []bool{false, true} {
+		m := newMirrored(t)
+		m.step(m.run, dfsv1.MirrorStep_OPEN, 101, nil)
+		m.want("a deep file", m.run.send(createCmd("/top/copy/sub", "deep", 0o100644)), nil)
+		if m.step(m.run, dfsv1.MirrorStep_FINISH, 0, nil); demoted {
+			m.step(m.other, dfsv1.MirrorStep_PROMOTE, 0, nil)
+			m.step(m.other, dfsv1.MirrorStep_DRAIN, 0, nil)
+			m.step(m.other, dfsv1.MirrorStep_DEMOTE, 0, nil)
+		}
+		for range 2 {
+			m.machine = restoredFrom(t, m.machine, restorationOf(t, m.machine))
+			m.other = m.sender()
+			m.wantChanges(m.other, dfserr.ErrReadOnly)
+			m.want("a lease", m.apply(keepCmd(m.chunk)), dfserr.ErrReadOnly)
+			for path, want := range map[string]error{"/top/copy/sub/deep": dfserr.ErrReadOnly, "/outside/shared": dfserr.ErrReadOnly, "/outside/file": nil} {
+				m.want(path, m.other.send(chmodCmd(path)), want)
+			}
+		}
+		m.step(m.other, dfsv1.MirrorStep_REMOVE, 0, nil)
+		m.want("a file leaves", m.other.send(moveCmd("/top/copy", "small", "/outside", "small")), nil)
+		m.must(&dfsv1.Command{Op: &dfsv1.Command_CountNames{CountNames: &dfsv1.CountNamesCommand{}}})
+		m.step(m.other, dfsv1.MirrorStep_DRAIN, 0, nil)
+		m.step(m.other, dfsv1.MirrorStep_DEMOTE, 0, nil)
+		m.want("the file that has left", m.other.send(chmodCmd("/outside/small")), nil)
+	}
+}
+
 func TestCodingAndRepairGoOnInACopy(t *testing.T) {
 	m := newMirrored(t)
 	m.moveChunk(m.chunk, 11, 12)

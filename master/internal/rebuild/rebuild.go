@@ -73,6 +73,8 @@ type Restoration struct {
 	uploads  map[dfs.InodeID]upload // by their inode numbers in the backup
 	modified map[dfs.InodeID]bool   // the files whose chunks have mutations that are newer than the backup
 	since    dfs.Index              // the date of new values: Index if the backup has snapshots, else 0
+
+	protected protectedFiles
 }
 
 // UnknownChunk is a chunk that exists on chunkservers but not in the backup.
@@ -218,6 +220,9 @@ func (r *Restoration) State(backup Pairs, preserve Preserve) (Pairs, error) {
 		return nil, err
 	}
 	if r.uploads, err = r.findUploads(backup); err != nil {
+		return nil, err
+	}
+	if r.protected, err = findProtected(backup, snapshots); err != nil {
 		return nil, err
 	}
 	kept, err := r.preserve(backup, preserve, snapshots, truncated)
@@ -457,6 +462,7 @@ func (r *restorer) pair(key, value []byte) error {
 			}
 			r.inode(dfs.InodeID(id), v)
 			v.Home = 0
+			v.RestoredIn = r.protected.topOf(dfs.InodeID(id))
 		case schema.DirSums:
 			if v.Policy != nil { // a later policy may have coded its files
 				v.Policy.RestoredNs = r.Now.UnixNano()
@@ -480,6 +486,9 @@ func (r *restorer) pair(key, value []byte) error {
 			}
 		case *dfsv1.ClusterRecord:
 			r.raiseLevel(v)
+			if len(r.protected) > 0 {
+				v.Level = max(v.GetLevel(), schema.LevelRestoredIn)
+			}
 		case *dfsv1.SnapshotTotals:
 			if preserved, ok := changed.(*dfsv1.SnapshotTotals); ok {
 				v = preserved

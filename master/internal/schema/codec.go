@@ -228,7 +228,7 @@ func inodeProto(n *namespace.Inode) *dfsv1.Inode {
 		BehindSession: uint64(n.DelegatedTo), BehindNumber: uint64(n.DelegationIndex), FencedAt: uint64(n.FencedAt), Awaits: n.Awaits,
 		Acl: bytesOf(n.ACL), DefaultAcl: bytesOf(n.DefaultACL), Flags: uint32(n.Flags), Guarded: n.Guarded, Home: uint64(n.Home),
 		DatedAt: uint64(n.DatedAt), TimeSet: n.TimeSet, WritesWatched: n.WritesWatched, Unclosed: n.Unclosed, MovedNs: n.MovedAt,
-		Shared: n.Shared,
+		Shared: n.Shared, RestoredIn: uint64(n.RestoredIn),
 	}
 	if n.Moves != nil {
 		m.PlacedAt = uint64(n.Moves.PlacedAt)
@@ -239,6 +239,9 @@ func inodeProto(n *namespace.Inode) *dfsv1.Inode {
 	return m
 }
 
+// LevelRestoredIn is the apply level that added Inode.RestoredIn.
+const LevelRestoredIn = 23
+
 func inodeOf(m *dfsv1.Inode) *namespace.Inode {
 	return &namespace.Inode{
 		Mode: m.GetMode(), UID: m.GetUid(), GID: m.GetGid(), Nlink: m.GetNlink(), Rdev: m.GetRdev(),
@@ -248,7 +251,7 @@ func inodeOf(m *dfsv1.Inode) *namespace.Inode {
 		Entries: m.GetEntries(), Subdirs: m.GetSubdirs(), Xattrs: m.GetXattrs(), XattrBytes: m.GetXattrBytes(), Holes: m.GetHoles(),
 		DelegatedTo: dfs.SessionID(m.GetBehindSession()), DelegationIndex: dfs.Index(m.GetBehindNumber()), FencedAt: dfs.Index(m.GetFencedAt()), Awaits: m.GetAwaits(),
 		ACL: namespace.ACL(m.GetAcl()), DefaultACL: namespace.ACL(m.GetDefaultAcl()), Flags: namespace.Flags(m.GetFlags()), Guarded: m.GetGuarded(),
-		Home: dfs.InodeID(m.GetHome()), Moves: movesOf(m),
+		Home: dfs.InodeID(m.GetHome()), RestoredIn: dfs.InodeID(m.GetRestoredIn()), Moves: movesOf(m),
 		DatedAt: dfs.Index(m.GetDatedAt()), TimeSet: m.GetTimeSet(), WritesWatched: m.GetWritesWatched(), Unclosed: m.GetUnclosed(),
 		Shared:  m.GetShared(),
 		MovedAt: m.GetMovedNs(),

@@ -132,7 +132,10 @@ type Inode struct {
 	MovedNs int64 `protobuf:"varint,44,opt,name=moved_ns,json=movedNs,proto3" json:"moved_ns,omitempty"`
 	// From apply level 21, while tail_open is set: the file has had a DateCommand, or a writer has reopened its tail. The
 	// leader then expects further writers, and only a sole writer's record moves mtime_ns back.
-	Shared        bool `protobuf:"varint,45,opt,name=shared,proto3" json:"shared,omitempty"`
+	Shared bool `protobuf:"varint,45,opt,name=shared,proto3" json:"shared,omitempty"`
+	// From apply level 23, for all but directories: the mirror's copy or demoted directory below which the last restore found
+	// a name of the file. It means nothing once the names have been counted.
+	RestoredIn    uint64 `protobuf:"varint,46,opt,name=restored_in,json=restoredIn,proto3" json:"restored_in,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -445,6 +448,13 @@ func (x *Inode) GetShared() bool {
 		return x.Shared
 	}
 	return false
+}
+
+func (x *Inode) GetRestoredIn() uint64 {
+	if x != nil {
+		return x.RestoredIn
+	}
+	return 0
 }
 
 // SnapshotRange is the snapshots of one directory whose indexes are from first to last.
@@ -3489,7 +3499,7 @@ var File_dfs_v1_state_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x13dfs/v1/mirror.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\"\xd5\b\n" +
+	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x13dfs/v1/mirror.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\"\xf6\b\n" +
 	"\x05Inode\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -3534,7 +3544,9 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x0ewrites_watched\x18* \x01(\bR\rwritesWatched\x12\x1a\n" +
 	"\bunclosed\x18+ \x01(\bR\bunclosed\x12\x19\n" +
 	"\bmoved_ns\x18, \x01(\x03R\amovedNs\x12\x16\n" +
-	"\x06shared\x18- \x01(\bR\x06shared\"W\n" +
+	"\x06shared\x18- \x01(\bR\x06shared\x12\x1f\n" +
+	"\vrestored_in\x18. \x01(\x04R\n" +
+	"restoredIn\"W\n" +
 	"\rSnapshotRange\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +
