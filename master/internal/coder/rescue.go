@@ -2,6 +2,7 @@ package coder
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"dfs/internal/dfs"
@@ -66,6 +67,19 @@ func (c *Coder) rescue(ctx context.Context, id dfs.ChunkID, server dfs.ServerID,
 		c.repairs.Replaced(r.Coded.ID, r.Coded.Servers...)
 		c.repairs.Changed(r.Coded.ID)
 		c.repairs.Changed(id)
+	}
+	if err == nil && lastOf(state) != r.Coded.Last {
+		err = c.recordWrite(ctx, id)
+	}
+	return err
+}
+
+// recordWrite renews the date of a chunk that a snapshot holds, as a write does. Diffs and mirrors
+// then notice that its bytes have changed.
+func (c *Coder) recordWrite(ctx context.Context, id dfs.ChunkID) error {
+	_, err := c.begin(ctx, id, &dfsv1.Command{Op: &dfsv1.Command_Keep{Keep: &dfsv1.KeepCommand{Chunk: uint64(id)}}})
+	if records.IsGone(err) || errors.Is(err, dfserr.ErrReadOnly) { // only snapshots have it, or a mirror protects it
+		return nil
 	}
 	return err
 }

@@ -3,6 +3,7 @@ package coder
 import (
 	"testing"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/internal/replicatest"
 	"dfs/master/repair"
@@ -137,4 +138,17 @@ func TestRevertNeedsTheStripesMutations(t *testing.T) {
 		w.Server(1).Edit(w.id, func(r *dfsv1.ReplicaState) { r.Seq-- })
 		w.expect(w.coder.Revert(w.ctx, w.id, 1), dfserr.ErrNoReplica)
 	})
+}
+
+// A chunk gets its pin together with a new date, by which diffs and mirrors notice other bytes.
+func TestRevertToOtherBytesCountsAsAWrite(t *testing.T) {
+	for name, further := range map[string]int{"the same mutations": 0, "a further one": 1} {
+		run(t, name, func(w *world) {
+			w.makeCodedWithStray()
+			w.Snapshot(dfs.RootInode)
+			w.Server(1).Edit(w.id, func(r *dfsv1.ReplicaState) { r.Seq += uint64(further) })
+			w.Must(w.coder.Revert(w.ctx, w.id, 1))
+			w.check(len(w.Record(w.id).Pins) == further, "the pins are %v", w.Record(w.id).Pins)
+		})
+	}
 }
