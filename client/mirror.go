@@ -188,6 +188,7 @@ func (a Admin) PromoteMirror(ctx context.Context, m Mirror) (Mirror, error) {
 }
 
 // DemoteMirror makes a tree read-only. A later snapshot has all that was ever synced or closed.
+// It fails while a client that may have unsent changes there does not answer.
 func (a Admin) DemoteMirror(ctx context.Context, dir string) (Mirror, error) {
 	return a.mirrorStep(ctx, "demote", Mirror{Path: dir}, &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_DEMOTE})
 }

@@ -198,6 +198,57 @@ func TestDemotionLosesNoWrite(t *testing.T) {
 	})
 }
 
+// A disconnected client has a closed file, or a write, that the cluster has not seen.
+func TestDemotionFailsWhileAClientIsSilent(t *testing.T) {
+	for _, what := range []string{"a closed file", "a write", "no return"} {
+		t.Run(what, func(t *testing.T) {
+			withAsyncClose(t, 1, func(w *homeCluster) {
+				admin, err := w.cl.Client(w.ctx, "admin")
+				w.must(err)
+				defer admin.Close()
+				demote := func() error {
+					_, err := admin.As(client.Caller{}).Admin().DemoteMirror(w.ctx, "/")
+					return err
+				}
+				disconnect := func() {
+					w.cl.Net.Cut(MasterHost, w.hostA)
+					w.links(func(cs string) { w.cl.Net.Cut(cs, w.hostA) })
+				}
+				want := pattern(5000, 3)
+				if what == "a write" {
+					f := w.file(w.home, "f")
+					defer f.Close()
+					_, err = admin.Stat(w.ctx, "/home") // this ends the directory's delegation
+					w.must(err)
+					_, err = f.LowLevel().WriteBackAt(want, 0)
+					w.must(errors.Join(err, f.Sync(w.ctx)))
+					disconnect()
+					want = bytes.Repeat([]byte{7}, len(want))
+					w.fill(f, 7, 0, len(want))
+				} else {
+					disconnect()
+					w.closeNew("f", len(want))
+				}
+				if err := demote(); !errors.Is(err, dfserr.ErrInUse) {
+					t.Errorf("the demotion returns %v", err)
+				}
+				if what == "no return" {
+					time.Sleep(time.Minute)
+					w.must(demote())
+					return
+				}
+				w.cl.Net.Heal(MasterHost, w.hostA)
+				w.heal()
+				time.Sleep(5 * time.Second)
+				w.must(demote())
+				if got, err := admin.ReadFile(w.ctx, "/home/f"); !bytes.Equal(got, want) {
+					t.Errorf("the data is lost: %v", err)
+				}
+			})
+		})
+	}
+}
+
 // An overwrite needs no command, so only the lease can refuse it.
 func TestDemotionStopsOpenFiles(t *testing.T) {
 	withCopy(t, func(ctx context.Context, p *provisioned, writer *client.Client, _ client.Mirror) {

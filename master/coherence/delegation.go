@@ -293,6 +293,14 @@ func (t *Table) CheckHolder(r *Delegation, now time.Time) (again time.Duration, 
 	return left + ConfirmTimeout, silent
 }
 
+// Unanswered reports whether the trust period of a delegation's holder has lapsed before it has
+// returned the delegation. Unlike CheckHolder, it starts no fencing.
+func (t *Table) Unanswered(r *Delegation, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return r.state == fencing || t.delegations[r.Inode] == r && t.trustLeftLocked(r.Holder, now) == 0
+}
+
 // Fenced ends a delegation whose holder has been fenced.
 func (t *Table) Fenced(r *Delegation, now time.Time) {
 	t.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -66,6 +67,28 @@ func (s *Service) awaitDelegationEnd(ctx context.Context, r *coherence.Delegatio
 		}
 		return again
 	})
+}
+
+// awaitReturn is awaitDelegationEnd for a caller that must lose no change. If the holder is
+// unresponsive, it keeps its delegation, and the error is ErrInUse.
+func (s *Service) awaitReturn(ctx context.Context, r *coherence.Delegation) error {
+	for {
+		over, err := async.WaitFor(ctx, r.Done(), coherence.ConfirmTimeout)
+		if s.Coherence.Unanswered(r, time.Now()) {
+			break
+		}
+		if over || err != nil {
+			return err
+		}
+	}
+	v, err := s.View()
+	if err != nil {
+		return err
+	}
+	defer v.Close()
+	holder, _ := v.Session(r.Holder) // only for its name
+	return dfserr.Errorf(dfserr.ErrInUse, "the client %q does not answer, and may have changes that it has not sent: "+
+		"reconnect it, or give them up by trying again in %v, when its session has ended", holder.GetClient(), s.sessionTTL)
 }
 
 // recallAllWrites is recallWrite for a caller that is about to drop all chunks of a file. The
@@ -276,6 +299,7 @@ func (s *Service) handleClosed(session dfs.SessionID, id dfs.InodeID, write bool
 }
 
 // RecallWritesBelow recalls the write delegations in a tree, and suspends new grants for a while.
+// It returns ErrInUse if a holder does not answer.
 func (s *Service) RecallWritesBelow(ctx context.Context, top dfs.InodeID) error {
 	return eachFile(ctx, s.sessions.Written(), func(ctx context.Context, id dfs.InodeID) error {
 		v, err := s.View()
@@ -286,6 +310,9 @@ func (s *Service) RecallWritesBelow(ctx context.Context, top dfs.InodeID) error 
 		if v.Close(); !below || err != nil {
 			return err
 		}
-		return s.recallWrite(term.WithDeps(ctx, &term.Deps{}), id, nil)
+		if r := s.Coherence.RecallForRequest(id, 0, time.Now()); r != nil {
+			return s.awaitReturn(ctx, r)
+		}
+		return nil
 	})
 }

@@ -82,11 +82,12 @@ func (s *Service) unused(session dfs.SessionID, files []uint64) (list []uint64) 
 // RecallDirDelegations recalls the delegations that a call ran into, and waits until they have
 // ended.
 func (s *Service) RecallDirDelegations(ctx context.Context, d *term.Deps) error {
-	return s.recallDirs(ctx, d.Session, d.Conflicts())
+	return s.recallDirs(ctx, d.Session, d.Conflicts(), s.awaitDelegationEnd)
 }
 
 // RecallTree ends the delegations in a draining tree, so that the cluster has everything that
-// programs have closed there. It repeats, because a holder can create delegated directories.
+// programs have closed there. It repeats, because a holder can create delegated directories. It
+// returns ErrInUse if a holder does not answer.
 func (s *Service) RecallTree(ctx context.Context, top dfs.InodeID) error {
 	for {
 		v, err := s.View()
@@ -98,14 +99,16 @@ func (s *Service) RecallTree(ctx context.Context, top dfs.InodeID) error {
 		if v.Close(); err != nil || len(held) == 0 || !m.GetDraining() {
 			return err
 		}
-		if err := s.recallDirs(ctx, 0, held); err != nil {
+		if err := s.recallDirs(ctx, 0, held, s.awaitReturn); err != nil {
 			return err
 		}
 	}
 }
 
 // recallDirs recalls directory delegations for a session, or for the leader if that is 0.
-func (s *Service) recallDirs(ctx context.Context, session dfs.SessionID, held []*dfsv1.BehindRight) error {
+func (s *Service) recallDirs(
+	ctx context.Context, session dfs.SessionID, held []*dfsv1.BehindRight, await func(context.Context, *coherence.Delegation) error,
+) error {
 	ending := map[dfs.InodeID]*coherence.Delegation{}
 	var over []*dfsv1.BehindRight
 	for _, b := range held {
@@ -125,7 +128,7 @@ func (s *Service) recallDirs(ctx context.Context, session dfs.SessionID, held []
 		over = append(over, b)
 	}
 	for _, r := range ending {
-		if err := s.awaitDelegationEnd(ctx, r); err != nil {
+		if err := await(ctx, r); err != nil {
 			return err
 		}
 	}
