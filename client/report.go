@@ -116,6 +116,8 @@ type BackupReport struct {
 	// Beside warns that Dir is on the master's own disk, that no backup has been taken elsewhere
 	// for a day, and that other machines rely on this master.
 	Beside bool `json:"on_masters_disk,omitempty"`
+	// Unencrypted counts the plain backups in Dir, if the setting backup_recipients has keys.
+	Unencrypted int64 `json:"unencrypted,omitempty"`
 }
 
 // ClusterReport returns the state of the cluster.
@@ -156,7 +158,7 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 		out.UsedByDay = append(out.UsedByDay, DayUsed{At: time.Unix(0, d.GetAtNs()), Used: d.GetUsedBytes()})
 	}
 	if b := r.GetBackup(); b != nil {
-		out.Backup = &BackupReport{Dir: b.GetDir(), Failure: b.GetFailure(), Beside: b.GetBeside()}
+		out.Backup = &BackupReport{Dir: b.GetDir(), Failure: b.GetFailure(), Beside: b.GetBeside(), Unencrypted: b.GetUnencrypted()}
 		if b.GetMadeAtNs() > 0 {
 			out.Backup.Made = time.Unix(0, b.GetMadeAtNs())
 		}

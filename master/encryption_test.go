@@ -93,3 +93,23 @@ func TestConfiguredRecipientsApplyWithoutARecord(t *testing.T) {
 		c.Configured = []conf.Given{{Name: "backup_recipients", Value: public, Origin: "master.toml"}}
 	})
 }
+
+func TestEarlierPlainBackupsAreReported(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		dir := t.TempDir()
+		expect := func(when string, want int64) {
+			for range 2 { // the second check lists what the first has written
+				w.check(w.m.backupIfDue(t.Context(), dir))
+			}
+			if got := w.report().GetBackup().GetUnencrypted(); got != want {
+				t.Errorf("%s, the report has %d unencrypted backups", when, got)
+			}
+		}
+		expect("without keys", 0)
+		_, public := newBackupKey(t)
+		w.set("backup_recipients=" + public)
+		expect("with keys", 1)
+		w.check(nil, os.RemoveAll(dir))
+		expect("after their removal", 0)
+	})
+}

@@ -377,6 +377,13 @@ groups:
         annotations:
           summary: "The metadata has no backup from the last 26 hours."
           description: "Set backup_dir on the masters, or run 'dfs admin backup' daily."
+      - alert: DfsBackupsUnencrypted
+        expr: max(dfs_master_health_finding{finding="backups-unencrypted"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "backup_recipients is set, but {{ $value }} earlier backups are not encrypted."
+          description: "Test the private key on a new backup. Then move or delete the files *.backup in each master's backup_dir."
       - alert: DfsBackupOnMasterDisk
         expr: max(dfs_master_health_finding{finding="backup-on-master-disk"}) > 0
         for: 1h

@@ -82,7 +82,8 @@ func TestSalvageAndRestoreWithKeys(t *testing.T) {
 	r.expect("admin restore --dir new b.age", 1, "--identity")
 	r.expect("admin restore --dir new -i key b.age", 0, "now contains")
 	r.expect("admin restore --dir new -i key plain", 0, "now contains")
-	r.expect("admin restore --dir new plain", 0, "now contains")
+	r.expect("admin restore --dir new plain", 0, "backup_recipients")
+	r.expect("admin restore --json --dir new -i key b.age", 0, `"encrypted":true`)
 	r.expect("config show master --config "+r.local("list.toml", "backup_recipients = []"), 1, "in one string")
 	for _, line := range []string{"admin restore b.age -i ", "admin settings set ", "config show master --backup-recipients "} {
 		if code, out, errOut := r.run(strings.Fields(line + key.String())...); code == 0 || strings.Contains(out+errOut, key.String()) {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -166,6 +167,7 @@ func (a *Service) keepBackup(ctx context.Context, dir string, minAge time.Durati
 	if err != nil {
 		return BackupRetry, err
 	}
+	a.plainBackups.Store(int64(len(slices.DeleteFunc(slices.Clone(list), backup.Kept.Encrypted))))
 	for _, b := range list { // one that is dated in the future sorts after newer ones of its index
 		if age := time.Since(b.Time); b.Index == list[len(list)-1].Index && age >= 0 && age < minAge {
 			return min(BackupCheckEvery, minAge-age), nil

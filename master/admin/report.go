@@ -91,6 +91,9 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 		return nil, err
 	}
 	reply.Backup = a.cfg.DataDir.BackupReport()
+	if to, _ := a.backupRecipients(); to.Encrypts() { // the next backup reports any error
+		reply.Backup.Unencrypted = a.plainBackups.Load()
+	}
 	for _, m := range masters { // another master may have made the latest backup
 		reply.Backup.MadeAtNs = max(reply.Backup.MadeAtNs, m.GetBackupNs())
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"dfs/internal/dfs"
@@ -22,12 +23,11 @@ type Config struct {
 	IsOpen    func(dfs.InodeID) bool
 	Writers   func(dfs.InodeID) int // counts the handles that may write a file
 	Snapshots func(*fsm.View) (*dfsv1.SnapshotReport, error)
-	// Mirrors does the same for mirrors.
-	Mirrors  func(*fsm.View) (*dfsv1.MirrorReport, error)
-	Expiry   func(*fsm.View) (*dfsv1.ExpiryReport, error)
-	Policies func(*fsm.View) (*dfsv1.PolicyReport, error)
-	Defaults settings.Values // of the settings that have not been set
-	Software string          // the version that backups name
+	Mirrors   func(*fsm.View) (*dfsv1.MirrorReport, error)
+	Expiry    func(*fsm.View) (*dfsv1.ExpiryReport, error)
+	Policies  func(*fsm.View) (*dfsv1.PolicyReport, error)
+	Defaults  settings.Values // of the settings that have not been set
+	Software  string          // the version that backups name
 	// Clocks reports on the time, for deletions at an age.
 	Clocks func(age time.Duration) *dfsv1.ClockReport
 }
@@ -39,6 +39,8 @@ type Service struct {
 
 	settingsMu sync.Mutex // serializes changes of settings; held across proposals
 	backupMu   sync.Mutex // serializes the backups into backup_dir; held while one is written
+
+	plainBackups atomic.Int64 // the unencrypted backups in backup_dir when it was last listed
 }
 
 // New returns the service for a term.

@@ -38,6 +38,9 @@ type Kept struct {
 	Time  time.Time
 }
 
+// Encrypted reports whether the backup is encrypted.
+func (k Kept) Encrypted() bool { return strings.HasSuffix(k.Name, ageSuffix) }
+
 const (
 	nameLayout = "dfs-%s-%020d-%s" + nameSuffix // cluster, index, time
 	nameSuffix = ".backup"
@@ -123,7 +126,7 @@ func (k *Keeper) checkStaysEncrypted() error {
 		return nil
 	}
 	list, err := k.List()
-	if len(list) > 0 && strings.HasSuffix(list[len(list)-1].Name, ageSuffix) {
+	if len(list) > 0 && list[len(list)-1].Encrypted() {
 		return dfserr.Errorf(dfserr.ErrInvalid, "the previous backup is encrypted, but backup_recipients is not set; set it to public keys, or to none")
 	}
 	return err

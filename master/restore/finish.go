@@ -71,12 +71,14 @@ func openBackup(ctx context.Context, name string, keyFile []byte) (_ *openedBack
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "backup %s is not a regular file", name)
 	}
 	b := &openedBackup{file: f}
-	if b.plain, err = backup.Decrypt(io.NewSectionReader(f, 0, info.Size()), keyFile); err == nil {
+	stored := io.NewSectionReader(f, 0, info.Size())
+	if b.plain, err = backup.Decrypt(stored, keyFile); err == nil {
 		b.File, err = backup.Open(b.plain, b.plain.Size())
 	}
 	if err != nil {
 		return nil, dfserr.Errorf(dfserr.Sentinel(err), "backup %s: %s", name, dfserr.Words(err))
 	}
+	b.Encrypted = b.plain != stored
 	if _, _, _, err := rebuild.BackupCounters(b.pairs(ctx), fsm.CheckKnownLevel); err != nil {
 		return nil, fmt.Errorf("backup %s: %w", name, err)
 	}

@@ -69,6 +69,7 @@ const (
 	backupFailed
 	backupOverdue
 	noBackup
+	backupsUnencrypted
 	backupBeside
 	groupsUnlimited
 )
@@ -314,6 +315,11 @@ func Findings() []Finding {
 			"no-backup", Warning, "DfsNoRecentBackup", "5m",
 			"The metadata has no backup from the last 26 hours.",
 			"Set backup_dir on the masters, or run 'dfs admin backup' daily.",
+		},
+		backupsUnencrypted: {
+			"backups-unencrypted", Warning, "DfsBackupsUnencrypted", "1h",
+			"backup_recipients is set, but {{ $value }} earlier backups are not encrypted.",
+			"Test the private key on a new backup. Then move or delete the files *.backup in each master's backup_dir.",
 		},
 		backupBeside: {
 			"backup-on-master-disk", Warning, "DfsBackupOnMasterDisk", "1h",

@@ -85,6 +85,7 @@ func TestEveryFinding(t *testing.T) {
 		backupFailed:        func(c *staged) { c.Backup.Failure = "no space" },
 		backupOverdue:       func(c *staged) { c.now = c.now.Add(3 * time.Hour) },
 		noBackup:            func(c *staged) { c.Backup = &client.BackupReport{} },
+		backupsUnencrypted:  func(c *staged) { c.Backup.Unencrypted = 2 },
 		backupBeside:        func(c *staged) { c.Backup.Beside = true },
 		groupsUnlimited:     func(c *staged) { c.AnyGroup = []client.Member{{Name: "ws"}} },
 	}

@@ -172,6 +172,9 @@ func Backups(r *client.ClusterReport, now time.Time) (_ Problem, found bool) {
 			Step{"Set backup_dir in the master's configuration to get hourly backups. " + take.Text, take.Command})
 	case old && !b.Made.IsZero():
 		v.add(backupOverdue, 1, fmt.Sprintf("the hourly backup to %s is overdue", b.Dir), "", log, take)
+	case b.Unencrypted > 0:
+		v.add(backupsUnencrypted, b.Unencrypted, "backup_recipients is set, but earlier backups in "+b.Dir+" are not encrypted", "",
+			Step{"Test the private key on a new backup. Then move or delete the files that end in .backup, on every master.", command("ls -l", b.Dir)})
 	case b.Beside:
 		v.add(backupBeside, 1, "the backups are on the same disk as the master's metadata", fmt.Sprintf(": mount another disk at %s, preferably from another machine", b.Dir),
 			Step{"Mount another disk at " + b.Dir + ", preferably from another machine. Alternatively, create a backup every day and store it elsewhere.", take.Command})

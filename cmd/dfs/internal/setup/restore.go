@@ -60,12 +60,17 @@ Example:
 			if asJSON {
 				cli.EncodeJSON(env.Out, map[string]any{
 					"dir": settings.Dir, "cluster_id": h.Cluster.String(), "index": uint64(h.Index), "time": h.Time.Format(time.RFC3339),
+					"encrypted": h.Encrypted,
 				}, "")
 				return nil
 			}
 			cli.PrintWrapped(env.Out, "%s now contains cluster %s as of %s. Start the master now; it waits for all chunkservers. "+
 				"If the cluster had other masters, do not restore or start them: they join again later.\n", settings.Dir,
 				h.Cluster, h.Time.In(env.Zone).Format(time.DateTime))
+			if !h.Encrypted {
+				cli.PrintWrapped(env.Out, "This backup is not encrypted, and the cluster returns to its settings. "+
+					"If new backups must be encrypted, put backup_recipients into the master's configuration before you start it.\n")
+			}
 			return nil
 		},
 	}
