@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -123,7 +122,7 @@ func (c *Client) readPages(ctx context.Context, r *dfsv1.Ref, after []byte) <-ch
 	go func() {
 		defer close(pages)
 		for limit := uint32(listPage); ; limit = longListPage {
-			p := c.readDirPage(ctx, r, after, min(limit, cmp.Or(c.cfg.ListPage, limit)))
+			p := c.readDirPage(ctx, r, after, c.fitPage(limit))
 			select {
 			case pages <- p:
 			case <-ctx.Done():
@@ -532,4 +531,14 @@ func checkXattr(name string, value []byte) error {
 		}
 	}
 	return nil
+}
+
+// fitPage shortens a listing's page to what Config.ListBytesPerSecond allows. It leaves room for
+// many concurrent listings.
+func (c *Client) fitPage(entries uint32) uint32 {
+	const minEntries, ratePerEntry = 64, 32 << 10
+	if rate := c.cfg.ListBytesPerSecond; rate > 0 {
+		return uint32(min(int64(entries), max(minEntries, rate/ratePerEntry)))
+	}
+	return entries
 }

@@ -64,7 +64,7 @@ func (c *Client) DiffSnapshotsWithLinks(ctx context.Context, dir, from, to strin
 func (c *Client) diffSnapshots(ctx context.Context, dir string, req *dfsv1.DiffSnapshotsRequest) (SnapshotDiff, error) {
 	var diff SnapshotDiff
 	err := c.callAbout(ctx, snapshotFeature, "diff snapshots", dir, func(r *dfsv1.Ref) error {
-		req.Caller, req.Ref = c.caller, r
+		req.Caller, req.Ref, req.BytesPerSecond = c.caller, r, c.cfg.ListBytesPerSecond
 		return c.masters.Ask(ctx, masters.Flushed, func(attempt context.Context, m dfsv1.MasterClient) error {
 			sctx, cancel := context.WithCancel(ctx)
 			defer cancel()

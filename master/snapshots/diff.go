@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
@@ -24,6 +25,8 @@ const (
 	smallDiffBytes = dfs.MiB // about 10,000 changes
 	// diffStall is how long a client may take to accept one part. Other large diffs may be waiting.
 	diffStall = time.Minute
+	// minDiffRate is the fewest bytes per second for which a client may ask, for the same reason.
+	minDiffRate = 32 * dfs.KiB
 )
 
 // Diff holds the differences between two snapshots until they are sent.
@@ -31,6 +34,7 @@ type Diff struct {
 	s        *Service
 	from, to dfs.Index
 	changes  iter.Seq[*dfsv1.SnapshotChange]
+	rate     int64 // in bytes per second; 0 means no limit
 }
 
 // DiffCall is one client's call for a diff. It must be closed. It is not safe for concurrent use.
@@ -89,21 +93,32 @@ func (s *Service) diff(ctx context.Context, r *dfsv1.DiffSnapshotsRequest, maxBy
 	changes, err := snapdiff.Diff(ctx, v.Records(), snapdiff.Query{
 		Caller: fsm.CallerOf(r.GetCaller()), Dir: dir, From: ids[0], To: ids[1], MaxBytes: maxBytes, Links: r.GetLinks(),
 	})
-	return &Diff{s, ids[0], ids[1], changes}, err
+	d := &Diff{s: s, from: ids[0], to: ids[1], changes: changes}
+	if rate := r.GetBytesPerSecond(); rate > 0 {
+		d.rate = max(rate, minDiffRate)
+	}
+	return d, err
 }
 
 // Send sends the diff in parts. If it fails, the stream must end, which ends a blocked send.
 func (d *Diff) Send(send func(*dfsv1.DiffSnapshotsReply) error) error {
 	var part []*dfsv1.SnapshotChange
-	size := 0
+	size, partBytes := 0, int64(pageBytes)
+	if d.rate > 0 {
+		partBytes = min(partBytes, d.rate/8)
+	}
 	for c := range d.changes {
-		if size >= pageBytes {
+		if int64(size) >= partBytes {
 			if err := d.sendPart(send, part); err != nil {
 				return err
 			}
+			// A slow reader would not do: the sockets' buffers take seconds' worth of data at once.
+			if d.rate > 0 && async.Sleep(d.s.Context(), time.Duration(size)*time.Second/time.Duration(d.rate)) != nil {
+				return errDiffTermEnded()
+			}
 			part, size = nil, 0
 		}
-		part, size = append(part, c), size+proto.Size(c)
+		part, size = append(part, c), size+proto.Size(c)+2 // with its tag and length
 	}
 	return d.sendPart(send, part)
 }
@@ -121,6 +136,10 @@ func (d *Diff) sendPart(send func(*dfsv1.DiffSnapshotsReply) error, part []*dfsv
 	case <-stall.C:
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the client has accepted no part of the diff for %v", diffStall)
 	case <-d.s.Context().Done():
-		return dfserr.Errorf(dfserr.ErrUnavailable, "the master lost the leadership while it sent the diff")
+		return errDiffTermEnded()
 	}
+}
+
+func errDiffTermEnded() error {
+	return dfserr.Errorf(dfserr.ErrUnavailable, "the master lost the leadership while it sent the diff")
 }

@@ -1065,9 +1065,11 @@ type DiffSnapshotsRequest struct {
 	From []byte `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
 	To   []byte `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
 	// Report every new name of a file that from has too, also inside a created directory, with one of its old names.
-	Links         bool `protobuf:"varint,5,opt,name=links,proto3" json:"links,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Links bool `protobuf:"varint,5,opt,name=links,proto3" json:"links,omitempty"`
+	// If positive, the leader sends the changes no faster than this, or than its own minimum. Release 0.5.0 ignores it.
+	BytesPerSecond int64 `protobuf:"varint,6,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *DiffSnapshotsRequest) Reset() {
@@ -1133,6 +1135,13 @@ func (x *DiffSnapshotsRequest) GetLinks() bool {
 		return x.Links
 	}
 	return false
+}
+
+func (x *DiffSnapshotsRequest) GetBytesPerSecond() int64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
 }
 
 // SnapshotChange is one difference. Paths are relative to the directory, whose own path is empty. A directory that was
@@ -1402,13 +1411,14 @@ const file_dfs_v1_snapshot_proto_rawDesc = "" +
 	"\x0eretained_bytes\x18\x02 \x01(\x03R\rretainedBytes\x12\x1a\n" +
 	"\bdeleting\x18\x03 \x01(\x03R\bdeleting\x12#\n" +
 	"\rfailing_rules\x18\x04 \x01(\x03R\ffailingRules\x12-\n" +
-	"\afailing\x18\x05 \x03(\v2\x13.dfs.v1.SnapshotDirR\afailing\"\x97\x01\n" +
+	"\afailing\x18\x05 \x03(\v2\x13.dfs.v1.SnapshotDirR\afailing\"\xc1\x01\n" +
 	"\x14DiffSnapshotsRequest\x12&\n" +
 	"\x06caller\x18\x01 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x1d\n" +
 	"\x03ref\x18\x02 \x01(\v2\v.dfs.v1.RefR\x03ref\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\fR\x04from\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\fR\x02to\x12\x14\n" +
-	"\x05links\x18\x05 \x01(\bR\x05links\"\x80\x02\n" +
+	"\x05links\x18\x05 \x01(\bR\x05links\x12(\n" +
+	"\x10bytes_per_second\x18\x06 \x01(\x03R\x0ebytesPerSecond\"\x80\x02\n" +
 	"\x0eSnapshotChange\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.dfs.v1.SnapshotChange.KindR\x04kind\x12\x19\n" +
 	"\bold_path\x18\x02 \x01(\fR\aoldPath\x12\x19\n" +

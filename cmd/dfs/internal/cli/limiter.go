@@ -101,7 +101,7 @@ func (l *Limiter) Count(n int) time.Duration {
 func (l *Limiter) configure(cfg *client.Config) {
 	cfg.Network = limitedNetwork{cfg.Network, l}
 	cfg.HedgeAfter, cfg.NoLocalReads = -1, true
-	cfg.ListPage = uint32(max(64, 4*l.Threads()))
+	cfg.ListBytesPerSecond = l.bytesPerSecond - l.bytesPerSecond/8 // the rest is for headers and other calls
 }
 
 type limitedNetwork struct {

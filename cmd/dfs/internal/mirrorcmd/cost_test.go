@@ -2,11 +2,13 @@ package mirrorcmd
 
 import (
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
@@ -105,6 +107,28 @@ func TestBandwidthLimit(t *testing.T) {
 			t.Fail()
 		}
 		standby.round("wrote 0 files")
+	})
+}
+
+// A socket's buffer takes a diff as fast as the leader sends it, and so does this client.
+func TestLeaderPacesDiff(t *testing.T) {
+	mirrored(t, setUp{}, "", func(c, _ *cluster) {
+		const limit, files = 64 * dfs.KiB, 50
+		deep := "/p" + strings.Repeat("/"+strings.Repeat("d", 250), 15)
+		c.put(deep+"/f", "")
+		must(c.CreateSnapshot(c.ctx, "/p", "before"))
+		for i := range files {
+			c.do(c.Link(c.ctx, deep+"/f", fmt.Sprint(deep, "/", i)))
+		}
+		cfg := cli.Target{Masters: c.nodes.Masters(), LoginDir: c.login, RunDir: c.login, Limit: cli.NewLimiter(limit)}.Config(nil)
+		cfg.Network = c.nodes.Net.Host(linkHost)
+		reader := must(client.Dial(c.ctx, cfg))
+		defer reader.Close()
+		began, before := time.Now(), c.carried()
+		diff := must(reader.DiffSnapshots(c.ctx, "/p", "before", ""))
+		if rate := float64(c.carried()-before) / time.Since(began).Seconds() / limit; rate > 1 || rate < 0.8 || len(diff.Changes) < files {
+			t.Errorf("%d changes arrive at %.2f times the limit", len(diff.Changes), rate)
+		}
 	})
 }
 
