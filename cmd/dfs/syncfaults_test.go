@@ -64,6 +64,25 @@ func TestFailedSyncPutsRenamedEntriesBack(t *testing.T) {
 	}
 }
 
+func TestSyncKeepsRenamedEntriesOfLivingRun(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.placeAll("/s/a", "/other/g")
+		r.okAll("snapshot create /s 1", "sync /s/.snapshot/1 /m", "mv /s/a /s/b", "snapshot create /s 2")
+		var renames atomic.Int64
+		var other sync.WaitGroup
+		r.hook = func(op, _ string) error {
+			if op == "Rename" && renames.Add(1) == 2 { // the entry is about to leave the temporary directory
+				other.Go(func() { r.expect("sync -f --delete /other /m", 0, "deleted 0") })
+				time.Sleep(1500 * time.Millisecond)
+			}
+			return nil
+		}
+		r.expect("sync --incremental /s/.snapshot/2 /m", 0, "renamed 1")
+		other.Wait()
+	})
+}
+
 // An older tree in the place of the source overwrote the newer files of the copy.
 func TestSyncRefusesOlderFilesOfAnotherSource(t *testing.T) {
 	r := newRig(t)
@@ -172,7 +191,7 @@ func TestSyncRemovesPartialFilesOfDeadRuns(t *testing.T) {
 }
 
 func TestSyncKeepsPartialFilesOfLivingRuns(t *testing.T) {
-	for _, dst := range []string{"/d", "file://" + t.TempDir()} {
+	for dst, flags := range map[string]string{"/d": "", "/e": "--delete", "file://" + t.TempDir(): "", "file://" + t.TempDir(): "--delete"} {
 		bubble.Test(t, func(t *testing.T) {
 			r := newRig(t)
 			r.placeAll("/s/", "/other/g")
@@ -196,13 +215,15 @@ func TestSyncKeepsPartialFilesOfLivingRuns(t *testing.T) {
 				partial = max(partial, name)
 			}
 			time.AfterFunc(5*time.Second, func() { close(resume) })
-			r.expect("sync /other "+dst, 0, "Copied 1 file")
+			r.expect("sync "+flags+" /other "+dst, 0, "Copied 1 file")
 			runs.Wait()
 
 			r.ok("sync", "/other/g", dst+partial) // as if the first run had died
 			r.okAll("mkdir /elsewhere", "sync /other/g /elsewhere"+partial)
 			r.expect("sync /other /elsewhere", 0, "--delete removes it")
 			r.expect("sync /other "+dst, 0, "removed this incomplete copy")
+			r.ok("sync", "/other/g", dst+partial)
+			r.expect("sync --delete /other "+dst, 0, "deleted 2")
 		})
 	}
 }

@@ -59,6 +59,8 @@ func (s *syncJob) deleteEntries(ctx context.Context, dir *syncedDir, entries []t
 	for _, e := range entries {
 		switch {
 		case ctx.Err() != nil, s.spares(ctx, dir, e):
+		case s.InUse(ctx, e):
+			s.notify(e.Shown(), "is not deleted, because another run was using it")
 		case dir.mountPoint != "":
 			s.fail(ctx, mountedError(dir.mountPoint))
 			return false

@@ -131,7 +131,8 @@ func reach(ctx context.Context, root transfer.DestEntry, rel string) (dir transf
 
 // createLot creates the temporary directory in the root, and hides it from the walk.
 func (s *syncJob) createLot(ctx context.Context, root transfer.DestEntry) error {
-	dir, e, err := reach(ctx, root, transfer.TemporaryName(".renamed"))
+	s.Claim(ctx, root)
+	dir, e, err := reach(ctx, root, s.TemporaryName(".renamed"))
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ func (s *syncJob) appendDeletions(ctx context.Context, all []action, parent *syn
 		}
 		defer dir.Close()
 		for _, entry := range entries {
-			if s.spares(ctx, dir, entry) || !s.mayRemove(e, entry) {
+			if s.spares(ctx, dir, entry) || !s.mayRemove(e, entry) || s.InUse(ctx, entry) {
 				return nil, false
 			}
 			if all, ok = s.appendDeletions(ctx, all, dir, entry); !ok {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/async"
 	"dfs/internal/dfs"
@@ -44,8 +45,11 @@ type byteLocks interface {
 }
 
 // Claim makes the job claim its temporary files in and below root until Wait. If it cannot, later
-// runs leave those files alone.
+// runs leave those files alone. Further calls do nothing.
 func (j *Job) Claim(ctx context.Context, root DestEntry) {
+	if j.claim != nil {
+		return
+	}
 	c, place := &claim{}, ""
 	switch d := root.(type) {
 	case remoteDest:
@@ -87,29 +91,50 @@ func (c *claim) release(ctx context.Context) {
 	}
 }
 
-// Abandoned reports whether e is certainly a temporary file of a run that has ended. It may wait
-// until sessionGrace has passed since Claim.
+// TemporaryName is like the function of that name, but the job claims the result.
+func (j *Job) TemporaryName(base string) string { return temporaryName(base, j.claim.tag()) }
+
+// Abandoned reports whether e is certainly a temporary file of a run that has ended. It may wait as
+// InUse does.
 func (j *Job) Abandoned(ctx context.Context, e DestEntry) bool {
-	c, tag := j.claim, temporaryEnd.FindStringSubmatch(e.Base())
-	if c == nil || tag == nil || tag[1] != c.place || e.Info().Mode.IsDir() {
+	_, claimed := j.claim.byteOf(e)
+	return claimed && !e.Info().Mode.IsDir() && !j.InUse(ctx, e)
+}
+
+// byteOf returns the byte whose lock claims e, or false if no run to this root has tagged e.
+func (c *claim) byteOf(e DestEntry) (at int64, claimed bool) {
+	tag := temporaryEnd.FindStringSubmatch(e.Base())
+	if c == nil || tag == nil || tag[1] != c.place {
+		return 0, false
+	}
+	at, _ = strconv.ParseInt(tag[2], 16, 64) // the pattern has checked it
+	return at, true
+}
+
+// InUse reports whether another run has claimed e, and may be alive. It may wait until sessionGrace
+// has passed since Claim.
+func (j *Job) InUse(ctx context.Context, e DestEntry) bool {
+	c := j.claim
+	at, claimed := c.byteOf(e)
+	if !claimed {
 		return false
 	}
-	at, _ := strconv.ParseInt(tag[2], 16, 64) // the pattern has checked it
 	for {
 		if taken, err := c.locks.isTaken(ctx, at); !taken || err != nil {
-			return err == nil
+			return err != nil
 		}
 		if _, living := c.living.Load(at); living || !time.Now().Before(c.settledAt) {
-			return false
+			return true
 		}
 		c.waiting.Do(func() {
 			j.sh.Notify("%s: `%s': waiting up to %v to learn whether its run is alive", j.sh.As, e.Shown(), sessionGrace)
 		})
 		if async.Sleep(ctx, time.Second) != nil {
-			return false
+			return true
 		}
-		if now, err := e.Refreshed(ctx); err == nil && (!now.Exists() || now.Info().Size > e.Info().Size && !e.Info().SizeIsBound) {
+		if now, err := e.Refreshed(ctx); cli.IsGone(err) || err == nil && (!now.Exists() || now.Info().Size > e.Info().Size && !e.Info().SizeIsBound) {
 			c.living.Store(at, true)
+			return true
 		}
 	}
 }
