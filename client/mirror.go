@@ -203,7 +203,10 @@ func (a Admin) RemoveMirror(ctx context.Context, dir string) (Mirror, error) {
 func (a Admin) mirrorStep(ctx context.Context, op string, m Mirror, step *dfsv1.MirrorStep) (Mirror, error) {
 	defer a.c.masters.Snapshots.Doubt()
 	step.Version, step.Note = uint64(m.Version), []byte(m.Note)
-	step.Reason = strings.ToValidUTF8(step.Reason[:min(len(step.Reason), dfs.KiB)], "?")
+	if why, keep := step.GetReason(), 500; len(why) > dfs.KiB { // the cause follows a path, which can be long
+		step.Reason = why[:keep] + "..." + why[len(why)-keep:]
+	}
+	step.Reason = strings.ToValidUTF8(step.GetReason(), "?")
 	barrier := masters.Committed // a failed round may have writes that never finish
 	if kind := step.GetKind(); kind == dfsv1.MirrorStep_FINISH || kind == dfsv1.MirrorStep_PROMOTE {
 		barrier = masters.Flushed

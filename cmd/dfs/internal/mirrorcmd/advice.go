@@ -30,6 +30,8 @@ func (s *site) advise(err error) error {
 	case s.record.Stopped != "": // a rollback has no source that could help
 	case errors.Is(err, client.ErrSourceUnreadable):
 		text += "; check the link, and run 'dfs admin fsck' on this file in the source's cluster"
+	case errors.Is(err, client.ErrNameTooLong):
+		text += "; this tree is too deep for the copy, so move it up or delete it at the source"
 	case errors.Is(err, client.ErrCopyUnreadable):
 		text += "; 'dfs mirror run --checksum' repairs the copy"
 	}

@@ -71,7 +71,7 @@ func (r *run) rounds(ctx context.Context) (err error) {
 	if target, ok := r.source.trusted(r.own.record.Target); ok {
 		err := r.round(ctx, target, time.Now())
 		// The source may since have repaired or deleted the file that has failed.
-		if err != nil && !errors.Is(err, client.ErrSourceUnreadable) && !errors.Is(err, client.ErrNoSpace) {
+		if err != nil && !errors.Is(err, client.ErrSourceUnreadable) && !errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrNameTooLong) {
 			return err
 		}
 		if err := r.source.listSnapshots(ctx); err != nil {

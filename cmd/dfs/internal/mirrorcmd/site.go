@@ -72,7 +72,7 @@ func dialSource(ctx context.Context, sh *shell.Shell, address string, limit *cli
 	if err != nil {
 		return nil, err
 	}
-	at.SameCluster, at.Limit, at.Source = true, limit, "the mirror's source"
+	at.SameCluster, at.NoHedging, at.Limit, at.Source = true, true, limit, "the mirror's source"
 	_, path, _ := cli.SplitURI(address)
 	path = shell.CleanPath(path)
 	c, err := sh.Env.Dial(ctx, at)
