@@ -320,7 +320,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} mirrors are stopped."
-          description: "Run 'dfs admin health' to see which, why, and how to continue."
+          description: "Run 'dfs mirror status' to see which, why, and how to continue."
       - alert: DfsMirrorSnapshotOld
         expr: max(dfs_master_health_finding{finding="mirror-snapshots"}) > 0
         for: 1h

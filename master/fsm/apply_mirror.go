@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -142,9 +143,13 @@ func (m *mirrorOp) becomeCopy(n *namespace.Inode) (err error) {
 			d.Schedules = []*dfsv1.Schedule{{EveryNs: int64(time.Hour), Keep: mirrorHours}, {EveryNs: int64(24 * time.Hour), Keep: mirrorDays}}
 		})
 	}
+	lagsSince := m.env.Now
+	if t.rules.adoptionKeepsLag && m.IsCopy() {
+		lagsSince = cmp.Or(m.SyncedNs, m.AddedNs)
+	}
 	m.MirrorRecord = &dfsv1.MirrorRecord{
 		State: dfsv1.MirrorRecord_COPY, Source: m.step.GetSource(), Pair: pair, Unfinished: true,
-		AddedNs: m.env.Now, MaxLagNs: m.step.GetMaxLagNs(), Note: m.step.GetNote(),
+		AddedNs: lagsSince, MaxLagNs: m.step.GetMaxLagNs(), Note: m.step.GetNote(),
 	}
 	return err
 }

@@ -81,6 +81,8 @@ const (
 	LevelMirrors = dfs.LevelMirrors
 	// LevelRestoredIn added Inode.RestoredIn, which no older state contains.
 	LevelRestoredIn = schema.LevelRestoredIn
+	// LevelAdoptionKeepsLag made the lag of a copy go on when it is adopted.
+	LevelAdoptionKeepsLag = 23
 	// Level is the highest apply level that this version supports.
 	Level = 23
 )
@@ -128,7 +130,8 @@ type rules struct {
 
 	expiry bool // directories may have expiry rules, and commands maintain Inode.MovedAt
 
-	mirrors bool // directories may be the sides of mirrors
+	mirrors          bool // directories may be the sides of mirrors
+	adoptionKeepsLag bool // only a round lowers the lag of a copy
 
 	codeOwnerless bool // a chunk that only snapshots have may be erasure-coded
 	bornByCount   bool // a writer's count of a chunk marks it born
@@ -167,6 +170,7 @@ func rulesOf(level uint32) rules {
 	r.expiry = level >= LevelExpiry
 	r.policies = level >= LevelPolicies
 	r.mirrors = level >= LevelMirrors
+	r.adoptionKeepsLag = level >= LevelAdoptionKeepsLag
 	if level >= level6 {
 		r.guards = namespace.AllGuards()
 	}

@@ -274,7 +274,7 @@ func Findings() []Finding {
 		mirrorsStopped: {
 			"mirror-stopped", Warning, "DfsMirrorStopped", "5m",
 			"{{ $value }} mirrors are stopped.",
-			"Run 'dfs admin health' to see which, why, and how to continue.",
+			"Run 'dfs mirror status' to see which, why, and how to continue.",
 		},
 		mirrorSnapshotsOld: {
 			"mirror-snapshots", Warning, "DfsMirrorSnapshotOld", "1h",

@@ -52,10 +52,15 @@ func TestSplitLinkHidesPrivateData(t *testing.T) {
 	mirrored(t, setUp{}, "private/f", func(primary, standby *cluster) {
 		ctx := primary.ctx
 		primary.do(primary.Chmod(ctx, "/p/private", 0o700), primary.Link(ctx, "/p/private/f", "/p/public"))
+		put := func(text string) { // the size and the time do not show the change
+			primary.put("/p/private/f", text)
+			primary.do(primary.Chtimes(ctx, "/p/private/f", time.Unix(1, 0), time.Unix(1, 0)))
+		}
+		put("public")
 		standby.round("")
 		standby.ok("rm /p", "")
 		primary.do(primary.Remove(ctx, "/p/private/f"))
-		primary.put("/p/private/f", "secret")
+		put("secret")
 		standby.ok("add --adopt dfs://far/p /p", "")
 		standby.command(ctx, "run --bwlimit 64K /p", func(bool, string) rpc.Fault { // the limit makes it sequential
 			if data, _ := standby.As(client.Caller{UID: 7, GID: 7}).ReadFile(ctx, "/p/public"); string(data) == "secret" {
@@ -114,5 +119,28 @@ func TestSourceLosesChunkInUse(t *testing.T) {
 		standby.fails("run /p", "dfs admin fsck")
 		primary.do(primary.Remove(primary.ctx, "/p/open"))
 		standby.round("")
+	})
+}
+
+// An adoption copies nothing, so it must not end the alert.
+func TestAdoptionKeepsLag(t *testing.T) {
+	mirrored(t, setUp{}, "f", func(_, standby *cluster) {
+		time.Sleep(2 * time.Minute)
+		for range 2 {
+			standby.ok("add --adopt dfs://far/p /p", "")
+			if lag := standby.record().Lag; lag < time.Minute {
+				t.Errorf("the lag is %v", lag)
+			}
+		}
+	})
+}
+
+func TestDeletedFileWithTwoNamesCounts(t *testing.T) {
+	mirrored(t, setUp{}, "f", func(_, standby *cluster) {
+		standby.ok("promote /p", "")
+		standby.put("/p/one", "new")
+		standby.do(standby.Link(standby.ctx, "/p/one", "/p/two"))
+		standby.ok("add --adopt dfs://far/p /p", "")
+		standby.round("deleted 1")
 	})
 }

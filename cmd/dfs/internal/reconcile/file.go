@@ -80,7 +80,7 @@ func (w *walk) firstName(ctx context.Context, e *entry) error {
 		return w.create(ctx, e)
 	case e.isNew && w.TrustNew && !w.Verify && finished(e.from, e.live):
 		return nil
-	case e.live.Nlink > 1 && e.live.Mode.IsRegular() && !finished(e.from, e.live):
+	case e.live.Nlink > 1 && e.live.Mode.IsRegular():
 		e.paired = nil
 		return w.patchLater(ctx, e)
 	}

@@ -153,10 +153,16 @@ func (w *walk) remove(ctx context.Context, e *entry, inner func(context.Context,
 	if setting != "" {
 		w.Notify("The source lacks %s, so it was deleted with its %s.", w.formerPath(e), setting)
 	}
-	if e != &w.lot && (e.live.Mode.IsDir() || e.live.Nlink == 1) {
+	if e != &w.lot && (e.live.Mode.IsDir() || e.live.Nlink == 1 || w.lostLastName(ctx, e.live)) {
 		w.deleted.Add(1)
 	}
 	return nil
+}
+
+// lostLastName reports, once, that a file which was listed with several names has none left.
+func (w *walk) lostLastName(ctx context.Context, file *client.Attr) bool {
+	now, err := w.inodes.GetAttr(ctx, file.Inode)
+	return (cli.IsGone(err) || err == nil && now.Nlink == 0) && w.claim(file)
 }
 
 // formerPath returns where a directory was before this run parked it or one above it.
