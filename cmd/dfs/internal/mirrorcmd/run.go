@@ -147,10 +147,10 @@ func (r *run) round(ctx context.Context, target client.Snapshot, asked time.Time
 	if err := own.advance(admin.OpenRound(ctx, own.record, target.ID, asked)); err != nil {
 		return err
 	}
-	totals, err := reconcile.Job{
+	totals, err := r.apply(ctx, reconcile.Job{
 		Source: r.source.Dir, Copy: own.Dir, Target: target, Pair: own.pairWith(r.source, own.record.Pair),
 		Verify: r.sh.Opts.On("checksum"), TrustNew: own.record.Note == cleanStart, Limit: r.limit, Notify: r.sh.Notify,
-	}.Run(ctx)
+	})
 	if err != nil {
 		return err
 	}

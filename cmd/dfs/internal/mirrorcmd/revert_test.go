@@ -1,0 +1,59 @@
+package mirrorcmd
+
+import (
+	"os"
+	"path"
+	"testing"
+
+	"dfs/internal/dfs"
+	"dfs/internal/suite"
+	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
+)
+
+// takeImage returns a function that resets the first disk to its present contents.
+func (c *cluster) takeImage() (reset func()) {
+	image := vfstest.NewCrashable()
+	c.do(c.nodes.KillChunkserver(c.ctx, 0))
+	c.disks[0] = c.disks[0].Kill()
+	for dirs := []string{"."}; len(dirs) > 0; dirs = dirs[1:] {
+		for _, e := range must(c.disks[0].ReadDir(dirs[0])) {
+			name := path.Join(dirs[0], e.Name())
+			if e.IsDir() {
+				c.do(image.Mkdir(name, 0o755))
+				dirs = append(dirs, name)
+				continue
+			}
+			f := must(image.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o644))
+			must(f.WriteAt(must(vfs.ReadFile(c.disks[0], name, 64*dfs.MiB)), 0))
+			c.do(f.Close())
+		}
+	}
+	c.do(image.SyncAll(), c.nodes.StartChunkserver(c.ctx, 0))
+	return func() {
+		c.do(c.nodes.KillChunkserver(c.ctx, 0))
+		c.disks[0] = image
+		c.do(c.nodes.StartChunkserver(c.ctx, 0))
+	}
+}
+
+// The source loses a synced write without a trace, so only the copy has the right bytes.
+func TestSourceReturnsToAnOldImage(t *testing.T) {
+	suite.NoRace(t)
+	mirrored(t, setUp{}, "", func(primary, standby *cluster) {
+		primary.do(primary.write("/p/f", 0, 9000))
+		standby.round("")
+		reset, snapshots := primary.takeImage(), len(standby.snapshots())
+		primary.do(primary.write("/p/f", 0, 100))
+		if standby.ok("run --checksum /p", "wrote 1 file"); len(standby.snapshots()) != snapshots {
+			t.Error("an ordinary change has left a snapshot")
+		}
+		synced := primary.tree("/p")
+		reset()
+		standby.ok("run /p", "wrote 0 files")
+		standby.has("/p", synced)
+		standby.ok("run --checksum /p", "before-checksum-")
+		standby.has("/p", primary.tree("/p"))
+		standby.keeps(synced)
+	})
+}
