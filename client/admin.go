@@ -19,9 +19,9 @@ package client
 //     [Admin.ExpiryRules].
 //   - Storage policies: [Admin.SetPolicy], [Admin.UnsetPolicy], [Admin.PolicyAt], [Admin.Policies],
 //     [Admin.PolicyStatus].
-//   - Mirrors: [Admin.Mirrors], [Admin.Mirror], [Admin.AddMirror], [Admin.OpenRound],
-//     [Admin.FinishRound], [Admin.FailRound], [Admin.StopMirror], [Admin.PromoteMirror],
-//     [Admin.DemoteMirror], [Admin.RemoveMirror].
+//   - Mirrors: [Admin.Mirrors], [Admin.Mirror], [Admin.AddMirror], [Admin.OpenMirrorRound],
+//     [Admin.FinishMirrorRound], [Admin.FailMirrorRound], [Admin.StopMirror],
+//     [Admin.PromoteMirror], [Admin.DemoteMirror], [Admin.RemoveMirror].
 //   - Accepting data loss: [Admin.RevertFile], [Admin.GiveUpChunk].
 //
 // # Permissions

@@ -13,7 +13,7 @@ import (
 )
 
 // This file reads and changes the records of mirrors (docs/adr/0101-mirrors.md). It copies nothing:
-// 'dfs mirror' does that between OpenRound and FinishRound.
+// 'dfs mirror' does that between OpenMirrorRound and FinishMirrorRound.
 
 // MirrorState says which part a directory plays in a mirror.
 type MirrorState string
@@ -43,7 +43,7 @@ type Mirror struct {
 	State  MirrorState
 	Source MirrorSource
 	Pair   MirrorPair
-	// Version changes with every step but FailRound. The calls that take a Mirror fail with
+	// Version changes with every step but FailMirrorRound. The calls that take a Mirror fail with
 	// ErrConflict if it is outdated.
 	Version Index
 
@@ -57,7 +57,7 @@ type Mirror struct {
 	Stopped     string        // why no round may be opened
 
 	Kept string // the name of a snapshot that the call has left to the administrator
-	Note string // up to 4 KiB for the next run, which OpenRound, FailRound and FinishRound store
+	Note string // up to 4 KiB for the next run, which OpenMirrorRound, FailMirrorRound and FinishMirrorRound store
 }
 
 // MirrorReport is the health of the mirrors into and out of a cluster. Only administrators and
@@ -119,8 +119,8 @@ func (a Admin) Mirror(ctx context.Context, dir string) (m Mirror, err error) {
 	return m, err
 }
 
-// MirrorOptions configures Admin.AddMirror.
-type MirrorOptions struct {
+// AddMirrorOptions configures Admin.AddMirror.
+type AddMirrorOptions struct {
 	Source MirrorSource
 	// Adopt accepts a directory that has files or belongs to a mirror. Its files are first kept in
 	// a snapshot.
@@ -133,7 +133,7 @@ type MirrorOptions struct {
 // AddMirror makes a directory a copy. If it has no schedule, it gets 24 hourly and 30 daily
 // snapshots. The error is ErrNotEmpty or ErrExist if it needs Adopt, and ErrInvalid if mirrors
 // would be nested. Only an administrator may make this call and the following ones.
-func (a Admin) AddMirror(ctx context.Context, dir string, o MirrorOptions) (Mirror, error) {
+func (a Admin) AddMirror(ctx context.Context, dir string, o AddMirrorOptions) (Mirror, error) {
 	step := &dfsv1.MirrorStep{
 		Kind: dfsv1.MirrorStep_ADD, MaxLagNs: int64(cmp.Or(o.MaxLag, time.Hour)),
 		Source: &dfsv1.MirrorSource{Address: []byte(o.Source.Address), Cluster: uint64(o.Source.Cluster), Directory: uint64(o.Source.Dir)},
@@ -147,26 +147,26 @@ func (a Admin) AddMirror(ctx context.Context, dir string, o MirrorOptions) (Mirr
 	return a.mirrorStep(ctx, "add mirror", Mirror{Path: dir, Note: o.Note}, step)
 }
 
-// OpenRound lets this client change a copy, and fences any earlier round. target is the source's
-// snapshot, for which the caller has asked at the given time. Target 0 stops the mirror, and opens
-// a round in which the caller rolls the tree back to its pair before PromoteMirror.
+// OpenMirrorRound lets this client change a copy, and fences any earlier round. target is the
+// source's snapshot, for which the caller has asked at the given time. Target 0 stops the mirror,
+// and opens a round in which the caller rolls the tree back to its pair before PromoteMirror.
 //
 // From then on the client can change nothing but the tree of its latest round, and only while that
 // round is open. Everything else fails with ErrReadOnly.
-func (a Admin) OpenRound(ctx context.Context, m Mirror, target Index, asked time.Time) (Mirror, error) {
+func (a Admin) OpenMirrorRound(ctx context.Context, m Mirror, target Index, asked time.Time) (Mirror, error) {
 	a.c.masters.BindToMirror(m.Dir)
 	step := &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_OPEN, Target: uint64(target), TargetAgeNs: int64(time.Since(asked))}
 	return a.mirrorStep(ctx, "open round", m, step)
 }
 
-// FinishRound takes the copy's snapshot, pairs it with the target, and deletes that of the previous
-// pair. The caller must have synced and closed its files.
-func (a Admin) FinishRound(ctx context.Context, m Mirror) (Mirror, error) {
+// FinishMirrorRound takes the copy's snapshot, pairs it with the target, and deletes that of the
+// previous pair. The caller must have synced and closed its files.
+func (a Admin) FinishMirrorRound(ctx context.Context, m Mirror) (Mirror, error) {
 	return a.mirrorStep(ctx, "finish round", m, &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_FINISH})
 }
 
-// FailRound records why a run has failed, whether or not it has opened a round.
-func (a Admin) FailRound(ctx context.Context, m Mirror, why string) error {
+// FailMirrorRound records why a run has failed, whether or not it has opened a round.
+func (a Admin) FailMirrorRound(ctx context.Context, m Mirror, why string) error {
 	_, err := a.mirrorStep(ctx, "record failed round", m, &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_FAIL, Reason: why})
 	return err
 }
@@ -178,7 +178,7 @@ func (a Admin) StopMirror(ctx context.Context, m Mirror, why string) error {
 }
 
 // PromoteMirror makes a copy or a demoted directory writable, and pauses the expiry rules in a
-// copy. The caller must first roll back an Unfinished copy; see OpenRound.
+// copy. The caller must first roll back an Unfinished copy; see OpenMirrorRound.
 func (a Admin) PromoteMirror(ctx context.Context, m Mirror) (Mirror, error) {
 	m, err := a.mirrorStep(ctx, "promote", m, &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_PROMOTE})
 	if err == nil {

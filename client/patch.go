@@ -54,8 +54,8 @@ func NewPatcher(from, to *Client, pace Pacer) *Patcher {
 	return p
 }
 
-// Copied returns how many bytes of files the Patcher has written.
-func (p *Patcher) Copied() int64 { return p.copied.Load() }
+// CopiedBytes returns how many bytes of files the Patcher has written.
+func (p *Patcher) CopiedBytes() int64 { return p.copied.Load() }
 
 // Create copies an inode of any type to a free name in dir, and returns the copy, which is on
 // stable storage. A directory gets no entries. After a failure the name may have a partial copy,

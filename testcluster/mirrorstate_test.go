@@ -25,7 +25,7 @@ func withCopy(t *testing.T, f func(ctx context.Context, p *provisioned, run *cli
 		p.host = c.network(ClientHost(1))
 		p.admin = p.dial(p.Login(auth.Admin, "admin", auth.Users{}))
 		p.must(p.admin.MkdirAll(ctx, "/copy", 0o777))
-		m, err := p.admin.Admin().AddMirror(ctx, "/copy", client.MirrorOptions{MaxLag: time.Minute})
+		m, err := p.admin.Admin().AddMirror(ctx, "/copy", client.AddMirrorOptions{MaxLag: time.Minute})
 		p.must(err)
 		f(ctx, p, run, m)
 	})
@@ -41,9 +41,9 @@ func TestFrozenRunWritesNothing(t *testing.T) {
 	for _, end := range []string{"another round", "a promotion", "a removal", "a promotion and the session's end"} {
 		t.Run(end, func(t *testing.T) {
 			withCopy(t, func(ctx context.Context, p *provisioned, run *client.Client, m client.Mirror) {
-				m = p.stepped(run.Admin().OpenRound(ctx, m, 1, time.Now()))
-				m = p.stepped(run.Admin().FinishRound(ctx, m))
-				m = p.stepped(run.Admin().OpenRound(ctx, m, 2, time.Now()))
+				m = p.stepped(run.Admin().OpenMirrorRound(ctx, m, 1, time.Now()))
+				m = p.stepped(run.Admin().FinishMirrorRound(ctx, m))
+				m = p.stepped(run.Admin().OpenMirrorRound(ctx, m, 2, time.Now()))
 				f, err := run.Create(ctx, "/copy/f", 0o644)
 				p.must(err)
 				want := pattern(20_000, 1)
@@ -51,11 +51,11 @@ func TestFrozenRunWritesNothing(t *testing.T) {
 				p.must(errors.Join(err, f.Sync(ctx)))
 				switch a := p.admin.Admin(); end {
 				case "another round":
-					p.stepped(a.OpenRound(ctx, m, 3, time.Now()))
+					p.stepped(a.OpenMirrorRound(ctx, m, 3, time.Now()))
 				case "a removal":
 					p.stepped(a.RemoveMirror(ctx, "/copy"))
 				default:
-					p.stepped(a.PromoteMirror(ctx, p.stepped(a.OpenRound(ctx, m, 0, time.Now()))))
+					p.stepped(a.PromoteMirror(ctx, p.stepped(a.OpenMirrorRound(ctx, m, 0, time.Now()))))
 				}
 				if end == "a promotion and the session's end" {
 					p.Net.Cut(MasterHost, ClientHost(0))
@@ -90,7 +90,7 @@ func TestLeadersJobsInACopy(t *testing.T) {
 				p.t.Errorf("%s: %s, want %s", when, got, want)
 			}
 		}
-		m = p.stepped(run.Admin().OpenRound(ctx, m, 1, time.Now()))
+		m = p.stepped(run.Admin().OpenMirrorRound(ctx, m, 1, time.Now()))
 		p.must(run.MkdirAll(ctx, "/copy/d/.snapshot", 0o755))
 		p.must(run.WriteFile(ctx, "/copy/d/.snapshot/f", nil, 0o644))
 		p.must(run.WriteFile(ctx, "/copy/f", nil, 0o644))
@@ -99,10 +99,10 @@ func TestLeadersJobsInACopy(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		check("in the first round", "snapshots 0, lagging 1, findings 0")
-		m = p.stepped(run.Admin().FinishRound(ctx, m))
-		m = p.stepped(run.Admin().OpenRound(ctx, m, 2, time.Now()))
+		m = p.stepped(run.Admin().FinishMirrorRound(ctx, m))
+		m = p.stepped(run.Admin().OpenMirrorRound(ctx, m, 2, time.Now()))
 		check("in the second round", "snapshots 3, lagging 1, findings 0")
-		m = p.stepped(run.Admin().FinishRound(ctx, m))
+		m = p.stepped(run.Admin().FinishMirrorRound(ctx, m))
 		check("after it", "snapshots 3, lagging 0, findings 0")
 		p.stepped(a.PromoteMirror(ctx, m))
 		time.Sleep(30 * time.Second)

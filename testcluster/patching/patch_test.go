@@ -237,9 +237,9 @@ func TestChunkserversWithoutDigests(t *testing.T) {
 		}{{s.to, dfs.BlockSize}, {s.site, 64 * dfs.KiB}} {
 			old.drop(func(method string) bool { return method == "Digest" })
 			s.write(0, 10, 70_000)
-			before := s.p.Copied()
+			before := s.p.CopiedBytes()
 			s.round(true)
-			s.atMost("bytes written", s.p.Copied()-before, old.written)
+			s.atMost("bytes written", s.p.CopiedBytes()-before, old.written)
 		}
 		s.atMost("bytes on the link", s.carried(), pace.bytes.Load()*11/10)
 	})
@@ -267,7 +267,7 @@ func TestResumptionOnASlowLink(t *testing.T) {
 		size := suite.Effort[int64](64*dfs.MiB, 512*dfs.MiB)
 		s.write(0, size, 0)
 		s.Net.SetRate(s.host, dfs.MiB)
-		s.kill(s.snapshot(), func() bool { return s.p.Copied() > size*2/3 })
+		s.kill(s.snapshot(), func() bool { return s.p.CopiedBytes() > size*2/3 })
 		first := s.carried()
 		s.restart(nil)
 		s.atMost("bytes sent again", first+s.round(true)-size, 34*dfs.MiB)
@@ -291,10 +291,10 @@ func TestPowerCutAfterAPatch(t *testing.T) {
 			s.check(s.c.Chmod(s.ctx, "/d/f", 0o600))
 			time.Sleep(time.Second)
 			target := s.snapshot()
-			if before := s.p.Copied(); c.killed {
+			if before := s.p.CopiedBytes(); c.killed {
 				var syncs atomic.Bool
 				s.to.drop(func(method string) bool {
-					syncs.CompareAndSwap(false, method == "Sync" && s.p.Copied() > before)
+					syncs.CompareAndSwap(false, method == "Sync" && s.p.CopiedBytes() > before)
 					return method == "Sync" && syncs.Load()
 				})
 				s.kill(target, syncs.Load)

@@ -15,7 +15,7 @@ import (
 )
 
 func runAdd(ctx context.Context, sh *shell.Shell, args []string) (err error) {
-	o := client.MirrorOptions{Adopt: sh.Opts.On("adopt")}
+	o := client.AddMirrorOptions{Adopt: sh.Opts.On("adopt")}
 	if text, ok := sh.Opts["max-lag"]; ok {
 		if o.MaxLag, err = conf.ParseDuration(text); err != nil || o.MaxLag <= 0 {
 			return cli.Usagef("Option --max-lag needs an age such as 30m or 2d, not %q", text)

@@ -122,7 +122,7 @@ func (r *run) newRound(ctx context.Context) error {
 	}
 	if stale := own.targetsAt(source, own.record.Pair.Source); len(stale) > 0 {
 		// Another run may just have taken one of them. After this step, no round can use it.
-		if err := own.advance(own.Client.Admin().OpenRound(ctx, own.record, noTarget, time.Now())); err != nil {
+		if err := own.advance(own.Client.Admin().OpenMirrorRound(ctx, own.record, noTarget, time.Now())); err != nil {
 			return err
 		}
 		source.release(ctx, r.sh, stale)
@@ -144,7 +144,7 @@ func (r *run) newRound(ctx context.Context) error {
 // round makes the copy equal to a target, and records the two as the pair.
 func (r *run) round(ctx context.Context, target client.Snapshot, asked time.Time) error {
 	own, admin := r.own, r.own.Client.Admin()
-	if err := own.advance(admin.OpenRound(ctx, own.record, target.ID, asked)); err != nil {
+	if err := own.advance(admin.OpenMirrorRound(ctx, own.record, target.ID, asked)); err != nil {
 		return err
 	}
 	totals, err := r.apply(ctx, reconcile.Job{
@@ -154,7 +154,7 @@ func (r *run) round(ctx context.Context, target client.Snapshot, asked time.Time
 	if err != nil {
 		return err
 	}
-	if err := own.advance(admin.FinishRound(ctx, own.record)); err != nil {
+	if err := own.advance(admin.FinishMirrorRound(ctx, own.record)); err != nil {
 		return err
 	}
 	r.source.release(ctx, r.sh, own.targetsAt(r.source, target.ID))
@@ -167,7 +167,7 @@ func (r *run) recordFailure(ctx context.Context, err error) error {
 		return err
 	}
 	err = r.own.advise(err)
-	if errors.Is(r.own.Client.Admin().FailRound(ctx, r.own.record, err.Error()), client.ErrConflict) {
+	if errors.Is(r.own.Client.Admin().FailMirrorRound(ctx, r.own.record, err.Error()), client.ErrConflict) {
 		return cli.Failuref(r.own.Shown, "another command has taken over this mirror; see 'dfs mirror status'")
 	}
 	return err

@@ -66,7 +66,7 @@ func rollBack(ctx context.Context, sh *shell.Shell, own *site) error {
 	if !ok {
 		return cli.Failuref(own.Shown, "has no snapshot of a complete round; %s", takeAsItIs)
 	}
-	if err := own.advance(own.Client.Admin().OpenRound(ctx, own.record, 0, time.Now())); err != nil {
+	if err := own.advance(own.Client.Admin().OpenMirrorRound(ctx, own.record, 0, time.Now())); err != nil {
 		return err
 	}
 	job := reconcile.Job{Source: own.Dir, Copy: own.Dir, Target: last, Pair: own.pairWith(own, client.MirrorPair{Own: id, Source: id}), Notify: sh.Notify}

@@ -90,7 +90,7 @@ func (j Job) Run(ctx context.Context) (t Totals, _ error) {
 			moving: semaphore.NewWeighted(1), flagging: semaphore.NewWeighted(1), refused: map[client.InodeID]bool{},
 		}
 		err = w.run(ctx)
-		t = Totals{t.Written + w.written.Load(), t.Moved + w.moved.Load(), t.Deleted + w.deleted.Load(), patcher.Copied()}
+		t = Totals{t.Written + w.written.Load(), t.Moved + w.moved.Load(), t.Deleted + w.deleted.Load(), patcher.CopiedBytes()}
 		if err != nil || len(w.refused) == 0 {
 			return t, cli.WithPath(j.Copy.Shown, err)
 		}
