@@ -118,7 +118,11 @@ func (p *Patcher) Patch(ctx context.Context, from, live *Attr, base *PatchBase) 
 			now, err = p.patch(ctx, from, now, base)
 		}
 	}
-	return err == nil && now.Version != live.Version, err
+	if err != nil {
+		return false, err
+	}
+	onlyFinalized := live.BeingWritten && !now.BeingWritten && now.Ctime.Equal(live.Ctime) // the leader does that by itself
+	return now.Version != live.Version && !onlyFinalized, nil
 }
 
 // SetFlags sets the flags of an inode of the copy, whichever it has now.

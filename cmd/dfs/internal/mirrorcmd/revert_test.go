@@ -3,9 +3,12 @@ package mirrorcmd
 import (
 	"os"
 	"path"
+	"strings"
 	"testing"
+	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
@@ -55,5 +58,23 @@ func TestSourceReturnsToAnOldImage(t *testing.T) {
 		standby.ok("run --checksum /p", "before-checksum-")
 		standby.has("/p", primary.tree("/p"))
 		standby.keeps(synced)
+	})
+}
+
+// The leader finalizes a file's length some time after a round has written it.
+func TestFinalizedLengthIsNoRepair(t *testing.T) {
+	mirrored(t, setUp{}, "", func(primary, standby *cluster) {
+		primary.do(primary.write("/p/f", 0, 9000), primary.write("/p/f", dfs.MiB, 9000))
+		standby.round("")
+		primary.do(primary.write("/p/f", 0, 10))
+		code, out := standby.command(standby.ctx, "run --checksum /p", func(_ bool, method string) rpc.Fault {
+			if method == "Digest" {
+				return rpc.Fault{Delay: 1500 * time.Millisecond}
+			}
+			return rpc.Fault{}
+		})
+		if code != 0 || !strings.Contains(out, "wrote 1 file") {
+			t.Errorf("exit %d: %s", code, out)
+		}
 	})
 }
