@@ -338,6 +338,21 @@ func TestLostChunks(t *testing.T) {
 	})
 }
 
+// The source's base has no first chunk because it is inline, and its target because of a hole.
+func TestInlineBase(t *testing.T) {
+	run(t, 1, func(s *sites) {
+		s.write(dfs.MiB, 100, 0)
+		s.to.write(dfs.MiB, 10_000, 0)
+		s.check(s.to.c.Truncate(s.ctx, "/d/f", 100))
+		s.check(s.to.c.Truncate(s.ctx, "/d/f", dfs.MiB))
+		s.check(s.c.Truncate(s.ctx, "/d/f", dfs.MiB))
+		s.pair = [2]string{s.snapshot(), s.to.snapshot()}
+		s.check(s.c.Truncate(s.ctx, "/d/f", 0))
+		s.write(0, 10, dfs.MiB)
+		s.round(false)
+	})
+}
+
 // A revert changes bytes without a write.
 func TestRevertedSource(t *testing.T) {
 	suite.NoRace(t)
