@@ -47,6 +47,8 @@ func TestRefusedDeleteRemovesNothing(t *testing.T) {
 	must(t, root.SetFlags(ctx, x+"/f", 0))
 	g.play(t, x, do("PUT .?op=CREATESNAPSHOT&snapshotname=s&user.name=root", 200))
 	refused("a snapshot", "has snapshots")
+	// A canceled request of the check may take effect only after the sums were compared.
+	g.play(t, x, do("GET /t/closed%20but%20empty?op=GETFILESTATUS", 200))
 	g.play(t, x, do("DELETE .?op=DELETESNAPSHOT&snapshotname=s&user.name=root", 200),
 		do("PUT /?op=CREATESNAPSHOT&user.name=root", 200), // One above the tree is no obstacle.
 		do("PUT .?op=SETACL&aclspec=user::rwx,user:ann:rwx,group::---,other::---&user.name=root", 200),
