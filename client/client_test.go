@@ -382,12 +382,12 @@ func TestSparseFile(t *testing.T) {
 		}
 		check(t, f.Close())
 		infos := must[[]client.ChunkInfo](t)(c.Admin().Chunks(t.Context(), "/sparse"))
-		if len(infos) != 2 || infos[1].Index != 10 || infos[1].Length != 3 || len(infos[1].Replicas) != 3 || infos[1].Replicas[2].State != client.ReplicaValid {
+		if len(infos) != 1 || infos[0].Index != 10 || infos[0].Length != 3 || len(infos[0].Replicas) != 3 || infos[0].Replicas[2].State != client.ReplicaValid {
 			t.Errorf("chunks: %+v", infos)
 		}
 		b.Net.Kill(b.Servers[0].Host)
 		states := map[string]int{}
-		for _, r := range must[[]client.ChunkInfo](t)(c.Admin().Chunks(t.Context(), "/sparse"))[1].Replicas {
+		for _, r := range must[[]client.ChunkInfo](t)(c.Admin().Chunks(t.Context(), "/sparse"))[0].Replicas {
 			states[r.State]++
 		}
 		if states[client.ReplicaUnreachable] != 1 || states[client.ReplicaValid] != 2 {

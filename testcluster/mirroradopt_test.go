@@ -17,7 +17,7 @@ func TestAdoptedPairLeavesItsLogin(t *testing.T) {
 		dr, _ := p.logIn(p.token(p.admin, client.TokenOptions{Role: "client", Name: "dr", Life: time.Hour, Joins: 1, Users: users, Mirror: true}), "")
 		pair, err := dr.CreateSnapshot(ctx, "/source", "pair")
 		p.must(err)
-		p.stepped(p.admin.Admin().AddMirror(ctx, "/source", client.MirrorOptions{Adopt: true, Pair: client.MirrorPair{Own: pair.ID, Source: 1}}))
+		p.stepped(p.admin.Admin().AddMirror(ctx, "/source", client.AddMirrorOptions{Adopt: true, Pair: client.MirrorPair{Own: pair.ID, Source: 1}}))
 		p.refused("deleting the pair", dr.DeleteSnapshot(ctx, "/source", "pair"), dfserr.ErrNotPermitted)
 	})
 }

@@ -479,8 +479,12 @@ func (m *masterService) AddChunk(_ context.Context, r *dfsv1.AddChunkRequest) (*
 			k := c.newChunkLocked(r.GetInode(), r.GetIndex(), n.attr.GetChunkSize())
 			id = k.id
 			if c.attr(n).GetInline() {
+				if r.GetIndex() > 0 && len(n.data) > 0 {
+					k = c.newChunkLocked(r.GetInode(), 0, n.attr.GetChunkSize())
+					n.chunks[0] = k.id
+				}
 				for _, s := range k.replicas {
-					s.data[id] = append([]byte(nil), n.data...)
+					s.data[k.id] = append([]byte(nil), n.data...)
 				}
 				n.data, n.attr.Inline = nil, false
 			}

@@ -152,7 +152,7 @@ func TestDoubtStopsMirror(t *testing.T) {
 	}
 }
 
-// After a restore, a file has a write that no diff shows.
+// After a restore, a file has a write that is newer than the backup.
 func TestFailbackToRestoredSource(t *testing.T) {
 	mirrored(t, setUp{}, "f", func(primary, standby *cluster) {
 		primary.do(primary.write("/p/big", 0, 9000))

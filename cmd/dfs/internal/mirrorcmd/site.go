@@ -104,8 +104,8 @@ func (s *site) snapshot(id client.Index) (_ client.Snapshot, ok bool) {
 	return s.snapshots[i], true
 }
 
-// trusted is snapshot for one that no restore of the metadata has followed. A restore keeps later
-// writes to chunks, which no diff then shows.
+// trusted is snapshot for one that no restore of the metadata has followed. A restored snapshot may
+// lack chunks that were deleted after the backup, and no diff shows that.
 func (s *site) trusted(id client.Index) (client.Snapshot, bool) {
 	found, ok := s.snapshot(id)
 	return found, ok && !s.Client.Admin().MetadataRestoredSince(found)
