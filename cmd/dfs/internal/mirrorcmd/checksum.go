@@ -2,10 +2,8 @@ package mirrorcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
-	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/reconcile"
 )
@@ -20,7 +18,7 @@ func (r *run) apply(ctx context.Context, job reconcile.Job) (reconcile.Totals, e
 	own, ordinary := r.own, job
 	ordinary.Verify = false
 	totals, err := ordinary.Run(ctx)
-	if err != nil && !errors.Is(err, client.ErrCopyUnreadable) {
+	if err != nil && !reconcile.IsCopyDamaged(err) {
 		return totals, err
 	}
 	kept, err := own.Client.CreateSnapshot(own.Pin(ctx), own.Path, fmt.Sprint("before-checksum-", own.record.Version))

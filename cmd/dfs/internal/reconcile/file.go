@@ -39,7 +39,16 @@ func (w *walk) file(ctx context.Context, e *entry) error {
 // needsNewInode reports whether an error says that no round can change a file. Either it also has a
 // name outside the copy, or its length was lost with its last chunk, which prevents a truncation.
 func (w *walk) needsNewInode(err error) bool {
-	return errors.Is(err, client.ErrReadOnly) || w.Verify && errors.Is(err, dfserr.ErrBusy) && !errors.Is(err, client.ErrSourceUnreadable)
+	return errors.Is(err, client.ErrReadOnly) || w.Verify && isLengthLost(err)
+}
+
+func isLengthLost(err error) bool {
+	return errors.Is(err, dfserr.ErrBusy) && !errors.Is(err, client.ErrSourceUnreadable)
+}
+
+// IsCopyDamaged reports whether a job has failed on damage that one with Verify repairs.
+func IsCopyDamaged(err error) bool {
+	return errors.Is(err, client.ErrCopyUnreadable) || isLengthLost(err)
 }
 
 // anyName gives e the same inode as the file's other names.
