@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"net"
 	"sync"
+	"sync/atomic"
 )
 
 // Package tls makes separate system calls for each record of at most 16 KiB, which is a quarter of
@@ -16,9 +17,10 @@ type bufferedConn struct {
 	net.Conn
 	in *bufio.Reader
 
-	mu   sync.Mutex
-	held int    // guarded by mu: calls of batchingConn.Write in progress
-	out  []byte // guarded by mu: buffered output
+	held atomic.Int32 // calls of batchingConn.Write in progress; it falls only under mu
+
+	mu  sync.Mutex
+	out []byte // guarded by mu: buffered output
 }
 
 // newBufferedConn returns a connection whose read buffer is small until readAhead is called.
@@ -34,24 +36,20 @@ func (c *bufferedConn) Read(p []byte) (int, error) { return c.in.Read(p) }
 func (c *bufferedConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.held == 0 {
+	if c.held.Load() == 0 {
 		return c.Conn.Write(p)
 	}
 	c.out = append(c.out, p...)
 	return len(p), nil
 }
 
-func (c *bufferedConn) hold() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.held++
-}
+func (c *bufferedConn) hold() { c.held.Add(1) }
 
 // release ends a hold and flushes the buffered output.
 func (c *bufferedConn) release() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.held--
+	defer c.held.Add(-1)
 	if len(c.out) == 0 {
 		return nil
 	}
@@ -73,4 +71,13 @@ func (c batchingConn) Write(p []byte) (int, error) {
 		n, err = 0, sent
 	}
 	return n, err
+}
+
+// Close interrupts a Write, as package tls would if it knew of it. Its closing alert would otherwise
+// wait behind bytes that the peer does not read.
+func (c batchingConn) Close() error {
+	if c.below.held.Load() > 0 {
+		return c.below.Close()
+	}
+	return c.Conn.Close()
 }
