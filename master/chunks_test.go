@@ -706,6 +706,12 @@ func TestLengthWithDeadPrimary(t *testing.T) {
 		if took := time.Since(begun); took > 3*meta.ExactLengthTimeout {
 			t.Fatalf("they took %v", took)
 		}
+		reply, err = w.client.Rename(w.ctx(), &dfsv1.RenameRequest{
+			Header: w.header(), OldParent: inode(1), OldName: []byte("f"), NewParent: inode(1), NewName: []byte("g"),
+		})
+		if err != nil || !reply.GetAttr().GetLengthIsBound() {
+			t.Fatalf("a rename, which needs no length: %v, %v", reply, err)
+		}
 	})
 }
 

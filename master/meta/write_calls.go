@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -272,10 +274,19 @@ func (s *Service) Rename(ctx context.Context, r *dfsv1.RenameRequest) (*dfsv1.At
 		return nil, err
 	}
 	res, err := s.proposeUnnaming(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Rename{Rename: r}})
-	if err == nil {
-		s.gc.Wake()
+	if err != nil {
+		return nil, err
 	}
-	return s.attrReply(ctx, res, err)
+	s.gc.Wake()
+	// The rename has taken effect, and its callers need no length, so unreachable chunkservers must
+	// not fail it.
+	a, err := s.completeOrBound(ctx, proto.CloneOf(res.GetAttr()))
+	if errors.Is(err, dfserr.ErrStaleInode) { // the file has been removed since
+		a = res.GetAttr()
+	} else if err != nil {
+		return nil, err
+	}
+	return &dfsv1.AttrReply{Attr: a, Index: res.GetIndex(), Changed: res.GetChanged()}, nil
 }
 
 // Link creates a hard link.

@@ -9,7 +9,6 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
-	"dfs/internal/dfserr"
 )
 
 // An inode of the pair that loses its name may be needed under another one, or by a promotion. It
@@ -65,10 +64,6 @@ func (w *walk) park(ctx context.Context, e *entry) error {
 		return nil
 	case !e.live.Mode.IsDir() && (errors.Is(err, client.ErrExist) || errors.Is(err, client.ErrReadOnly)):
 		return w.remove(ctx, e, nil) // it has another name in the lot, or outside the copy
-	case errors.Is(err, dfserr.ErrBusy): // the leader renames a file whose length is lost, but cannot describe it
-		if _, err := w.Copy.Client.Peek(rootedAt(ctx, e.dir.live), "/"+e.name, true); errors.Is(err, client.ErrNotExist) {
-			return nil
-		}
 	}
 	return err
 }
