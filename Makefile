@@ -62,8 +62,9 @@ bench.disks  = ./bench -hard-disks -mib 256 -rounds 3 $(call flags,ROUNDS MIB)
 bench.peers  = ./bench -peers -mib 256 -rounds 3 $(call flags,ROUNDS MIB)
 bench.stalls = ./bench -stalls $(or $(TRIALS),30)
 bench.scale  = ./bench/scale $(call flags,SMALL FILES SERVERS REPLICAS CLIENTS DIR)
-bench: build ## measure; ONLY=speed (the default), peers, disks, stalls or scale; ROWS=regexp selects rows, BASE=commit compares (needs root)
-	$(GO) run $(or $(bench.$(or $(ONLY),speed)),$(error ONLY must be speed, peers, disks, stalls or scale)) -dfs bin/dfs $(call flags,ROWS)
+bench.report = ./bench/report
+bench: build ## measure; ONLY=speed (the default), peers, disks, stalls, scale or report; ROWS=regexp selects rows, BASE=commit compares (needs root)
+	$(GO) run $(or $(bench.$(or $(ONLY),speed)),$(error ONLY must be speed, peers, disks, stalls, scale or report)) -dfs bin/dfs $(call flags,ROWS)
 
 lint: $(TOOLS)/gofumpt $(TOOLS)/staticcheck ## check the format, and run vet and staticcheck
 	@out=$$($(TOOLS)/gofumpt -l $(SOURCES)); [ -z "$$out" ] || { printf 'Run make fmt for these files:\n%s\n' "$$out"; exit 1; }

@@ -52,6 +52,7 @@ var errSkipped = errors.New("skipped")
 // result is a row's record in the JSON file.
 type result struct {
 	Row         string      `json:"row"`
+	System      string      `json:"system,omitempty"` // in a comparison with peers
 	Unit        string      `json:"unit"`
 	Value       float64     `json:"value"`
 	Base        float64     `json:"base,omitempty"`
@@ -106,7 +107,7 @@ func main() {
 			return serveHardDisk(*serveDisk)
 		}
 		if *trials > 0 {
-			return stalls(ctx, e, *match, *trials)
+			return stalls(ctx, e, *match, *jsonOut, *trials)
 		}
 		all := rows(*plain)
 		if e.hardDisks = *hardDisks; e.hardDisks {
@@ -119,7 +120,7 @@ func main() {
 		case err != nil:
 			return err
 		case *peers || e.hardDisks:
-			return comparePeers(ctx, e, chosen, *rounds)
+			return comparePeers(ctx, e, chosen, *jsonOut, *rounds)
 		case *base != "":
 			return compare(ctx, e, *base, chosen, *rounds, []string{
 				"-dir", *dir, "-mib", strconv.Itoa(*mib), "-files", strconv.Itoa(*files),
@@ -216,9 +217,6 @@ func run(ctx context.Context, e *env, chosen []row, jsonOut string, rounds int) 
 		fmt.Fprintf(os.Stderr, "%-44s %s\n", r.name, summary(res))
 	}
 	printTable(results)
-	if jsonOut == "" {
-		return nil
-	}
 	return writeJSON(jsonOut, results)
 }
 
@@ -274,6 +272,11 @@ func measure(ctx context.Context, e *env, r row, rounds int) (result, error) {
 		res.Met = judged <= r.target
 	}
 	return res, nil
+}
+
+// resultOf returns the result of a row without a baseline or a target.
+func resultOf(row, unit string, values []float64) result {
+	return result{Row: row, Unit: unit, Value: median(values), Values: values, Met: true}
 }
 
 func median(v []float64) float64 {
@@ -347,8 +350,12 @@ func printTable(results []result) {
 	w.Flush()
 }
 
-// writeJSON saves the results, with the machine and the commit for later comparisons.
+// writeJSON saves the results, with the machine and the commit for later comparisons. It does
+// nothing if the path is empty.
 func writeJSON(path string, results []result) error {
+	if path == "" {
+		return nil
+	}
 	commit, err := exec.Command("git", "rev-parse", "--short", "HEAD").Output()
 	if err != nil {
 		commit = []byte("unknown")

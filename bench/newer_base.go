@@ -11,6 +11,6 @@ import (
 
 func coordinationRows() []row { return nil }
 
-func stalls(context.Context, *env, string, int) error {
+func stalls(context.Context, *env, string, string, int) error {
 	return errors.New("-stalls cannot be used with -base")
 }

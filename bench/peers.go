@@ -104,8 +104,9 @@ func writeUntilSync(n int) work {
 	}
 }
 
-// comparePeers measures the rows on every system that is installed, and prints a table.
-func comparePeers(ctx context.Context, e *env, chosen []row, rounds int) (err error) {
+// comparePeers measures the rows on every system that is installed, and prints and saves the
+// results.
+func comparePeers(ctx context.Context, e *env, chosen []row, jsonOut string, rounds int) (err error) {
 	if os.Getenv(isolatedVariable) == "" {
 		return rerunIsolated(ctx)
 	}
@@ -142,15 +143,18 @@ func comparePeers(ctx context.Context, e *env, chosen []row, rounds int) (err er
 		fmt.Fprintf(w, "\t%s", c.name)
 	}
 	fmt.Fprintln(w, "\tdfs / best peer\twithout TLS")
+	var all []result
 	for _, r := range chosen {
-		cells, err := measureInTurns(ctx, running, r, rounds)
+		results, err := measureInTurns(ctx, running, r, rounds)
 		if err != nil {
 			return fmt.Errorf("%s: %w", r.name, err)
 		}
+		all = append(all, results...)
+		cells := peerCells(running, results)
 		fmt.Fprintf(w, "%s, %s\t%s\n", r.name, r.unit, strings.Join(cells, "\t"))
 		fmt.Fprintf(os.Stderr, "%-32s %s\n", r.name, strings.Join(cells, " | "))
 	}
-	return nil
+	return writeJSON(jsonOut, all)
 }
 
 func notInPath(program string) bool {
@@ -158,9 +162,8 @@ func notInPath(program string) bool {
 	return err != nil
 }
 
-// measureInTurns returns a row's cells: each system's median, and the ratios of the first two
-// systems to the best peer. Each round begins with another system.
-func measureInTurns(ctx context.Context, all []*contender, r row, rounds int) (cells []string, _ error) {
+// measureInTurns returns a row's result for each system. Each round begins with another system.
+func measureInTurns(ctx context.Context, all []*contender, r row, rounds int) (results []result, _ error) {
 	values := make([][]float64, len(all))
 	for _, c := range all {
 		c.env.cpuPerGiB = nil
@@ -175,19 +178,29 @@ func measureInTurns(ctx context.Context, all []*contender, r row, rounds int) (c
 			values[i] = append(values[i], value)
 		}
 	}
-	best := 0.0
 	for i, c := range all {
-		cell := fmt.Sprintf("%.0f", median(values[i]))
-		if cpu := median(c.env.cpuPerGiB); cpu > 0 {
-			cell += fmt.Sprintf(" (%.1f CPU s/GiB)", cpu)
+		res := resultOf(r.name, r.unit, values[i])
+		res.System, res.CPUPerGiB = c.name, median(c.env.cpuPerGiB)
+		results = append(results, res)
+	}
+	return results, nil
+}
+
+// peerCells returns each system's median, and the ratios of the first two systems to the best peer.
+func peerCells(all []*contender, results []result) (cells []string) {
+	best := 0.0
+	for i, res := range results {
+		cell := fmt.Sprintf("%.0f", res.Value)
+		if res.CPUPerGiB > 0 {
+			cell += fmt.Sprintf(" (%.1f CPU s/GiB)", res.CPUPerGiB)
 		}
 		cells = append(cells, cell)
-		if c.peer {
-			best = max(best, median(values[i]))
+		if all[i].peer {
+			best = max(best, res.Value)
 		}
 	}
 	if best == 0 {
-		return append(cells, "–", "–"), nil
+		return append(cells, "–", "–")
 	}
-	return append(cells, fmt.Sprintf("%.2f", median(values[0])/best), fmt.Sprintf("%.2f", median(values[1])/best)), nil
+	return append(cells, fmt.Sprintf("%.2f", results[0].Value/best), fmt.Sprintf("%.2f", results[1].Value/best))
 }

@@ -14,8 +14,8 @@ import (
 )
 
 // stalls freezes and kills the servers whose role matches, trials times for each kind of fault, and
-// prints how long programs stall.
-func stalls(ctx context.Context, e *env, match string, trials int) error {
+// prints how long programs stall. It saves the results for the masters in jsonOut.
+func stalls(ctx context.Context, e *env, match, jsonOut string, trials int) error {
 	want, err := regexp.Compile(match)
 	if err != nil {
 		return fmt.Errorf("-rows %q: %w", match, err)
@@ -35,11 +35,11 @@ func stalls(ctx context.Context, e *env, match string, trials int) error {
 		}
 	}
 	e.setup = recommended
-	return e.withCluster(ctx, func() error { return failovers(ctx, e, trials) })
+	return e.withCluster(ctx, func() error { return failovers(ctx, e, jsonOut, trials) })
 }
 
 // failovers measures the recommended cluster: three masters, with TLS.
-func failovers(ctx context.Context, e *env, trials int) error {
+func failovers(ctx context.Context, e *env, jsonOut string, trials int) error {
 	if err := e.ensureMount(ctx); err != nil {
 		return err
 	}
@@ -56,5 +56,18 @@ func failovers(ctx context.Context, e *env, trials int) error {
 	}
 	fmt.Printf("\ndfs ls, median: %v while the first master is the leader, %v while it is down (%v for the first call)\n",
 		median(leading), median(frozen[1:]), median(frozen[:1]))
-	return nil
+	var results []result
+	for _, r := range rows {
+		results = append(results,
+			resultOf(fmt.Sprintf("leader %s: next change", r.Blow), "s", inSeconds(r.Changes)),
+			resultOf(fmt.Sprintf("leader %s: overwrite and fsync", r.Blow), "s", inSeconds(r.Synced)))
+	}
+	return writeJSON(jsonOut, results)
+}
+
+func inSeconds(list []time.Duration) (seconds []float64) {
+	for _, d := range list {
+		seconds = append(seconds, d.Seconds())
+	}
+	return seconds
 }

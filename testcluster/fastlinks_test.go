@@ -149,6 +149,7 @@ func TestFastLink(t *testing.T) {
 				}}
 				check(t, reader.copy(w, f))
 				share := float64(carried-before) / lastAt.Sub(warmAt).Seconds() / fastLink
+				reportShares(t, share, size, time.Since(opened))
 				t.Logf("%.2f of the link, %.2f times the bytes, %v in all", share, float64(carried)/size, time.Since(opened))
 				check(t, f.Close())
 				if share < 0.8 || w.off != size || carried < size || carried > size+size/20 {
@@ -305,4 +306,11 @@ func TestScanSeesWrites(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 	})
+}
+
+// reportShares gives bench/report a stream's share of the fast link, in its steady state and from
+// its start.
+func reportShares(t *testing.T, steady, bytes float64, took time.Duration) {
+	t.Attr("steady", fmt.Sprint(steady))
+	t.Attr("overall", fmt.Sprint(bytes/took.Seconds()/fastLink))
 }

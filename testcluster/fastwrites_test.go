@@ -90,6 +90,7 @@ func TestFastLinkWrite(t *testing.T) {
 		share := float64(cl.sent(host)-before) / time.Since(warmAt).Seconds() / fastLink
 		check(t, f.Close())
 		carried := cl.sent(host) - other
+		reportShares(t, share, size, time.Since(began))
 		t.Logf("%.2f of the link, %.2f times the bytes, %v in all", share, float64(carried)/size, time.Since(began))
 		if share < 0.7 || carried > size+size/20 {
 			t.Errorf("the writer got %.2f of the link, which carried %d bytes for %d", share, carried, size)

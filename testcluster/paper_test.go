@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -79,6 +80,9 @@ func (p *paperCluster) measure(t *testing.T, w paperWorkload) {
 	t.Logf(paperRow, w.name, fmt.Sprint(w.clients), fmt.Sprintf("%.1f", rate/1e6), fmt.Sprintf("%.1f", w.limit/1e6),
 		fmt.Sprintf("%.0f %%", 100*rate/w.limit),
 		fmt.Sprintf("%.2f", float64(sent-sentBefore)/total), fmt.Sprintf("%.2f", float64(received-receivedBefore)/total))
+	key := fmt.Sprint(strings.ReplaceAll(w.name, " ", "-"), "-", w.clients) // for bench/report
+	t.Attr(key, fmt.Sprint(rate/1e6))
+	t.Attr(key+"-limit", fmt.Sprint(w.limit/1e6))
 	if share := rate / w.limit; share < w.want || share > 1 {
 		t.Errorf("%s by %d clients: %.2f of the limit, want %.2f to 1", w.name, w.clients, share, w.want)
 	}

@@ -235,6 +235,8 @@ func mayImport() map[string][]string {
 
 		"bench": {"client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
 
+		"bench/report": {},
+
 		"bench/scale": {"client", "master/kv", "master/fsm", "master/datadir", "master/raftlog", "proto/…", "internal/…"}, // it also fills a master's state
 	}
 }

@@ -73,8 +73,8 @@ func (c batchingConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Close interrupts a Write, as package tls would if it knew of it. Its closing alert would otherwise
-// wait behind bytes that the peer does not read.
+// Close interrupts a Write, as package tls would if it knew of it. Its closing alert would
+// otherwise wait behind bytes that the peer does not read.
 func (c batchingConn) Close() error {
 	if c.below.held.Load() > 0 {
 		return c.below.Close()

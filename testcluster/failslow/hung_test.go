@@ -51,6 +51,7 @@ func (l *openLogs) append(size int) time.Duration {
 func (l *openLogs) appendWithin(limit time.Duration) {
 	l.c.t.Helper()
 	took := l.append(4 * dfs.KiB)
+	l.c.t.Attr("wait", fmt.Sprint(took.Seconds())) // for bench/report
 	if l.c.t.Logf("the longest wait is %v", took); took > limit {
 		l.c.t.Errorf("want at most %v", limit)
 	}

@@ -68,6 +68,7 @@ func (l *load) keeps(share float64, fault func()) {
 	time.Sleep(time.Minute)
 	kept := l.rate(span) / healthy
 	t.Logf("the clients keep %.0f %% of %.1f steps per second", 100*kept, healthy)
+	t.Attr("kept", fmt.Sprint(kept)) // for bench/report
 	if healthy == 0 || kept < share {
 		t.Errorf("want at least %.0f %%", 100*share)
 	}

@@ -1,6 +1,7 @@
 package failslow
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -41,6 +42,7 @@ func TestReadsBesideAFlood(t *testing.T) {
 			c.flood(64, reads)
 			time.Sleep(5 * time.Second) // a whole minute would cost too many reads
 			kept := l.rate(8*time.Second) / healthy
+			t.Attr(fmt.Sprint("kept-", replicas), fmt.Sprint(kept)) // for bench/report
 			if t.Logf("the clients keep %.0f %% of %.1f steps per second", 100*kept, healthy); !(kept >= 0.2) {
 				t.Error("want at least 20 %")
 			}

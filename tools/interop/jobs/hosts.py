@@ -110,3 +110,8 @@ def ask(program, request):
     status, _, answer = program.stdout.readline().strip().partition(" ")
     assert status == "ok", f"{request}: {status or 'the program has ended'} {answer}"
     return answer
+
+
+def report(name, value):
+    """Gives bench/report a figure, in the form in which Go's tests print an attribute."""
+    print(f"=== ATTR  jobs {name} {value}")

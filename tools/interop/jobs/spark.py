@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 
 from cluster import drop_cache, mount_metrics
-from hosts import LOGS, MIB, USER, ask, wait_for
+from hosts import LOGS, MIB, USER, ask, report, wait_for
 from manual import Page
 
 # What the test adds to the manual's settings.
@@ -143,6 +143,7 @@ def columns(cluster):
         drop_caches(cluster, "/warehouse/wide")
         with cluster.budget(route, calls=1000, requests=requests, read_mib=factor * COLUMNS_MIB, written_mib=1) as used:
             spark.expect(f"SELECT {THREE_COLUMNS} FROM parquet.`{route}warehouse/wide`", checksum)
+        report("columns-" + route.partition(":")[0], used["read_mib"] / COLUMNS_MIB)
         print(f"  {route} reads {used['read_mib'] / COLUMNS_MIB:.1f} times the columns")
         assert used["read_mib"] >= COLUMNS_MIB, "some reads were cached, or were not counted"
     cluster.restart_chunkservers()
@@ -171,6 +172,7 @@ def locality(cluster):
     with cluster.budget("a scan", calls=600, read_mib=1.3 * size / MIB, written_mib=1) as used:
         spark.expect(f"SELECT {maxima} FROM parquet.`dfs://main/warehouse/copies`", rows)
     share = 1 - (sum(node.received_bytes() for node in cluster.nodes) - before) / size
+    report("local", share)
     print(f"  executors read {share:.1%} of {size // MIB} MiB from their own host")
     assert used["read_mib"] >= 0.75 * size / MIB, "the scan has not read the files"
     assert share >= 0.9

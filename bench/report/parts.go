@@ -1,0 +1,68 @@
+package main
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+// A part is one command of the run. It is either the command bench, with flags and rows, or another
+// one that prints attributes as Go's tests do.
+type part struct {
+	name        string
+	flags, rows string
+	command     []string
+}
+
+func parts() []part {
+	const slowParts = "LeaveSlow|LeaveFrozen|LeaveHung|FromSlow|OverASlow|WithAHung|Flood|LeaderSlow|LeaderCutOff|CannotReach|ReachesNoOther"
+	return []part{
+		// All systems keep deleted files for a while, so one part would need too much space.
+		{name: "writes", flags: "-peers", rows: "^stream: write"},
+		{name: "reads", flags: "-peers", rows: "^stream: read"},
+		{name: "small", flags: "-peers", rows: "^small"},
+		{name: "disks", flags: "-hard-disks"},
+		{name: "trees", rows: "^per file: (cp|cat)"},
+		{name: "coding", rows: "^coding"},
+		{name: "failover", flags: "-stalls 5", rows: "master"},
+		{name: "network", command: []string{"go", "test", "-v", "-count=1", "./testcluster", "-run", "TestPaper|TestFastLink"}},
+		{name: "slow", command: []string{"go", "test", "-v", "-count=1", "./testcluster/failslow", "-run", slowParts}},
+		{name: "hadoop", command: []string{"make", "interop", "ONLY=jobs", "STEPS=cpu columns locality"}},
+	}
+}
+
+func (p part) file(dir string) string {
+	if p.command == nil {
+		return filepath.Join(dir, p.name+".json")
+	}
+	return filepath.Join(dir, p.name+".txt")
+}
+
+// measure runs the part. It leaves a file in dir only if the part succeeds.
+func (p part) measure(dir, dfs string) error {
+	args := p.command
+	if args == nil {
+		args = append(strings.Fields("go run ./bench -mib 256 -rounds 3 "+p.flags), "-rows", p.rows, "-dfs", dfs, "-json", p.file(dir))
+	}
+	var output bytes.Buffer
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Stdout, cmd.Stderr = io.MultiWriter(os.Stdout, &output), os.Stderr
+	if err := cmd.Run(); err != nil || p.command == nil {
+		return err
+	}
+	return os.WriteFile(p.file(dir), output.Bytes(), 0o644)
+}
+
+func (p part) load(dir string, f *figures) error {
+	text, err := os.ReadFile(p.file(dir))
+	if err != nil {
+		return err
+	}
+	if p.command == nil {
+		return f.addRows(p.name, text)
+	}
+	return f.addAttributes(string(text))
+}

@@ -1,0 +1,76 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+)
+
+// A peerRow compares dfs with other systems. A higher value is better.
+type peerRow struct{ label, part, row string }
+
+func peerRows() []peerRow {
+	return []peerRow{
+		{"Write until `fsync` returns, MiB/s", "writes", "stream: write until fsync"},
+		{"The same, four streams", "writes", "stream: write until fsync, 4 streams"},
+		{"Write until the data is on disk, MiB/s", "writes", "stream: write until sync"},
+		{"The same, four streams", "writes", "stream: write until sync, 4 streams"},
+		{"Read, cold, MiB/s", "reads", "stream: read, cold"},
+		{"The same, four streams", "reads", "stream: read, cold, 4 streams"},
+		{"Read, cached on the servers, MiB/s", "reads", "stream: read, warm"},
+		{"Files of 4 KiB written/s", "small", "small: write a 4 KiB file"},
+		{"Files of 4 KiB read/s, cold", "small", "small: read a 4 KiB file, cold"},
+		{"Random 4 KiB reads/s", "small", "small: random read 4 KiB"},
+		{"Random 4 KiB writes/s", "small", "small: random write 4 KiB"},
+		{"Synced 4 KiB appends/s", "small", "small: append 4 KiB + fsync"},
+		{"Creates/s", "small", "small: create"},
+		{"Renames/s", "small", "small: rename"},
+		{"Unlinks/s", "small", "small: unlink"},
+		{"`stat` calls/s, cold", "small", "small: stat, cold"},
+		{"Names listed/s, cold", "small", "small: readdir, cold"},
+	}
+}
+
+func hardDiskRows() []peerRow {
+	return []peerRow{
+		{"Write eight streams to disk, MiB/s", "disks", "stream: write until sync, 8 streams"},
+		{"Read one stream, MiB/s", "disks", "stream: read, cold"},
+		{"Read eight streams, MiB/s", "disks", "stream: read, cold, 8 streams"},
+		{"Scan a chunk after 4,000 overwrites, MiB/s", "disks", "aged: scan after random overwrites"},
+		{"Shuffled files of 100 KB read/s", "disks", "small: read shuffled files of 100 KB"},
+	}
+}
+
+// compare returns a table with the ratios of dfs to the best peer, and how many rows dfs loses.
+func (f *figures) compare(rows []peerRow, ours, peers []string) (table string, losses int) {
+	systems := slices.Concat(ours, peers)
+	table = header(slices.Concat([]string{""}, systems, []string{"Ratio"})...)
+	for _, r := range rows {
+		cells, values := []string{r.label}, []float64(nil)
+		for _, system := range systems {
+			value := f.row(r.part, r.row, system).Value
+			cells, values = append(cells, number(value)), append(values, value)
+		}
+		share := values[0] / slices.Max(values[len(ours):])
+		if share < 1 {
+			losses++
+		}
+		table += line(append(cells, ratio(share, share < 1))...)
+	}
+	return table, losses
+}
+
+// comparisons returns the two tables of the performance page, and their extract for the README.
+func (f *figures) comparisons() (all, hardDisks, extract string) {
+	ours, peers := []string{"dfs", "dfs without TLS"}, []string{"MooseFS", "SeaweedFS"}
+	all, losses := f.compare(peerRows(), ours, peers)
+	hardDisks, hardDiskLosses := f.compare(hardDiskRows(), ours, peers[:1])
+	sample := slices.DeleteFunc(peerRows(), func(r peerRow) bool {
+		return !slices.Contains([]string{
+			"stream: write until sync", "stream: read, cold", "small: write a 4 KiB file",
+			"small: random read 4 KiB", "small: random write 4 KiB", "small: readdir, cold",
+		}, r.row)
+	})
+	extract, _ = f.compare(sample, ours[:1], peers)
+	return all, hardDisks, extract + fmt.Sprintf("\ndfs loses %d of all %d rows, and %d of %d more on simulated hard disks.\n",
+		losses, len(peerRows()), hardDiskLosses, len(hardDiskRows()))
+}

@@ -1,0 +1,68 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestNumber(t *testing.T) {
+	for v, want := range map[float64]string{0: "0.00", 0.034: "0.03", 0.999: "1.0", 9.96: "10", 226: "230", 999: "1,000", 1_234_567: "1,200,000"} {
+		if got := number(v); got != want {
+			t.Errorf("%v is %q, want %q", v, got, want)
+		}
+	}
+}
+
+func TestComparisonIsWithTheBestPeer(t *testing.T) {
+	f := newFigures()
+	for system, value := range map[string]float64{"dfs": 30, "plain": 90, "slow": 20, "fast": 40} {
+		f.rows[rowKey{"p", "r", system}] = row{Value: value, Values: []float64{value}}
+	}
+	for peers, want := range map[string]string{"slow": "| 20 | 1.50 |\n", "fast slow": "| 40 | 20 | **0.75** |\n"} {
+		table, losses := f.compare([]peerRow{{"Read", "p", "r"}}, []string{"dfs", "plain"}, strings.Fields(peers))
+		if !strings.HasSuffix(table, "| Read | 30 | 90 "+want) || losses != strings.Count(peers, "fast") {
+			t.Errorf("%d losses against %s:\n%s", losses, peers, table)
+		}
+	}
+}
+
+func TestFigures(t *testing.T) {
+	f := newFigures()
+	check(t, f.addAttributes("=== ATTR  TestA/x kept 0.9\nok\n=== ATTR  TestA kept 1\n=== ATTR  TestAB kept 0.1\n=== ATTR  TestA wait 0.2\n"))
+	check(t, f.addRows("p", []byte(`{"commit": "a", "results": [{"row": "r", "value": 2, "values": [2]}]}`)))
+	if kept, r := f.least("TestA", "kept"), f.row("p", "r", ""); kept != 0.9 || r.Value != 2 || f.missing != nil {
+		t.Errorf("got %v and %v; missing: %q", kept, r, f.missing)
+	}
+	f.least("TestB", "kept")
+	if f.row("q", "r", ""); len(f.missing) != 2 {
+		t.Errorf("missing: %q, want two", f.missing)
+	}
+	if f.addRows("q", []byte(`{"commit": "b"}`)) == nil {
+		t.Error("the results of two commits were mixed")
+	}
+}
+
+func TestRewrite(t *testing.T) {
+	const a, b, end = "<!-- generated: a -->\n", "<!-- generated: b -->\n", "<!-- end -->\n"
+	for old, want := range map[string]string{
+		a + "old\n" + end + "text\n" + a + end: a + "$1\n" + end + "text\n" + a + "$1\n" + end,
+		a + "text\n" + a + end:                 a + "text\n" + a + end,
+		a + end + b + end:                      a + end + b + end,
+	} {
+		page := filepath.Join(t.TempDir(), "page.md")
+		check(t, os.WriteFile(page, []byte(old), 0o644))
+		err := rewrite(page, map[string]string{"a": "$1\n"})
+		if got, _ := os.ReadFile(page); string(got) != want || (err != nil) != (want == old) {
+			t.Errorf("%q became %q: %v", old, got, err)
+		}
+	}
+}
