@@ -1,15 +1,18 @@
 package testcluster
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
@@ -87,4 +90,61 @@ func writeUntilPartitionIsKnown(ctx context.Context, t *testing.T, c *client.Cli
 		mustWriteFile(ctx, t, c, fmt.Sprint("/more", i), pattern(5000, 1))
 	}
 	t.Fatal("after 200 new files the report names no partitioned pair")
+}
+
+// misrouted is a network in which chunkserver 1 answers at the address of chunkserver 0 while on is
+// set.
+type misrouted struct {
+	rpc.Network
+	on *atomic.Bool
+}
+
+func (n misrouted) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if n.on.Load() {
+		addr = strings.Replace(addr, ChunkserverHost(0), ChunkserverHost(1), 1)
+	}
+	return n.Network.Dial(ctx, addr)
+}
+
+// TestAnotherServerAtThePrimarysAddress: only the leader reaches a chunkserver that advertises a
+// loopback address. The other replicas need their primary after a restart, so they must report it.
+func TestAnotherServerAtThePrimarysAddress(t *testing.T) {
+	suite.Long(t)
+	var on atomic.Bool
+	inMemory(t, Config{
+		Chunkservers: 3, Certificates: true,
+		Chunkserver: func(_ int, c *chunkserver.Config) { c.Network = misrouted{c.Network, &on} },
+		Client:      func(c *client.Config) { c.Network = misrouted{c.Network, &on} },
+	}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		const files = 24 // so that each server is a primary
+		c, want := cl.dial(ctx, t), pattern(5000, 1)
+		for i := range files {
+			mustWriteFile(ctx, t, c, fmt.Sprint("/f", i), want)
+		}
+		check(t, cl.KillMaster(ctx))
+		for i := range 3 {
+			check(t, cl.KillChunkserver(ctx, i))
+		}
+		on.Store(true)
+		check(t, cl.StartMaster(ctx))
+		for i := range 3 {
+			check(t, cl.StartChunkserver(ctx, i))
+		}
+		for i := range files {
+			b := time.Now() // DBG
+			if got, err := c.ReadFile(ctx, fmt.Sprint("/f", i)); err != nil || !bytes.Equal(got, want) {
+				t.Fatalf("file %d: read %d bytes: %v", i, len(got), err)
+			}
+			if time.Since(b) > time.Second {
+				t.Log(i, time.Since(b))
+			} // DBG
+		}
+		for i := range files {
+			b := time.Now() // DBG
+			mustWriteFile(ctx, t, c, fmt.Sprint("/new", i), want)
+			if time.Since(b) > time.Second {
+				t.Log("w", i, time.Since(b))
+			} // DBG
+		}
+	})
 }

@@ -318,8 +318,8 @@ func TestAnotherServer(t *testing.T) {
 	if err := callServer(t, ws1.Client, addr, 0xaa, "/dfs.v1.Chunk/Sync"); !errors.Is(err, dfserr.ErrUnsupported) {
 		t.Errorf("the right one: %v", err)
 	}
-	for _, id := range []dfs.ServerID{0, 0xbb} {
-		if err := callServer(t, ws1.Client, addr, id, "/dfs.v1.Chunk/Sync"); !errors.Is(err, dfserr.ErrNoAccess) ||
+	for id, want := range map[dfs.ServerID]error{0: dfserr.ErrNoAccess, 0xbb: dfserr.ErrUnavailable} {
+		if err := callServer(t, ws1.Client, addr, id, "/dfs.v1.Chunk/Sync"); !errors.Is(err, want) || rpc.IsRefused(err) ||
 			!strings.Contains(err.Error(), "is not the") {
 			t.Errorf("asked for %s: %v", id, err)
 		}
