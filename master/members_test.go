@@ -110,8 +110,8 @@ func TestMembers(t *testing.T) {
 	}
 }
 
-// TestRestoreAdmits: while a restoring master waits for chunkservers, they can renew certificates
-// and act only in their own names, and expelled members stay out.
+// TestRestoreAdmits: while a restoring master waits for chunkservers, they can renew or replace
+// certificates and act only in their own names, and expelled members stay out.
 func TestRestoreAdmits(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
 	m, err := New(cfg)
@@ -147,6 +147,10 @@ func TestRestoreAdmits(t *testing.T) {
 	}
 	must(beat(one, 1))
 	must(beat(two, 2))
+	superseded := enter(auth.Chunkserver, "", dfs.ServerID(3).String())
+	enter(auth.Chunkserver, "", dfs.ServerID(3).String())
+	earlier, err := m.MakeToken(t.Context(), TokenOptions{Role: auth.Chunkserver, Life: time.Hour, Joins: 1})
+	must(err)
 	pool := rpc.NewPool(nil, ann.Dial())
 	cc, err := pool.Get(masters[0])
 	must(err)
@@ -167,13 +171,15 @@ func TestRestoreAdmits(t *testing.T) {
 	m, err = New(cfg)
 	must(err)
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
+	ended, tokenFile := make(chan error, 1), filepath.Join(cfg.Dir, "join-token")
 	go func() { ended <- m.Start(ctx) }()
 	defer func() {
 		cancel()
 		if err := <-ended; err == nil {
 			t.Error("it did not wait")
 		}
+		_, err := os.Stat(tokenFile)
+		wantErr(t, "the token's file after the restore", err, os.ErrNotExist)
 	}()
 	if err := one.Renew(t.Context(), nil); err != nil {
 		t.Errorf("renew: %v", err)
@@ -187,6 +193,26 @@ func TestRestoreAdmits(t *testing.T) {
 	if err := errors.Join(beat(two, 2), two.Renew(t.Context(), nil)); !errors.Is(err, dfserr.ErrNoAccess) || strings.Count(err.Error(), "was expelled") != 2 {
 		t.Errorf("expelled: %v", err)
 	}
+
+	text, err := os.ReadFile(tokenFile)
+	must(err)
+	token, err := auth.ParseToken(string(text))
+	must(err)
+	rejoin := func(token auth.Token, id dfs.ServerID) error {
+		member, err := join.Join(t.Context(), nil, masters, token, id.String())
+		if err == nil {
+			must(beat(member, id))
+		}
+		return err
+	}
+	asMaster := token
+	asMaster.Role = auth.Master
+	wantErr(t, "a token that may have been revoked since the backup", rejoin(earlier, 3), dfserr.ErrSafeMode)
+	wantErr(t, "another role", rejoin(asMaster, 3), dfserr.ErrSafeMode)
+	wantErr(t, "an expelled server", rejoin(token, 2), dfserr.ErrNoAccess)
+	must(rejoin(token, 3))
+	must(rejoin(token, 4)) // It has joined after the backup.
+	wantErr(t, "a superseded certificate", beat(superseded, 3), dfserr.ErrNoAccess)
 }
 
 // TestUsersOfMachines: a machine gets one-day certificates for the single users for which it may

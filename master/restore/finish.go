@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
@@ -118,12 +117,16 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 			datadir.BackupFile, b.Cluster, dir.Identity.Cluster)
 	}
 	log.Info("restoring from a backup", "cluster", b.Cluster.String(), "created", b.Time, "index", uint64(b.Index))
-	members := pki.NewAdmissions()
+	admissions := pki.NewAdmissions()
+	members := &restoringMembers{Authority: authority, deployment: cfg.Deployment, chunkservers: map[string]*dfsv1.MemberRecord{}}
 	if authority != nil {
-		if err := rebuild.BackupMembers(b.pairs(ctx), members.Add); err != nil {
+		if err := members.load(b.pairs(ctx), admissions); err != nil {
 			return err
 		}
-		authority.Guard.Expel(members.Lowest)
+		if err := members.createToken(dir.Path()); err != nil {
+			return err
+		}
+		defer members.removeToken()
 	}
 	pool := rpc.NewPool(cfg.Network, authority.PoolOptions(rpc.PoolOptions{Faults: cfg.Faults, Deployment: &cfg.Deployment}))
 	defer pool.Close()
@@ -139,12 +142,13 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 	inventory, err := New(Config{
 		OtherMasters: func(ctx context.Context) []string { return otherMasters(ctx, pool, cfg.Listen, former) },
 		Cluster:      b.Cluster, Pool: pool, Log: log.Named("restore"), Backup: b.pairs(ctx), Index: b.Index, Without: dir.Identity.Without,
-		CheckIdentity: pki.CheckServerIdentity, Admissions: members.List, Scratch: scratch,
+		CheckIdentity: pki.CheckServerIdentity, Admissions: admissions.List, Scratch: scratch,
 	})
 	if err != nil {
 		return err
 	}
-	stop, err := serveInventory(ctx, cfg, inventory, authority)
+	members.inventory = inventory
+	stop, err := serveInventory(ctx, cfg, inventory, members)
 	if err != nil {
 		return err
 	}
@@ -221,15 +225,18 @@ func removeTree(fsys vfs.FS, name string) error {
 }
 
 // serveInventory serves chunkservers on the master's address, and tells clients to retry later.
-func serveInventory(ctx context.Context, cfg *Host, inventory *Inventory, authority *pki.Authority) (stop func(), err error) {
+func serveInventory(ctx context.Context, cfg *Host, inventory *Inventory, members *restoringMembers) (stop func(), err error) {
 	lis, err := cfg.Network.Listen(ctx, cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on %s: %w", cfg.Listen, err)
 	}
-	options := authority.ServerOptions(rpc.ServerOptions{Logger: cfg.Logger, Deployment: cfg.Deployment})
+	options := members.ServerOptions(rpc.ServerOptions{Logger: cfg.Logger, Deployment: cfg.Deployment})
 	server := rpc.NewServer(options)
 	later := refusingDesc(func() error {
 		if missing := inventory.Missing(); missing != "" {
+			if members.Authority != nil {
+				missing += " (" + members.advice() + ")"
+			}
 			return dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup and is waiting for chunkservers %s",
 				missing)
 		}
@@ -238,8 +245,8 @@ func serveInventory(ctx context.Context, cfg *Host, inventory *Inventory, author
 	})
 	server.RegisterService(later, nil)
 	dfsv1.RegisterClusterServer(server, inventory)
-	if authority != nil {
-		dfsv1.RegisterMembersServer(server, restoringMembers{Authority: authority})
+	if members.Authority != nil {
+		dfsv1.RegisterMembersServer(server, members)
 	}
 	rpc.RegisterCalls(server, options, rpc.CallService{Desc: later})
 	served := make(chan error, 1)
@@ -265,26 +272,4 @@ func refusingDesc(why func() error) *grpc.ServiceDesc {
 		desc.Streams[i].Handler = func(any, grpc.ServerStream) error { return why() } // the interceptor converts it to a status
 	}
 	return &desc
-}
-
-// restoringMembers serves dfs.v1.Members during a restore. The restore waits for all chunkservers,
-// so those whose certificates expired while there was no master must be able to renew them.
-type restoringMembers struct {
-	dfsv1.UnimplementedMembersServer
-	*pki.Authority
-}
-
-func (s restoringMembers) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
-	return nil, dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup: no machine can join until that is done")
-}
-
-func (s restoringMembers) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {
-	who, err := s.Guard.Renews(rpc.Caller(ctx))
-	if err != nil {
-		return nil, err
-	}
-	if who.Role != auth.Chunkserver {
-		return nil, dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup")
-	}
-	return s.Issue(who, r.GetPublicKey())
 }

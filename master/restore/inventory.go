@@ -234,6 +234,13 @@ func (inv *Inventory) ReplicaCopied(context.Context, *dfsv1.ReplicaCopiedRequest
 	return nil, errRestoring()
 }
 
+// connected reports whether a chunkserver has a heartbeat stream.
+func (inv *Inventory) connected(id dfs.ServerID) bool {
+	inv.mu.Lock()
+	defer inv.mu.Unlock()
+	return inv.servers[id] != nil && inv.servers[id].streams > 0
+}
+
 // Missing lists the chunkservers that have yet to report, or returns "" if there are none.
 func (inv *Inventory) Missing() string {
 	inv.mu.Lock()
