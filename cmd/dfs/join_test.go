@@ -17,6 +17,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/internal/vfs"
+	"dfs/master"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -35,9 +36,9 @@ func (g *fakeJoinServer) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.JoinR
 func startFakeJoinServer(t *testing.T, cluster dfs.ClusterID) (g *fakeJoinServer, address, token string) {
 	t.Helper()
 	ca := must(auth.NewCA(cluster, time.Now()))
-	master := must(ca.Admit(auth.Identity{Cluster: cluster, Role: auth.Master, ID: "m"}, time.Now(), time.Hour))
+	holder := must(ca.Admit(auth.Identity{Cluster: cluster, Role: auth.Master, ID: "m"}, time.Now(), time.Hour))
 	lis := must((&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0"))
-	s := rpc.NewServer(rpc.ServerOptions{TLS: master.Server(), Guard: auth.NewGuard(master, false)})
+	s := rpc.NewServer(rpc.ServerOptions{TLS: holder.Server(), Guard: auth.NewGuard(holder, false)})
 	g = &fakeJoinServer{}
 	dfsv1.RegisterMembersServer(s, g)
 	done := make(chan error, 1)
@@ -87,6 +88,26 @@ func TestJoinWithDisksOfAnother(t *testing.T) {
 	}
 	if code, _, errOut := r.run(join...); code != cli.ExitFailed || g.asked != 1 {
 		t.Errorf("with an empty directory: exit %d, %s", code, errOut)
+	}
+}
+
+// TestMasterJoinResumes: after the leader has refused --replace, the same token works for a retry.
+func TestMasterJoinResumes(t *testing.T) {
+	r := newRig(t)
+	m := must(master.New(master.Config{Dir: t.TempDir(), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20}))
+	if err := m.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = m.Close() })
+	token := must(m.MakeToken(t.Context(), master.TokenOptions{Role: auth.Master, Life: time.Hour, Joins: 1}))
+	join := []string{"join", "--config-dir", r.dir + "/etc", "--data-dir", r.dir + "/var", "--keep-config", m.Addr(), token.String()}
+	for range 2 {
+		if code, _, errOut := r.run(append(join, "--replace", "00000000000000aa")...); code != cli.ExitFailed || !strings.Contains(errOut, "00000000000000aa") {
+			t.Fatalf("exit %d, %s", code, errOut)
+		}
+	}
+	if code, out, errOut := r.run(join...); code != 0 || !strings.Contains(out, "chunkserver.toml") {
+		t.Errorf("exit %d, %s%s", code, out, errOut)
 	}
 }
 

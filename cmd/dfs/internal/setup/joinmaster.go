@@ -43,20 +43,27 @@ func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Toke
 		}
 	}
 	_, noConfig := os.Stat(j.File("master"))
-	ca, command, err := j.master(ctx, masters, token)
+	commands := []string{j.command("master")}
+	err = j.master(ctx, masters, token, func(ca *auth.CA) error {
+		if !addsChunkserver {
+			return nil
+		}
+		token, err := join.TokenByKey(ctx, nil, masters, ca)
+		if err != nil {
+			return err
+		}
+		command, err := j.chunkserver(ctx, masters, token)
+		if err == nil {
+			commands = append(commands, command)
+		}
+		return err
+	})
+	if err != nil && len(commands) > 1 {
+		return fmt.Errorf("this machine joined as a chunkserver (start it with '%s'), but not as a master "+
+			"(run the command again, without --replace and --class): %w", commands[1], err)
+	}
 	if err != nil {
 		return err
-	}
-	commands := []string{command}
-	if addsChunkserver {
-		token, err := join.TokenByKey(ctx, nil, masters, ca)
-		if err == nil {
-			command, err = j.chunkserver(ctx, masters, token)
-		}
-		if err != nil {
-			return fmt.Errorf("this machine joined as a master, but not as a chunkserver (run 'dfs admin token chunkserver' to add one): %w", err)
-		}
-		commands = append(commands, command)
 	}
 	if asJSON {
 		cli.EncodeJSON(j.env.Out, map[string]any{"master": j.masterID, "commands": commands}, "")
@@ -85,9 +92,10 @@ func (j *joiner) isChunkserver() (bool, error) {
 	return !errors.Is(absent, fs.ErrNotExist), err
 }
 
-// master fetches the CA's key, initializes the data directory, writes the configuration, and
-// returns the command that starts the master.
-func (j *joiner) master(ctx context.Context, masters []string, token auth.Token) (ca *auth.CA, command string, err error) {
+// master fetches the CA's key, initializes the data directory, and writes the configuration. It
+// calls admitted before it stores anything that a master could start from, so the command can be
+// repeated if that call fails.
+func (j *joiner) master(ctx context.Context, masters []string, token auth.Token, admitted func(*auth.CA) error) error {
 	name, data, tls, backups := j.File("master"), filepath.Join(j.Data, "master"), j.tlsDir("master"), filepath.Join(j.Data, "backups")
 	outputs := []string{backups} // the other directories in which the master writes
 	settings := config.DefaultMaster()
@@ -98,36 +106,40 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token)
 		err = checkKeptDirs(name, data, tls)
 	}
 	if err != nil {
-		return nil, "", err
+		return err
 	}
 	if _, err := os.Stat(name); err == nil && !keepsConfig {
-		return nil, "", fmt.Errorf("%s exists: this machine is already a master. To join again, stop it, empty its directory, and add --keep-config", name)
+		return fmt.Errorf("%s exists: this machine is already a master. To join again, stop it, empty its directory, and add --keep-config", name)
 	}
 	kept := filepath.Join(tls, "joining.key") // exists until the join completes
 	if _, err := os.Stat(kept); errors.Is(err, fs.ErrNotExist) {
 		if cluster, err := master.ClusterIn(data); !errors.Is(err, fs.ErrNotExist) {
-			return nil, "", errors.Join(fmt.Errorf("%s has data of cluster %s; empty that directory before this machine joins as a master",
+			return errors.Join(fmt.Errorf("%s has data of cluster %s; empty that directory before this machine joins as a master",
 				data, cluster), err)
 		}
 	}
 	if err := j.Prepare(); err != nil {
-		return nil, "", err
+		return err
 	}
 	if err := checkWritableDir(tls); err != nil { // fail before the token is consumed
-		return nil, "", fmt.Errorf("cannot store certificates: %w", err)
+		return fmt.Errorf("cannot store certificates: %w", err)
 	}
 	key, err := join.KeptKey(kept)
 	if err != nil {
-		return nil, "", fmt.Errorf("cannot store certificates: %w", err)
+		return fmt.Errorf("cannot store certificates: %w", err)
 	}
 	j.masterID = dfs.ServerID(key.Server()).String()
 	member, err := key.Join(ctx, nil, masters, token, j.masterID)
 	if err != nil {
-		return nil, "", cli.NoMaster(masters, err)
+		return cli.NoMaster(masters, err)
 	}
 	warnOfClockSkew(j.env, member)
-	if ca, err = auth.ParseCA(member.Authority); err != nil {
-		return nil, "", fmt.Errorf("reading the key of the cluster's certificate authority: %w", err)
+	ca, err := auth.ParseCA(member.Authority)
+	if err != nil {
+		return fmt.Errorf("reading the key of the cluster's certificate authority: %w", err)
+	}
+	if err := admitted(ca); err != nil {
+		return err
 	}
 	cluster := member.Holder.Identity().Cluster
 	err = errors.Join(os.WriteFile(filepath.Join(tls, config.AuthorityFile), member.Authority, 0o600), master.Join(data, cluster, key.Server()))
@@ -153,5 +165,5 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token)
 	if err == nil {
 		err = os.Remove(kept)
 	}
-	return ca, j.command("master"), err
+	return err
 }
