@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -54,6 +55,17 @@ func TestTokenInUse(t *testing.T) {
 			!strings.Contains(errOut, "Usage: dfs admin token") {
 			t.Errorf("%q: exit %d, %s", args, code, errOut)
 		}
+	}
+}
+
+// TestTokenOfAMasterWithoutAnAddress: the command has this machine's address, or says that it lacks
+// one.
+func TestTokenOfAMasterWithoutAnAddress(t *testing.T) {
+	r := newRig(t)
+	r.staged.masters = []client.MasterInfo{{Addr: "localhost:7400", Leads: true}}
+	_, out, errOut := r.run("admin", "token", "chunkserver")
+	if host := strings.Fields(out)[2]; !net.ParseIP(host).IsGlobalUnicast() && !strings.Contains(errOut, "Replace "+host) {
+		t.Errorf("%s%s", out, errOut)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -155,6 +156,9 @@ func checkNoKeys(ctx context.Context, sh *shell.Shell, member string) error {
 // For a single master it returns the address by which this machine knows it.
 func joinAddresses(ctx context.Context, sh *shell.Shell) string {
 	masters, err := sh.FS.Cluster.Masters(ctx)
+	if len(masters) == 1 && cli.HostOf(masters[0].Addr) == "localhost" {
+		return wording.Quote(cli.ShortAddress(publicAddress(sh, masters[0].Addr)))
+	}
 	if err != nil || len(masters) == 0 || len(masters) == 1 && len(sh.At.Masters) == 1 && sh.At.LoginDir == "" {
 		return cli.ShortAddress(sh.At.Masters[0])
 	}
@@ -167,6 +171,17 @@ func joinAddresses(ctx context.Context, sh *shell.Shell) string {
 		}
 	}
 	return wording.Quote(strings.Join(rpc.Addresses(addrs), ","))
+}
+
+// publicAddress replaces "localhost" in the address of a master that listens on all interfaces. The
+// master reports the name by which it was called until a server has dialed its real address.
+func publicAddress(sh *shell.Shell, addr string) string {
+	_, port, _ := net.SplitHostPort(addr)
+	if hosts, _ := cli.OwnHosts(); len(hosts) == 1 {
+		return net.JoinHostPort(hosts[0], port)
+	}
+	sh.Notify("Replace ADDRESS with the address at which other machines reach this one")
+	return net.JoinHostPort("ADDRESS", port)
 }
 
 func revoke(ctx context.Context, sh *shell.Shell, id string) error {

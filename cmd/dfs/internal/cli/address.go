@@ -72,3 +72,18 @@ func IsLocalAddr(advertise string) bool {
 		return ok && (n.IP.Equal(ip) || n.IP.IsLoopback() && n.Contains(ip))
 	})
 }
+
+// OwnHosts returns the IP addresses at which other machines may reach this one.
+func OwnHosts() ([]string, error) {
+	addresses, err := net.InterfaceAddrs()
+	if err != nil {
+		return nil, fmt.Errorf("listing this machine's addresses: %w", err)
+	}
+	var found []string
+	for _, a := range addresses {
+		if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() {
+			found = append(found, n.IP.String())
+		}
+	}
+	return found, nil
+}

@@ -237,15 +237,9 @@ func (i *Initializer) host() (string, error) {
 		}
 		return strings.Trim(i.Advertise, "[]"), nil
 	}
-	addresses, err := net.InterfaceAddrs()
+	found, err := cli.OwnHosts()
 	if err != nil {
-		return "", fmt.Errorf("listing this machine's addresses: %w", err)
-	}
-	var found []string
-	for _, a := range addresses {
-		if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() {
-			found = append(found, n.IP.String())
-		}
+		return "", err
 	}
 	switch len(found) {
 	case 0:
