@@ -150,7 +150,7 @@ func TestUnfinishedUpgrade(t *testing.T) {
 		note string
 		then func()
 	}{
-		{"restart the masters that run the old release, one at a time (m1 new, m2 new, m3 old)", func() { c.masters[2].Software, c.masters[2].Level = "new", 16 }},
+		{"different releases (m1 new, m2 new, m3 old), so restart those with the old one", func() { c.masters[2].Software, c.masters[2].Level = "new", 16 }},
 		{"run 'dfs admin masters lead' to raise the apply level from 14 to 16", func() { c.Level = 16 }},
 		{"restart 1 chunkserver with the masters' release, one at a time (s2)", func() { c.Servers[1].Software = "new" }},
 	} {
@@ -161,5 +161,19 @@ func TestUnfinishedUpgrade(t *testing.T) {
 	}
 	if v := c.judge(); v.Status != OK || v.Note != "" {
 		t.Errorf("after the upgrade: %v", v)
+	}
+}
+
+func TestLoopbackAddress(t *testing.T) {
+	c := healthy()
+	for i := range c.Servers {
+		c.Servers[i].Addr = fmt.Sprint("127.0.0.1:", i+1)
+	}
+	if v := c.judge(); v.Status != OK {
+		t.Errorf("on one machine: %v", v)
+	}
+	c.Servers[3].Addr = "s4:1"
+	if v := c.judge(); v.Status != Warning || !strings.Contains(v.String(), "127.0.0.1:1 advertises a loopback address") {
+		t.Errorf("on several machines: %v", v)
 	}
 }

@@ -195,8 +195,13 @@ func RefusesData(r *client.ClusterReport) string {
 const apartHint = ": check the network and firewalls between them"
 
 // partitions names the chunkserver that is in most pairs, as the likely culprit, and its first
-// pair.
+// pair. A loopback address is a certain culprit, even before the leader has found a pair.
 func (v *Verdict) partitions(r *client.ClusterReport) {
+	if addr := loopbackAmongMachines(r); addr != "" {
+		v.add(serversApart, int64(max(1, len(r.Apart))), "chunkserver "+addr+" advertises a loopback address, which other machines cannot reach", "",
+			Step{"Set 'advertise' in its chunkserver.toml to its machine's address, and restart it.", "systemctl restart dfs-chunkserver"})
+		return
+	}
 	if len(r.Apart) == 0 || len(r.Servers) == 0 {
 		return
 	}
@@ -212,6 +217,25 @@ func (v *Verdict) partitions(r *client.ClusterReport) {
 		p.What += fmt.Sprintf(" (%s is in %d of %d such pairs)", worst.Addr, pairs[worst.Server], len(r.Apart))
 	}
 	v.add(serversApart, int64(len(r.Apart)), p.What, apartHint, p.Advice...)
+}
+
+// loopbackAmongMachines returns the first loopback address of a live chunkserver, unless they all
+// have one.
+func loopbackAmongMachines(r *client.ClusterReport) string {
+	var local, others []string
+	for _, s := range r.Servers {
+		switch host := hostOf(s.Addr); {
+		case s.State != "live":
+		case host == "localhost" || net.ParseIP(host).IsLoopback():
+			local = append(local, s.Addr)
+		default:
+			others = append(others, s.Addr)
+		}
+	}
+	if len(local) == 0 || len(others) == 0 {
+		return ""
+	}
+	return local[0]
 }
 
 // Apart returns a problem for each pair of chunkservers that cannot reach each other.

@@ -28,7 +28,7 @@ func (v *Verdict) upgrade(r *client.ClusterReport, masters []client.MasterInfo) 
 	}
 	switch {
 	case slices.ContainsFunc(masters, func(m client.MasterInfo) bool { return m.Software != release }):
-		v.note(unfinished + "restart the masters that run the old release, one at a time (" + abbreviate(releases) + ")")
+		v.note(unfinished + "the masters run different releases (" + abbreviate(releases) + "), so restart those with the old one, one at a time")
 	case r.Level < supported:
 		v.note(fmt.Sprintf("%srun 'dfs admin masters lead' to raise the apply level from %d to %d", unfinished, r.Level, supported))
 	case len(others) > 0:
