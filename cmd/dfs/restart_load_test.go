@@ -246,7 +246,7 @@ func TestRestartCost(t *testing.T) {
 	inEachDirectory("stat %d 1000")
 	cached, size := m.metric("inodes"), m.metric("state_file_bytes")
 	t.Logf("the state file has %d bytes for %d inodes and %d open files: %.1f for each inode; an empty one has %d", size, cached, files, float64(size)/float64(cached), empty)
-	if suite.Soaking() && size > 64*cached {
+	if suite.Soaking() && size > 64*max(cached, inodes) { // the kernel may have evicted some since the file grew
 		t.Error("the state file has more than 64 bytes for each inode")
 	}
 	leader := c.leader(t)
@@ -260,7 +260,8 @@ func TestRestartCost(t *testing.T) {
 		cpu = m.cpuTime() - cpu
 		total, each := 0, map[string]int{}
 		for method, n := range callsServed(t, address) {
-			if n -= calls[method]; n > 0 {
+			periodic := method == "Cluster/Announce" || method == "Cluster/Ping" // their number depends on the time
+			if n -= calls[method]; n > 0 && !periodic {
 				total, each[method] = total+n, n
 			}
 		}
