@@ -1,8 +1,11 @@
 package main
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -64,5 +67,20 @@ func TestRewrite(t *testing.T) {
 		if got, _ := os.ReadFile(page); string(got) != want || (err != nil) != (want == old) {
 			t.Errorf("%q became %q: %v", old, got, err)
 		}
+	}
+}
+
+func TestPagesHaveEachBlock(t *testing.T) {
+	var names []string
+	for _, page := range pages() {
+		text, err := os.ReadFile("../../" + page)
+		check(t, err)
+		for _, match := range regexp.MustCompile(generatedBlock).FindAllStringSubmatch(string(text), -1) {
+			names = append(names, match[2])
+		}
+	}
+	slices.Sort(names)
+	if want := slices.Sorted(maps.Keys(newFigures().blocks())); !slices.Equal(names, want) {
+		t.Errorf("the pages have the blocks %q, want %q", names, want)
 	}
 }
