@@ -131,20 +131,12 @@ func TestAnotherServerAtThePrimarysAddress(t *testing.T) {
 			check(t, cl.StartChunkserver(ctx, i))
 		}
 		for i := range files {
-			b := time.Now() // DBG
 			if got, err := c.ReadFile(ctx, fmt.Sprint("/f", i)); err != nil || !bytes.Equal(got, want) {
 				t.Fatalf("file %d: read %d bytes: %v", i, len(got), err)
 			}
-			if time.Since(b) > time.Second {
-				t.Log(i, time.Since(b))
-			} // DBG
 		}
 		for i := range files {
-			b := time.Now() // DBG
 			mustWriteFile(ctx, t, c, fmt.Sprint("/new", i), want)
-			if time.Since(b) > time.Second {
-				t.Log("w", i, time.Since(b))
-			} // DBG
 		}
 	})
 }
