@@ -256,27 +256,6 @@ func (r *Ring) HasClass(class string) bool { return r.classIndex(class) != anyCl
 // classIndex returns the index of a class in r.classes, or anyClass if no server is of it.
 func (r *Ring) classIndex(class string) int { return slices.Index(r.classes, class) }
 
-// PerRack returns the limit for the fragments in one rack that spreads a stripe as well over the
-// racks of a class as replicas can be, or else as evenly as they allow. It returns 0 if the class
-// has one rack, or too few servers.
-func (r *Ring) PerRack(class string, code dfs.Code) int {
-	servers := map[int]int{} // by rack
-	for i, n := range r.nodes {
-		if n.Class == class {
-			servers[r.rack[i]]++
-		}
-	}
-	if len(servers) < 2 {
-		return 0
-	}
-	for limit := max(1, code.Parity/(min(dfs.DefaultReplication, len(servers))-1)); limit < code.Fragments(); limit++ {
-		if Room(servers, limit) >= code.Fragments() {
-			return limit
-		}
-	}
-	return 0
-}
-
 // Class returns the class of a server, or "" if the ring does not know it.
 func (r *Ring) Class(id dfs.ServerID) string {
 	if i, ok := r.index(id); ok {

@@ -30,6 +30,35 @@ func (r *Ring) Sites(ids []dfs.ServerID) []Site {
 	return sites
 }
 
+// PerRack returns the limit for the fragments in one rack that spreads a stripe as well over the
+// racks of a class as replicas can be, or else as evenly as they allow. Surviving a machine comes
+// before even racks. It returns 0 if the class has one rack, or too few servers.
+func (r *Ring) PerRack(class string, code dfs.Code) int {
+	sites := Topology{}
+	for _, n := range r.nodes {
+		if n.Class == class {
+			sites[n.site()]++
+		}
+	}
+	perMachine := code.Parity
+	if sites.PerMachine(code.Fragments(), 0) > perMachine { // no layout survives a machine
+		perMachine = code.Fragments()
+	}
+	servers := map[string]int{} // by rack
+	for site, n := range sites {
+		servers[site.Rack] += min(n, perMachine)
+	}
+	if len(servers) < 2 {
+		return 0
+	}
+	for limit := max(1, code.Parity/(min(dfs.DefaultReplication, len(servers))-1)); limit < code.Fragments(); limit++ {
+		if Room(servers, limit) >= code.Fragments() {
+			return limit
+		}
+	}
+	return 0
+}
+
 // PerMachine returns the limit that spreads a chunk's copies over the machines of its class as
 // evenly as they allow, or 0 if no limit matters. need of the copies give the chunk. It leaves its
 // class if it survives a machine only in that way. The cost grows with the number of servers.

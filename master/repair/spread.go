@@ -63,11 +63,13 @@ func (p *Planner) crowded(c *Chunk) (members []int) {
 }
 
 // Improves reports whether a chunk is spread better if a server replaces the member with an index.
-// A stripe may survive a rack although its limits do not promise that, and must then keep doing so.
+// A stripe may survive a machine or a rack although its limits do not promise that, and must then
+// keep doing so.
 func (p *Planner) Improves(c *Chunk, member int, to dfs.ServerID) bool {
 	ring, stay := p.placer.Ring(), c.except(member)
+	least := placement.Survives(ring.Sites(c.all()), c.needed()).Min(placement.Margin{Machines: 1, Racks: 1})
 	return p.added(c, stay, to).Less(p.added(c, stay, c.Members[member].Server)) &&
-		placement.Survives(ring.Sites(append(stay, to)), c.needed()).Racks >= min(1, placement.Survives(ring.Sites(c.all()), c.needed()).Racks)
+		placement.Survives(ring.Sites(append(stay, to)), c.needed()).Min(least) == least
 }
 
 // NeedsStray reports whether an intact stray must stay although its chunk lacks no member, because

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -61,6 +62,31 @@ func TestSpreadingEnds(t *testing.T) {
 		}
 		if classes == 1 && len(p.crowded(&c)) > 0 {
 			t.Fatalf("%+v stays crowded on %v", c, nodes)
+		}
+	}
+}
+
+// No layout of 3+1 survives one of two racks. Two fragments in each would be the most even, but the
+// second rack has only one machine.
+func TestSurvivingAMachineComesBeforeEvenRacks(t *testing.T) {
+	for name, c := range map[string]struct {
+		members []Replica
+		perRack int // 0: the ring's limit
+		target  dfs.ServerID
+	}{
+		"a stripe on four machines stays":        {members: goodMembers(1, 2, 3, 4)},
+		"it stays despite a limit of its own":    {members: goodMembers(1, 2, 3, 4), perRack: 2},
+		"a stripe on three machines spreads out": {members: goodMembers(1, 2, 4, 5), target: 3},
+	} {
+		var nodes []placement.Node
+		for i, m := range "abcddd" {
+			nodes = append(nodes, placement.Node{ID: dfs.ServerID(i + 1), Machine: string(m), Rack: fmt.Sprint(m == 'd'), Weight: 1})
+		}
+		p := New(placement.NewPlacer(nodes, placement.Options{}), Limits{})
+		perRack := cmp.Or(c.perRack, p.placer.Ring().PerRack("", dfs.Code{Data: 3, Parity: 1}))
+		p.Observe(Chunk{ID: 1, Want: 4, Data: 3, Members: c.members, PerRack: perRack, PerMachine: p.placer.Ring().PerMachine("", 4, 3, perRack)})
+		if got := append(p.Next(time.Unix(1, 0)), Command{})[0]; got.Target != c.target {
+			t.Errorf("%s: got %v", name, got)
 		}
 	}
 }
