@@ -180,7 +180,7 @@ func TestCrashAroundACompaction(t *testing.T) {
 	)
 	h.on(atCompaction, func() {
 		<-written
-		if err := os.CopyFS(during, os.DirFS(dir)); err != nil {
+		if err := copyOpen(during, dir); err != nil {
 			t.Error(err)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -37,8 +38,19 @@ func fill(t testing.TB, db *DB, from, n int) {
 func killed(t testing.TB, dir string) string {
 	t.Helper()
 	to := t.TempDir()
-	must(t, os.CopyFS(to, os.DirFS(dir)))
+	must(t, copyOpen(to, dir))
 	return to
+}
+
+// copyOpen copies the directory of an open DB. The copy is not atomic, so it waits until Badger has
+// replaced the log of each full memtable with a table.
+func copyOpen(to, dir string) error {
+	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(time.Millisecond) {
+		if logs, err := fs.Glob(os.DirFS(dir), "*/*.mem"); len(logs) <= 1 {
+			return errors.Join(err, os.CopyFS(to, os.DirFS(dir)))
+		}
+	}
+	return errors.New("the full memtable is not flushed")
 }
 
 // files returns the files of the live generation that match a pattern.
@@ -61,13 +73,6 @@ func TestKilledProcessComesBackWithEverything(t *testing.T) {
 		t.Fatal(err)
 	}
 	fill(t, db, 30001, 500)
-	// The copy is not atomic, so it must wait until Badger has replaced the full memtable's log
-	// with a table.
-	for began := time.Now(); len(files(t, dir, "*.mem")) > 1; time.Sleep(time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			t.Fatal("the full memtable is not flushed")
-		}
-	}
 	again := mustOpen(t, killed(t, dir), small)
 	defer again.Close()
 	if again.Clean() || again.Applied() != 30500 || again.Synced() != 30000 || again.Hash() != db.Hash() {
