@@ -10,6 +10,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -66,10 +67,15 @@ func (t *trial) run(ctx context.Context, pattern string) error {
 	}
 	t.passes = map[string]bool{}
 	missed := 0
+	var failures error // a run takes long, so one broken test does not end it
 	for _, b := range bugs {
 		found, output, err := t.try(ctx, b)
-		if err != nil {
-			return err
+		if errors.Is(err, errBroken) && ctx.Err() == nil {
+			fmt.Fprintf(t.out, "BROKEN  %s (%s)\n", b.name, b.Test)
+			failures = errors.Join(failures, err)
+			continue
+		} else if err != nil {
+			return errors.Join(failures, err)
 		}
 		verdict := "found "
 		if !found {
@@ -82,10 +88,12 @@ func (t *trial) run(ctx context.Context, pattern string) error {
 		}
 	}
 	if missed > 0 {
-		return fmt.Errorf("the tests have missed %d of %d bugs", missed, len(bugs))
+		failures = errors.Join(failures, fmt.Errorf("the tests have missed %d of %d bugs", missed, len(bugs)))
 	}
-	return nil
+	return failures
 }
+
+var errBroken = errors.New("fails without a bug")
 
 // try runs the test of one bug. An error means that the run says nothing about the bug.
 func (t *trial) try(ctx context.Context, b bug) (found bool, output []byte, err error) {
@@ -105,7 +113,7 @@ func (t *trial) try(ctx context.Context, b bug) (found bool, output []byte, err 
 	}
 	if !t.passes[b.Test] {
 		if output, err := run(""); err != nil {
-			return false, nil, fmt.Errorf("%s fails without a bug: %w\n%s", b.Test, err, output)
+			return false, nil, fmt.Errorf("%s %w: %w\n%s", b.Test, errBroken, err, output)
 		}
 		t.passes[b.Test] = true
 	}

@@ -80,7 +80,7 @@ syntax = {test = "p TestClamp", in = "p/p.go", old = "9", new = "nine"}`
 	}
 	for only, want := range map[string]string{
 		"limit|both": "", "limit|hidden|reason": "missed 2 of 3", "broken": "fails without a bug",
-		"twice": "stands 2 times", "syntax": "undefined: nine", "absent": "no bug",
+		"twice": "stands 2 times", "syntax": "undefined: nine", "absent": "no bug", "broken|reason": "missed 1 of 2",
 	} {
 		tr := trial{root: dir, out: t.Output()}
 		if err := tr.run(t.Context(), only); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {

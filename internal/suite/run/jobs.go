@@ -19,6 +19,7 @@ type mode struct {
 	soak  bool // with suite.Effort's greater value
 	// selector is the flag that selects the tests, if it is not -run, and limit bounds each.
 	selector, limit string
+	timeout         string // of a job, if it may take more than 40 minutes
 }
 
 func isBenchmark(t test) bool { return strings.HasPrefix(t.name, "Benchmark") }
@@ -34,9 +35,9 @@ func tiers() map[string][]mode {
 			{name: "race", takes: isTest, short: true, race: true},
 		},
 		"soak": {
-			{name: "soak", takes: func(t test) bool { return isTest(t) && t.soaks }, soak: true},
+			{name: "soak", takes: func(t test) bool { return isTest(t) && t.soaks }, soak: true, timeout: "4h"},
 			{name: "fuzz", takes: isFuzzed, selector: "fuzz", limit: "fuzztime=30s"},
-			{name: "race", takes: isTest, race: true},
+			{name: "race", takes: isTest, race: true, timeout: "4h"},
 			{name: "bench", takes: isBenchmark, selector: "bench", limit: "benchtime=1x"},
 		},
 	}
@@ -111,7 +112,7 @@ func (j job) testFlags(prefix string) []string {
 	for _, t := range j.tests {
 		names = append(names, t.name)
 	}
-	flags := []string{prefix + "timeout=40m", prefix + cmp.Or(j.selector, "run") + "=^(" + strings.Join(names, "|") + ")$"}
+	flags := []string{prefix + "timeout=" + cmp.Or(j.timeout, "40m"), prefix + cmp.Or(j.selector, "run") + "=^(" + strings.Join(names, "|") + ")$"}
 	if j.selector != "" {
 		flags = append(flags, prefix+"run=^$", prefix+j.limit)
 	}
