@@ -162,7 +162,7 @@ func mayImport() map[string][]string {
 		"internal/onclient/aclspec":    {"client", "internal/accounts"},
 		"internal/onclient/concat":     {"client"},
 		"internal/onclient/hdfspolicy": {"client", "internal/dfs"},
-		"internal/onclient/health":     {"client", "internal/dfs", "internal/wording"},
+		"internal/onclient/health":     {"client", "internal/dfs", "internal/rpc", "internal/wording"},
 		"internal/onclient/trashcan":   {"client", "internal/accounts", "internal/dfs", "internal/dfserr", "internal/trash"},
 
 		"gateway/frontend": {"client", "internal/…"},

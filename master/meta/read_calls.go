@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -179,8 +180,9 @@ func (s *Service) completeOrBound(ctx context.Context, a *dfsv1.Attr) (*dfsv1.At
 	case err == nil:
 		return exact, nil
 	case errors.Is(err, context.DeadlineExceeded), dfserr.ClassOf(err) == dfserr.Backoff, dfserr.ClassOf(err) == dfserr.OtherReplica:
-		a.LengthIsBound = true
-		return a, nil
+		bound := proto.CloneOf(a) // the retries of a command share its result
+		bound.LengthIsBound = true
+		return bound, nil
 	}
 	return nil, err
 }

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
@@ -280,7 +278,7 @@ func (s *Service) Rename(ctx context.Context, r *dfsv1.RenameRequest) (*dfsv1.At
 	s.gc.Wake()
 	// The rename has taken effect, and its callers need no length, so unreachable chunkservers must
 	// not fail it.
-	a, err := s.completeOrBound(ctx, proto.CloneOf(res.GetAttr()))
+	a, err := s.completeOrBound(ctx, res.GetAttr())
 	if errors.Is(err, dfserr.ErrStaleInode) { // the file has been removed since
 		a = res.GetAttr()
 	} else if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/rpc"
 	"dfs/internal/wording"
 )
 
@@ -224,9 +225,9 @@ func (v *Verdict) partitions(r *client.ClusterReport) {
 func loopbackAmongMachines(r *client.ClusterReport) string {
 	var local, others []string
 	for _, s := range r.Servers {
-		switch host := hostOf(s.Addr); {
+		switch {
 		case s.State != "live":
-		case host == "localhost" || net.ParseIP(host).IsLoopback():
+		case rpc.IsLoopback(s.Addr):
 			local = append(local, s.Addr)
 		default:
 			others = append(others, s.Addr)
