@@ -178,7 +178,7 @@ func TestClusterGrows(t *testing.T) {
 				for i := 1; i < 3; i++ {
 					check(t, cl.startMaster(ctx, i))
 				}
-				time.Sleep(time.Duration(1000+3000*seed) * time.Millisecond)
+				time.Sleep(time.Duration(1000+3000*(seed%5)) * time.Millisecond)
 				for i := 1; i < 3; i++ { // from now on, nothing may depend on state that only the leader has
 					cl.Net.Cut(masterHost(0), masterHost(i))
 				}
