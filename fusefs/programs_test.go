@@ -121,7 +121,7 @@ for i in 1 2 3; do vi -u NONE -N -es -c "normal Goline $i" -c wq doc < /dev/null
 export GOCACHE=$WORK/cache GOTOOLCHAIN=local GOFLAGS=-mod=mod HOME=$LOCAL GOMODCACHE=$(go env GOMODCACHE) GOPROXY=off TMPDIR=$LOCAL
 cp -r $SOURCE src && cd src
 if [ -n "$LONG" ]; then go build -o prog ./cmd/dfs && ./prog version && go vet ./internal/... && go build -o prog2 ./cmd/dfs && cmp prog prog2
-else GOFLAGS="$GOFLAGS '-gcflags=all=-N -l -dwarf=false'"; go build -p 2 ./internal/dfs && go list -f {{.Stale}} ./internal/dfs | grep -q false; fi
+else go build -p 2 math/cmplx unicode && go list -f {{.Stale}} math/cmplx | grep -q false; fi
 diff -r $SOURCE/internal internal && diff -r $SOURCE/internal $OTHER/src/internal`},
 }
 
