@@ -65,6 +65,12 @@ func (t *trial) run(ctx context.Context, pattern string) error {
 	if t.overlay, err = writeOverlay(t.root, t.dir, bugs); err != nil {
 		return err
 	}
+	for _, b := range bugs { // a bug that no longer compiles should not end the run after an hour
+		pkg, _, _ := strings.Cut(b.Test, " ")
+		if _, err := t.build(ctx, pkg); err != nil {
+			return err
+		}
+	}
 	t.passes = map[string]bool{}
 	missed := 0
 	var failures error // a run takes long, so one broken test does not end it

@@ -109,7 +109,8 @@ func (s *source) plant(bug, function string, e edit) error {
 	}
 	v := &s.variants[edited][i]
 	v.body = strings.Replace(v.body, e.Old, e.New, 1)
-	return nil
+	_, err := parser.ParseExpr("func() " + v.body)
+	return err
 }
 
 // render returns the file with its variants. All statements keep their line numbers.
