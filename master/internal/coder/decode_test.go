@@ -144,6 +144,7 @@ func TestDecodeRetries(t *testing.T) {
 		w.expectCalls("Renew", 1)
 	})
 	runCoded(t, "not with corrupt fragments", func(w *world) {
+		w.unmountDisk() // so that no loss is final
 		w.Hook("DecodeChunk", replicatest.Fail(dfserr.ErrCorrupt))
 		w.check(w.decode() != nil, "the decode has succeeded")
 		w.expectCalls("Renew", 1)

@@ -52,6 +52,11 @@ func TestRebuildRefusals(t *testing.T) {
 		w.expect(w.rebuild(), dfserr.ErrNoSpace)
 		w.expectCoded(fragmentServers...)
 	})
+	runCoded(t, "a lost reply", func(w *world) {
+		w.Hook("FinishRebuild", replicatest.LoseReply(dfserr.ErrUnavailable))
+		w.expect(w.rebuild(), dfserr.ErrUnavailable)
+		w.check(w.Server(5).Replica(w.stripe) != nil, "a rebuild that has failed deletes the former copy")
+	})
 	runCoded(t, "an unknown outcome", func(w *world) {
 		w.Hook("FinishRebuild", replicatest.LoseReply(dfserr.ErrUnavailable))
 		w.Hook("Stat", replicatest.Fail(dfserr.ErrNotExist))

@@ -101,6 +101,20 @@ func TestWhichReplicaAComplaintRemoves(t *testing.T) {
 	})
 }
 
+// Witnesses decide between two members, and the leader is none.
+func TestLeadersComplaintNeedsNoWitnesses(t *testing.T) {
+	run(t, func(r *rig) {
+		before := r.record()
+		for range clientRepeatFor/time.Second + 2 {
+			_, err := r.co.handleComplaint(r.ctx, complaint{chunk: r.id, version: before.Version, server: 1})
+			r.Must(err)
+			r.Sleep(time.Second)
+		}
+		r.want("replicas", r.record().Replicas, servers{2, 3})
+		r.want("witnesses", r.called("Probe"), servers{})
+	})
+}
+
 func TestComplaintErrors(t *testing.T) {
 	failOnce := func(r *rig) { r.Hook("Reconfigure", replicatest.Once(replicatest.Fail(errInjected))) }
 	each(t, map[string]outcome{
