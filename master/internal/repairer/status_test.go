@@ -213,3 +213,13 @@ func TestInheritedUnsyncedDataIsRuledOutByAScan(t *testing.T) {
 		expect(f, "unknown afterwards", f.Fleet.Inherited.Incomplete(), false)
 	})
 }
+
+func TestOnlyANewSecondRackNeedsAFullScan(t *testing.T) {
+	for _, hadSeveral := range []bool{false, true} {
+		var c coverage
+		c.begin(true, hadSeveral)
+		if c.begin(false, true); c.fullWanted == hadSeveral {
+			t.Errorf("the last full scan saw several racks: %v; another is wanted: %v", hadSeveral, c.fullWanted)
+		}
+	}
+}

@@ -43,6 +43,7 @@ func TestKeepsStray(t *testing.T) {
 
 func TestUnreadableStripeRecordKeepsStray(t *testing.T) {
 	with(t, "coded !View: whole whole whole stray", func(f *fixture) {
+		expect(f, "the stripe is whole", f.r.stripeIsWhole(f.record()), false)
 		expect(f, "the stray stays", f.r.KeepsStray(f.id, 4, f.record()), true)
 	})
 }

@@ -48,6 +48,7 @@ func TestCorruptReplicaIsDroppedAfterAVerification(t *testing.T) {
 		"!Verify corrupt+leaving":        "1 2, failed",
 		"away corrupt+leaving":           "1 2, failed",
 		"corrupt corrupt+leaving":        "1 2, failed",
+		"away rotten corrupt+leaving":    "1 2 3, failed",
 		"rotten joining corrupt+leaving": "1 (2) 3, failed",
 	}, (*fixture).trim)
 }
