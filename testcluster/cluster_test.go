@@ -17,6 +17,7 @@ import (
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
+	"dfs/internal/race"
 	"dfs/internal/suite"
 )
 
@@ -29,17 +30,22 @@ func testLogger() hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Level: hclog.LevelFromString(level), Output: os.Stderr})
 }
 
-// hangs is the real-time limit for one run on virtual time. It is many times what any run takes on
-// a slow machine with the race detector.
-const hangs = 10 * time.Minute
+// hangs returns the real-time limit for one run on virtual time. It is several times what any run
+// takes on a slow machine.
+func hangs() time.Duration {
+	if race.Enabled && !testing.Short() {
+		return time.Hour
+	}
+	return 10 * time.Minute
+}
 
 // watch starts a watchdog that ends the process with a dump of all goroutines, unless it is
 // stopped. A bubble that waits for something outside never ends, and its own clock stops, so watch
 // must be called outside the bubble.
 func watch(name string) *time.Timer {
-	return time.AfterFunc(hangs, func() {
+	return time.AfterFunc(hangs(), func() {
 		debug.SetTraceback("all")
-		panic(fmt.Sprintf("%s has not ended after %v of real time", name, hangs))
+		panic(fmt.Sprintf("%s has not ended after %v of real time", name, hangs()))
 	})
 }
 

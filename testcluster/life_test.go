@@ -129,7 +129,7 @@ func live(t *testing.T, seed uint64, config lifeConfig) {
 		Client: func(c *client.Config) { c.OpTimeout, c.DialTimeout = lifeHeals, lifeHeals },
 	}
 	l.invariants = watchInvariants(t, &cfg)
-	defer time.AfterFunc(4*hangs, func() { panic(t.Name() + " does not end") }).Stop()
+	defer time.AfterFunc(4*hangs(), func() { panic(t.Name() + " does not end") }).Stop()
 	bubble.Test(t, func(t *testing.T) {
 		ctx := context.Background()
 		l.t, l.over, l.pause = t, make(chan struct{}), make(gate, lifeWriters)

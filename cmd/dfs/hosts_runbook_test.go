@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"dfs/internal/race"
 	"dfs/internal/suite"
 )
 
@@ -60,7 +61,9 @@ func TestRunbook(t *testing.T) {
 	} {
 		for _, first := range suite.Effort([]firstMaster{p.usual}, []firstMaster{leading, following, off}) {
 			t.Run(fmt.Sprintf("%s/first master %s", p.name, first), func(t *testing.T) {
-				t.Parallel()
+				if !race.Enabled { // with the detector, three clusters starve each other on two cores
+					t.Parallel()
+				}
 				r := &runbook{newTrio(t, p.spares), first}
 				r.position()
 				p.run(r)
