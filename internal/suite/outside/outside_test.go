@@ -18,13 +18,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestDemo stores as much as 'make demo' only in the soak tier.
 func TestDemo(t *testing.T) {
-	args := []string{"demo"}
-	if !suite.Soaking() {
-		args = append(args, "--tree", "master", "--size", "256MiB")
-	}
-	suite.Run(t, suite.Program(t), args...)
+	suite.Run(t, suite.Program(t), "demo")
 }
 
 // TestManual types the commands of the README and of the getting-started pages.
