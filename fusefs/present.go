@@ -16,7 +16,7 @@ type versioned interface {
 // present turns an inode's attributes into those that programs see.
 func (s *Server) present(a *Attr) {
 	s.opts.show.apply(a)
-	if s.liveNumber != nil {
+	if s.hasBegun() && s.liveNumber != nil { // until then, attach may be setting it
 		a.ShownInode = s.liveNumber(a.Inode)
 	}
 }
