@@ -61,7 +61,12 @@ func (r *result) read(events []byte, exit error) error {
 			r.failed = append(r.failed, t)
 		}
 	}
-	if exit != nil && len(r.failed) == 0 { // a check after the tests has failed, as for leaks
+	// A race in a process that a test has started does not fail that test.
+	raced := bytes.Contains(events, []byte("WARNING: DATA RACE"))
+	if raced {
+		r.output = "The log reports a data race.\n"
+	}
+	if (exit != nil || raced) && len(r.failed) == 0 { // a check after the tests may fail, as for leaks
 		r.failed = r.tests
 		clear(r.passed)
 	}

@@ -168,6 +168,7 @@ func TestOutcomes(t *testing.T) {
 			func TestSkips(t *testing.T) { t.Skip("why not") }
 			func TestPanics(t *testing.T) { go panic("the crash"); select {} }
 			func TestExits(t *testing.T) { exit(0) }
+			func TestChildRaces(t *testing.T) { println("WARNING: DATA RACE") }
 			func TestLast(t *testing.T) {}`),
 		"b/p/p_test.go": source(`func TestMain(m *testing.M) { m.Run(); println("the leak"); exit(1) }; func TestLeaks(t *testing.T) {}`),
 		"c/p/p_test.go": source(`func TestTypo(t *testing.T) { typo() }`),
@@ -183,6 +184,7 @@ func TestOutcomes(t *testing.T) {
 		{"-only=Hides", false, []string{"does not find it"}},
 		{"-only=Skips", false, []string{"without package suite"}},
 		{"-only=Panics|Last", false, []string{"the crash", "(TestPanics|TestLast)"}},
+		{"-only=ChildRaces", false, []string{"a data race"}},
 		{"-only=Exits", false, []string{"(TestExits)"}},
 		{"-only=Passes|Leaks", false, []string{"1 tests passed", "the leak"}},
 		{"-only=Typo", false, []string{"undefined: typo"}},
