@@ -113,11 +113,31 @@ func (e *executor) execute(ctx context.Context, r *result, log *os.File) error {
 	}
 	cmd := confined(ctx, j.alone && j.tests[0].downloads, append(args, j.testFlags("-test.")...))
 	cmd.Dir, cmd.Stdout, cmd.Stderr = j.pkg.dir, log, log
-	// Without GORACE, each process that a test starts would sleep for a second at its end.
-	cmd.Env = slices.Concat(cmd.Environ(), []string{"TMPDIR=" + tmp, "GORACE=atexit_sleep_ms=0"}, j.environment())
+	// The race detector reports to files, because few tests read the output of their servers. By
+	// default it would also make each process sleep for a second at its end.
+	races := filepath.Join(tmp, "race")
+	cmd.Env = slices.Concat(cmd.Environ(), []string{"TMPDIR=" + tmp, "GORACE=atexit_sleep_ms=0 log_path='" + races + "'"}, j.environment())
 	began := time.Now()
 	if err = cmd.Run(); cmd.ProcessState != nil {
 		r.elapsed, r.cpu = time.Since(began), cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime()
 	}
-	return err
+	return cmp.Or(appendFiles(log, races+".*"), err)
+}
+
+// appendFiles adds the files that match a pattern to a log.
+func appendFiles(log io.Writer, pattern string) error {
+	names, err := filepath.Glob(pattern)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			return err
+		}
+		if _, err := log.Write(text); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -172,6 +172,8 @@ func TestOutcomes(t *testing.T) {
 			func TestLast(t *testing.T) {}`),
 		"b/p/p_test.go": source(`func TestMain(m *testing.M) { m.Run(); println("the leak"); exit(1) }; func TestLeaks(t *testing.T) {}`),
 		"c/p/p_test.go": source(`func TestTypo(t *testing.T) { typo() }`),
+		"d/p/p_test.go": {Data: []byte(`package p; import ("os/exec"; "testing")
+			func TestDaemonRaces(t *testing.T) { exec.Command("sh", "-c", "eval $GORACE; echo WARNING: DATA RACE > ${log_path?}.$$").Run() }`)},
 	}))
 	for _, c := range []struct {
 		flags  string
@@ -185,6 +187,7 @@ func TestOutcomes(t *testing.T) {
 		{"-only=Skips", false, []string{"without package suite"}},
 		{"-only=Panics|Last", false, []string{"the crash", "(TestPanics|TestLast)"}},
 		{"-only=ChildRaces", false, []string{"a data race"}},
+		{"-only=DaemonRaces", false, []string{"a data race"}},
 		{"-only=Exits", false, []string{"(TestExits)"}},
 		{"-only=Passes|Leaks", false, []string{"1 tests passed", "the leak"}},
 		{"-only=Typo", false, []string{"undefined: typo"}},
