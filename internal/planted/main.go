@@ -42,7 +42,7 @@ type trial struct {
 	verbose bool
 
 	dir, overlay string
-	passes       map[string]bool // the tests that have passed without a bug
+	baselines    map[string]error // by test, the result of its run without a bug
 }
 
 // run tries the bugs whose names match a regular expression, and fails if any is not found.
@@ -71,14 +71,16 @@ func (t *trial) run(ctx context.Context, pattern string) error {
 			return err
 		}
 	}
-	t.passes = map[string]bool{}
+	t.baselines = map[string]error{}
 	missed := 0
 	var failures error // a run takes long, so one broken test does not end it
 	for _, b := range bugs {
 		found, output, err := t.try(ctx, b)
 		if errors.Is(err, errBroken) && ctx.Err() == nil {
 			fmt.Fprintf(t.out, "BROKEN  %s (%s)\n", b.name, b.Test)
-			failures = errors.Join(failures, err)
+			if !errors.Is(failures, err) {
+				failures = errors.Join(failures, err)
+			}
 			continue
 		} else if err != nil {
 			return errors.Join(failures, err)
@@ -117,11 +119,14 @@ func (t *trial) try(ctx context.Context, b bug) (found bool, output []byte, err 
 		cmd.Dir, cmd.Env = filepath.Join(t.root, pkg), append(os.Environ(), bugVariable+"="+bug, "RAPID_SEED=1")
 		return cmd.CombinedOutput()
 	}
-	if !t.passes[b.Test] {
-		if output, err := run(""); err != nil {
-			return false, nil, fmt.Errorf("%s %w: %w\n%s", b.Test, errBroken, err, output)
+	if _, ran := t.baselines[b.Test]; !ran {
+		if output, err = run(""); err != nil {
+			err = fmt.Errorf("%s %w: %w\n%s", b.Test, errBroken, err, output)
 		}
-		t.passes[b.Test] = true
+		t.baselines[b.Test] = err
+	}
+	if err := t.baselines[b.Test]; err != nil {
+		return false, nil, err
 	}
 	output, err = run(b.name)
 	return err != nil && says.Match(output), output, ctx.Err()

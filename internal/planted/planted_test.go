@@ -69,6 +69,7 @@ hidden = {test = "p TestClamp", in = "p/p.go", old = "max(n, 0)", new = "n"}
 both = {test = "p TestClamp", in = "p/p.go", old = "max(n, 0)", new = "n", also = [{in = "p/p.go clamp", old = "max(m, 0)", new = "m"}]}
 reason = {test = "p TestClamp", in = "p/p.go", old = "9", new = "99", says = "another"}
 broken = {test = "p TestBroken", in = "p/p.go", old = "9", new = "99"}
+broken2 = {test = "p TestBroken", in = "p/p.go", old = "9", new = "8"}
 twice = {test = "p TestClamp", in = "p/p.go", old = "max", new = "min"}
 syntax = {test = "p TestClamp", in = "p/p.go", old = "9", new = "nine"}`
 	dir := t.TempDir()
@@ -80,10 +81,10 @@ syntax = {test = "p TestClamp", in = "p/p.go", old = "9", new = "nine"}`
 	}
 	for only, want := range map[string]string{
 		"limit|both": "", "limit|hidden|reason": "missed 2 of 3", "broken": "fails without a bug",
-		"twice": "stands 2 times", "syntax": "undefined: nine", "absent": "no bug", "broken|reason": "missed 1 of 2",
+		"twice": "stands 2 times", "syntax": "undefined: nine", "absent": "no bug", "broken|reason": "missed 1 of 3",
 	} {
 		tr := trial{root: dir, out: t.Output()}
-		if err := tr.run(t.Context(), only); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := tr.run(t.Context(), only); (err == nil) != (want == "") || err != nil && strings.Count(err.Error(), want) != 1 {
 			t.Errorf("%s: %v, want %q", only, err, want)
 		}
 	}
