@@ -143,10 +143,15 @@ func TestDecodeRetries(t *testing.T) {
 		w.expect(w.decode(), dfserr.ErrTooFewReplicas)
 		w.expectCalls("Renew", 1)
 	})
+	runCoded(t, "not after a final loss", func(w *world) {
+		w.Hook("DecodeChunk", replicatest.Fail(dfserr.ErrCorrupt))
+		w.expect(w.decode(), errTooMuchLost)
+		w.expectCalls("Renew", 1)
+	})
 	runCoded(t, "not with corrupt fragments", func(w *world) {
 		w.unmountDisk() // so that no loss is final
 		w.Hook("DecodeChunk", replicatest.Fail(dfserr.ErrCorrupt))
-		w.check(w.decode() != nil, "the decode has succeeded")
+		w.expect(w.decode(), dfserr.ErrTooFewReplicas)
 		w.expectCalls("Renew", 1)
 	})
 }
