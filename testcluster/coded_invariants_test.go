@@ -40,3 +40,19 @@ func TestEncodeOnUnevenRacks(t *testing.T) {
 		}
 	})
 }
+
+// A rebuild ends by deleting the former server's fragment. Without a spare server, that is the new
+// fragment, which must stay.
+func TestRebuildInPlaceKeepsItsFragment(t *testing.T) {
+	withWatchedCluster(t, Config{Chunkservers: 6}, func(w *codedCluster, v *invariants) {
+		f := w.coded()
+		w.settle()
+		l, builds := w.layout(f), w.count("BuildFragment")+1
+		v.losesData(l.servers[0])
+		w.damage(f, l, 0, badBlock)
+		w.verify(f.path, f.want) // this read finds the damage
+		w.awaitCalls("BuildFragment", builds-w.count("BuildFragment"))
+		w.settle()
+		w.verifyWithout(f, 4, 5)
+	})
+}
