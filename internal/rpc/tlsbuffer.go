@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"net"
 	"sync"
-	"sync/atomic"
 )
 
 // Package tls makes separate system calls for each record of at most 16 KiB, which is a quarter of
@@ -17,10 +16,9 @@ type bufferedConn struct {
 	net.Conn
 	in *bufio.Reader
 
-	held atomic.Int32 // calls of batchingConn.Write in progress; it falls only under mu
-
-	mu  sync.Mutex
-	out []byte // guarded by mu: buffered output
+	mu   sync.Mutex
+	held int    // guarded by mu: calls of batchingConn.Write in progress
+	out  []byte // guarded by mu: buffered output
 }
 
 // newBufferedConn returns a connection whose read buffer is small until readAhead is called.
@@ -36,20 +34,24 @@ func (c *bufferedConn) Read(p []byte) (int, error) { return c.in.Read(p) }
 func (c *bufferedConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.held.Load() == 0 {
+	if c.held == 0 {
 		return c.Conn.Write(p)
 	}
 	c.out = append(c.out, p...)
 	return len(p), nil
 }
 
-func (c *bufferedConn) hold() { c.held.Add(1) }
+func (c *bufferedConn) hold() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.held++
+}
 
 // release ends a hold and flushes the buffered output.
 func (c *bufferedConn) release() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	defer c.held.Add(-1)
+	c.held--
 	if len(c.out) == 0 {
 		return nil
 	}
@@ -73,11 +75,7 @@ func (c batchingConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Close interrupts a Write, as package tls would if it knew of it. Its closing alert would
-// otherwise wait behind bytes that the peer does not read.
-func (c batchingConn) Close() error {
-	if c.below.held.Load() > 0 {
-		return c.below.Close()
-	}
-	return c.Conn.Close()
-}
+// Close closes the socket, which interrupts all other calls. It sends no closing alert, because
+// that write could wait for the peer while it holds the locks that those calls need. The alert
+// would only reveal truncation, as the frames of HTTP/2 already do.
+func (c batchingConn) Close() error { return c.below.Close() }
