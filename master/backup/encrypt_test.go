@@ -70,6 +70,42 @@ func TestKeeperEncrypts(t *testing.T) {
 	}
 }
 
+// A later release may have stored a kind of key that this one does not know.
+func TestInvalidRecipientGetsNoBackup(t *testing.T) {
+	_, public := newKey(t)
+	for i, to := range []agekey.Recipients{"age1ofalaterrelease", public + ",age1ofalaterrelease"} {
+		var out bytes.Buffer
+		if err := WriteFor(to, &out, header(1), stateOf("state")); !errors.Is(err, dfserr.ErrInvalid) || out.Len() > 0 {
+			t.Errorf("case %d: wrote %d bytes: %v", i, out.Len(), err)
+		}
+	}
+}
+
+func TestNewestBackupDecidesWhetherAPlainOneMayFollow(t *testing.T) {
+	_, public := newKey(t)
+	for name, c := range map[string]struct {
+		earlier []agekey.Recipients
+		want    error
+		backups int
+	}{
+		"encryption was turned on":  {[]agekey.Recipients{"", public}, dfserr.ErrInvalid, 2},
+		"encryption was turned off": {[]agekey.Recipients{public, agekey.None}, nil, 3},
+	} {
+		k := &Keeper{FS: vfstest.NewMem(), Cluster: header(1).Cluster, Keep: 3}
+		for i, to := range c.earlier {
+			k.Recipients = to
+			if _, err := k.Add(header(dfs.Index(i+1)), stateOf("state")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		k.Recipients = ""
+		_, err := k.Add(header(3), stateOf("state"))
+		if list, _ := k.List(); !errors.Is(err, c.want) || len(list) != c.backups {
+			t.Errorf("%s: got %v and %d backups, want %v and %d", name, err, len(list), c.want, c.backups)
+		}
+	}
+}
+
 // flippingFile changes the last byte of each write.
 type flippingFile struct {
 	vfs.File
