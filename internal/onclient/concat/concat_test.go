@@ -139,6 +139,19 @@ func TestRepeatAfterAnInterruption(t *testing.T) {
 	})
 }
 
+// Truncating to the recorded offset would extend the target with zeros.
+func TestTargetShortenedAfterAnInterruption(t *testing.T) {
+	withRig(t, func(g *rig) {
+		g.append("/t", "head")
+		g.append("/a", "tail")
+		g.interrupt(0, "/t", "/a")
+		g.want("/t", "headtail")
+		g.must(g.c.Truncate(g.ctx, "/t", 2))
+		g.must(Files(g.ctx, g.c, "/t", []string{"/a"}))
+		g.want("/t", "hetail")
+	})
+}
+
 // All sources have equal bytes, so only the record tells which of them exist elsewhere.
 func TestBytesOfRemovedSourcesStay(t *testing.T) {
 	withRig(t, func(g *rig) {
