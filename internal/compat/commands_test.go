@@ -368,6 +368,9 @@ func (p *program) oldKeys(was facts) {
 		switch value { // an empty variable counts as unset
 		case `""`:
 			value = `"127.0.0.1:0"`
+			if key == "backup_recipients" { // it takes only public keys, or this word
+				value = `"none"`
+			}
 		case "[]", "null": // an empty list
 			value = `["127.0.0.1:7400"]`
 		}

@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -108,6 +109,7 @@ func TestKeep(t *testing.T) {
 	k.must(p.StartMaster(ctx))
 	k.records()
 	k.coded(bin)
+	mirror := k.mirrored(newProgram(t))
 	k.lost()
 	k.must(k.c.Mkdir(ctx, runningDir, 0o755))
 	mounted := k.mounted(bin, filepath.Join(dir, "mnt"))
@@ -124,6 +126,7 @@ func TestKeep(t *testing.T) {
 		t.Fatalf("writers ended by themselves after %d records and %d names", records, names)
 	}
 	kept[acknowledgedRecords], kept[acknowledgedNames] = fmt.Sprint(records), fmt.Sprint(names)
+	maps.Copy(kept, mirror)
 	k.must(os.RemoveAll(filepath.Join(cluster, "config")))
 	k.must(os.RemoveAll(filepath.Join(cluster, "logs")))
 	k.must(os.Mkdir(filepath.Join(cluster, "logs"), 0o755))

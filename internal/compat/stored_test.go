@@ -32,6 +32,7 @@ type release struct {
 	name    string
 	archive string
 	tree    facts
+	mirror  facts // the status of copyDir; empty if the release has no mirrors
 	records int64 // acknowledged before the kill
 	names   int64
 }
@@ -46,7 +47,7 @@ func releases(t *testing.T) []release {
 	var all []release
 	for _, archive := range archives {
 		base := strings.TrimSuffix(archive, ".tar.gz")
-		r := release{name: filepath.Base(base), archive: archive}
+		r := release{name: filepath.Base(base), archive: archive, mirror: facts{}}
 		if r.tree, err = parseFacts(string(mustRead(t, base+".txt"))); err != nil {
 			t.Fatalf("%s.txt: %v", base, err)
 		}
@@ -55,6 +56,12 @@ func releases(t *testing.T) []release {
 				t.Fatalf("%s.txt: %s: %v", base, key, err)
 			}
 			delete(r.tree, key)
+		}
+		for key, value := range r.tree {
+			if strings.HasPrefix(key, mirrorPrefix) {
+				r.mirror[key] = value
+				delete(r.tree, key)
+			}
 		}
 		all = append(all, r)
 	}
@@ -149,6 +156,7 @@ func TestStored(t *testing.T) {
 			o.mustHave("at first", r.tree, runningDir)
 			o.checkRunning()
 			o.checkLocks()
+			o.failOver()
 			o.checkStripes()
 			o.changeAll()
 			changed, err := readTree(ctx, o.c, "/")
@@ -159,6 +167,7 @@ func TestStored(t *testing.T) {
 			o.mustHave("changed, and started again,", changed)
 			o.checkEnded(changed)
 			o.checkPolicy()
+			o.checkPromoted()
 			o.stop()
 
 			o.start(time.Hour, 3)
