@@ -6,7 +6,7 @@ import (
 )
 
 // Release is the number of the latest release that this code includes.
-const Release = "0.5.0"
+const Release = "0.6.0"
 
 // ClientVersion returns the version that a client tells the leader: Release, and the commit if the
 // program was built in a checkout of dfs.

@@ -37,7 +37,8 @@ func TestPackages(t *testing.T) {
 
 func TestRelease(t *testing.T) {
 	for described, want := range map[string]string{
-		"v1.2.3": "1.2.3", "1.2.3": "1.2.3", "v1.2.3-4-gabc-dirty": "1.2.3+4.gabc.dirty", "abc1234": "0.5.0+abc1234", "5f65900-dirty": "0.5.0+5f65900.dirty", "unknown": "0.5.0+unknown", "0": "0.5.0+0",
+		"v1.2.3": "1.2.3", "1.2.3": "1.2.3", "v1.2.3-4-gabc-dirty": "1.2.3+4.gabc.dirty",
+		"abc1234": latestRelease + "+abc1234", "5f65900-dirty": latestRelease + "+5f65900.dirty", "unknown": latestRelease + "+unknown", "0": latestRelease + "+0",
 	} {
 		if got := release(described); got != want {
 			t.Errorf("%s is released as %s, want %s", described, got, want)
