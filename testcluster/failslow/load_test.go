@@ -100,6 +100,16 @@ func (c *cluster) writeFiles(dir string, n int, data []byte) (paths []string) {
 
 // randomReads reads random blocks of files, and compares them with data.
 func (c *cluster) randomReads(paths []string, data []byte, blockSize int) work {
+	return c.blockReads(paths, data, blockSize, func(_ int, rng *rand.Rand) fileBlock {
+		return fileBlock{rng.IntN(len(paths)), rng.IntN(len(data)/blockSize) * blockSize}
+	})
+}
+
+// fileBlock is an index into a list of files, and an offset in that file.
+type fileBlock struct{ file, off int }
+
+// blockReads reads the blocks that next chooses for each client, and compares them with data.
+func (c *cluster) blockReads(paths []string, data []byte, blockSize int, next func(id int, rng *rand.Rand) fileBlock) work {
 	return func(cl *client.Client, id int) func(int) error {
 		var files []*client.File
 		for _, path := range paths {
@@ -109,10 +119,10 @@ func (c *cluster) randomReads(paths []string, data []byte, blockSize int) work {
 		}
 		rng, block := rand.New(rand.NewPCG(1, uint64(id))), make([]byte, blockSize)
 		return func(int) error {
-			i, off := rng.IntN(len(files)), rng.IntN(len(data)/blockSize)*blockSize
-			_, err := files[i].ReadAt(block, int64(off))
-			if err == nil && !bytes.HasPrefix(data[off:], block) {
-				return fmt.Errorf("%s has wrong bytes at %d", paths[i], off)
+			at := next(id, rng)
+			_, err := files[at.file].ReadAt(block, int64(at.off))
+			if err == nil && !bytes.HasPrefix(data[at.off:], block) {
+				return fmt.Errorf("%s has wrong bytes at %d", paths[at.file], at.off)
 			}
 			return err
 		}

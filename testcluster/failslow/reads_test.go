@@ -3,6 +3,8 @@ package failslow
 import (
 	"fmt"
 	"io"
+	"maps"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -102,9 +104,30 @@ func TestCodedReadsLeaveSlowParts(t *testing.T) {
 	})
 }
 
-// Reconstructions would multiply the load of disks that are all too busy already. With a fixed time
-// for late answers, each read causes about eight more. A few are normal, and their number varies
-// widely.
+// evenReads is randomReads for coded files of one chunk, but each client keeps to the fragments of
+// one server. All queues are then about equally long, wherever the fragments lie.
+func (c *cluster) evenReads(paths []string, data []byte) work {
+	const size = 4 * dfs.KiB
+	blocks := map[string][]fileBlock{} // by the server's address
+	for file, path := range paths {
+		chunks, err := c.admin.Admin().Chunks(c.ctx, path)
+		check(c.t, err)
+		fragmentBytes := len(data)/chunks[0].DataFragments + dfs.BlockSize // the chunk's state adds a block
+		for off := 0; off < len(data); off += size {
+			addr := chunks[0].Replicas[off/fragmentBytes].Addr
+			blocks[addr] = append(blocks[addr], fileBlock{file, off})
+		}
+	}
+	servers := slices.Sorted(maps.Keys(blocks))
+	return c.blockReads(paths, data, size, func(id int, rng *rand.Rand) fileBlock {
+		own := blocks[servers[id%len(servers)]]
+		return own[rng.IntN(len(own))]
+	})
+}
+
+// Reconstructions would multiply the load of disks that are all too busy already. The load must be
+// even: otherwise most clients queue at the disk with the most data fragments, which then gets a
+// verdict and is bypassed on purpose.
 func TestCodedReadsFromOverloadedDisks(t *testing.T) {
 	run(t, hardware{servers: 7}, func(c *cluster) {
 		sentBlocks := func() (n int64) {
@@ -114,14 +137,14 @@ func TestCodedReadsFromOverloadedDisks(t *testing.T) {
 			return n
 		}
 		data := randomBytes(2 * dfs.MiB)
-		l := c.start(32, c.randomReads(c.writeCodedFiles(7, data), data, 4*dfs.KiB))
+		l := c.start(32, c.evenReads(c.writeCodedFiles(7, data), data))
 		c.slowAllDisks(20)
 		time.Sleep(15 * time.Second) // new clients hedge until they know the servers
 		reads, n := l.steps.Load(), sentBlocks()
 		time.Sleep(20 * time.Second)
 		reads, n = l.steps.Load()-reads, sentBlocks()-n
-		if t.Logf("%d reads cause %d reads of other servers' fragments", reads, n); n > reads/2 {
-			t.Error("want at most half as many")
+		if t.Logf("%d reads cause %d reads of other servers' fragments", reads, n); n > reads/20 {
+			t.Error("want at most 5 %")
 		}
 	})
 }
