@@ -7,12 +7,17 @@ import (
 	"testing"
 	"time"
 
-	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
+// The other tests shorten the interval, because an idle master costs CPU time.
+func TestUploadsAreSearchedEverySixHours(t *testing.T) {
+	if got := (Config{}).withDefaults().uploadSearchEvery; got != 6*time.Hour {
+		t.Errorf("the interval is %v", got)
+	}
+}
+
 func TestRuleAbortsUploads(t *testing.T) {
-	suite.Long(t)
 	const day = 24 * time.Hour
 	var ahead atomic.Int64
 	inBubble(t, func(t *testing.T, w *world) {
@@ -36,18 +41,18 @@ func TestRuleAbortsUploads(t *testing.T) {
 		kept := []string{slow, begin("/b", 0, "k"), begin("/paused", 0, "tmp/k"), "/b/tmp/object"}
 		for _, bucket := range []string{"/b", "/paused"} {
 			w.check(w.client.SetExpiry(w.ctx(), &dfsv1.SetExpiryRequest{Header: w.header(), Ref: path(bucket), Home: []byte("root"), Clauses: []*dfsv1.ExpiryClause{
-				{Prefix: []byte("tmp/log"), AgeNs: int64(8 * time.Hour)},
-				{Prefix: []byte("tmp/"), AbortUploadsNs: int64(time.Hour)},
+				{Prefix: []byte("tmp/log"), AgeNs: int64(8 * time.Minute)},
+				{Prefix: []byte("tmp/"), AbortUploadsNs: int64(time.Minute)},
 				{Prefix: []byte("slow/"), AbortUploadsNs: int64(30 * day)},
-				{AbortUploadsNs: int64(time.Hour), Disabled: true},
+				{AbortUploadsNs: int64(time.Minute), Disabled: true},
 			}}))
 		}
 		w.check(w.client.SetAttr(w.ctx(), &dfsv1.SetAttrRequest{Header: w.header(), Ref: path("/paused"), Uid: new(uint32(1001))}))
-		time.Sleep(12*time.Hour + time.Minute)
+		time.Sleep(13 * time.Minute)
 		w.wantThere(false, gone...)
 		w.wantThere(true, kept...)
 	}, func(c *Config) {
-		c.SessionTTL = day
+		c.SessionTTL, c.uploadSearchEvery = day, 6*time.Minute
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	})
 }

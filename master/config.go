@@ -38,6 +38,8 @@ type Config struct {
 	// FullCopyBytes, if not 0, replaces 16 MiB as the size from which a copy takes a whole slot.
 	// Tests use it.
 	FullCopyBytes int64
+	// uploadSearchEvery is how often the leader searches for abandoned uploads. Tests set it. [6 h]
+	uploadSearchEvery time.Duration
 	// Listen is the address ("host:port"; port 0 picks one) that clients and chunkservers dial.
 	Listen string
 	// RaftListen is the address that other masters dial. [Listen's host and the previous port; at
@@ -170,6 +172,7 @@ func (c Config) withDefaults() Config {
 	c.ServingLease = cmp.Or(c.ServingLease, dfs.ServingLease)
 	c.HeartbeatInterval = cmp.Or(c.HeartbeatInterval, c.ServingLease/4)
 	c.CacheBytes = cmp.Or(c.CacheBytes, 128*dfs.MiB)
+	c.uploadSearchEvery = cmp.Or(c.uploadSearchEvery, 6*time.Hour)
 	if c.Clock == nil {
 		c.Clock = time.Now
 	}

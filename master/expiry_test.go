@@ -13,7 +13,6 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -286,7 +285,6 @@ func TestExpiryCountsWhatItMayNotDelete(t *testing.T) {
 
 // An upload stayed for good unless its user returned to the bucket.
 func TestAbandonedUploadsAreRemoved(t *testing.T) {
-	suite.Long(t)
 	var ahead atomic.Int64
 	inBubble(t, func(t *testing.T, w *world) {
 		id := func(n int) string { return fmt.Sprintf("/%032x-0", n) }
@@ -303,14 +301,14 @@ func TestAbandonedUploadsAreRemoved(t *testing.T) {
 		ahead.Store(int64(8 * 24 * time.Hour))
 		w.start()
 		w.open()
-		time.Sleep(7 * time.Hour)
+		time.Sleep(7 * time.Minute)
 		w.wantThere(true, abandoned)
 		w.place(1000, used+"/part-00001")
-		time.Sleep(6 * time.Hour)
+		time.Sleep(6 * time.Minute)
 		w.wantThere(false, abandoned)
 		w.wantThere(true, append(others, used, open)...)
 	}, func(c *Config) {
-		c.SessionTTL = 24 * time.Hour
+		c.SessionTTL, c.uploadSearchEvery = 24*time.Hour, 6*time.Minute
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	})
 }

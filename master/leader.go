@@ -124,7 +124,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l.snapshots = snapshots.New(l.Term, snapshots.Config{Meta: l.meta, Replicas: l.replicas, Audit: m.auditOwn})
 	l.expiry = expiry.New(l.Term, expiry.Config{
 		Leader: &jobCalls{leader: l, master: m, job: "expiry"}, Remover: &jobCalls{leader: l, master: m, job: "uploads"},
-		Sessions: l.sessions, Keys: l.keys, Secure: m.authority != nil && !m.cfg.Insecure,
+		Sessions: l.sessions, Keys: l.keys, Secure: m.authority != nil && !m.cfg.Insecure, SearchEvery: m.cfg.uploadSearchEvery,
 	})
 	l.policies = policy.New(l.Term, l.replicas, l.meta.FinalizeSoon)
 	l.admin = admin.New(l.Term, admin.Config{

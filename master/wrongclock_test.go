@@ -25,12 +25,17 @@ func TestJumpDeletesNothing(t *testing.T) {
 		w.check(w.client.SetAttr(w.ctx(), &dfsv1.SetAttrRequest{Header: w.header(), Ref: path(upload), Mode: new(uint32(0o700))}))
 		ahead.Store(int64(365 * 24 * time.Hour))
 		w.check(w.client.MakeKey(w.ctx(), &dfsv1.MakeKeyRequest{Caller: ann, Nonce: bytes.Repeat([]byte{2}, 32), LifeMs: time.Hour.Milliseconds()}))
-		time.Sleep(13 * time.Hour)
+		const allJobsRun = time.Hour + time.Minute
+		time.Sleep(allJobsRun)
+		w.check(nil, w.m.Close())
+		time.Sleep(11 * time.Hour) // the doubt must last, and time is cheap while no master runs
+		w.start()
+		time.Sleep(allJobsRun)
 		ahead.Store(0)
 		w.wantThere(true, upload, checkpoint)
 		w.check(w.client.RemoveKey(w.ctx(), &dfsv1.RemoveKeyRequest{Caller: ann, Id: key}))
 	}, func(c *Config) {
-		c.SessionTTL, c.TrashInterval = 24*time.Hour, 7*24*time.Hour
+		c.SessionTTL, c.TrashInterval, c.uploadSearchEvery = 24*time.Hour, 7*24*time.Hour, 20*time.Minute
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	})
 }

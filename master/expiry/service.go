@@ -63,6 +63,8 @@ type Config struct {
 	Sessions *session.Table
 	Keys     *keys.Service
 	Secure   bool // the cluster requires certificates
+
+	SearchEvery time.Duration // the pause before each search of RunUploads; it must be positive
 }
 
 // Service answers the calls about expiry, and applies the rules, during one term. It is safe for

@@ -19,7 +19,6 @@ import (
 
 const (
 	uploadLifetime = 7 * 24 * time.Hour
-	searchEvery    = 6 * time.Hour
 	maxAbandoned   = 100_000 // that one search remembers
 )
 
@@ -44,7 +43,7 @@ type upload struct {
 // RunUploads removes abandoned uploads until ctx ends.
 func (s *Service) RunUploads(ctx context.Context) {
 	var idle map[upload]bool
-	for async.Sleep(ctx, searchEvery) == nil {
+	for async.Sleep(ctx, s.cfg.SearchEvery) == nil {
 		var err error
 		if idle, err = s.searchUploads(ctx, idle); err != nil && ctx.Err() == nil {
 			s.Log.Warn("cannot search for abandoned uploads; trying again later", "error", err)
