@@ -34,17 +34,22 @@ packages: build bin/static/dfs ## a deb and an rpm, with systemd units and the j
 demo: build ## a real cluster: store, kill a chunkserver and the leader mid-write, repair, read everything back
 	bin/dfs demo
 
-test: ## the short tests, which need no root; ONLY=regexp selects packages or tests, also in the next two targets
+test: ## the short tests, which need no root; ONLY=regexp selects tests, and CHANGED=1 the edited packages, also in the next four targets
 check: ## the long tests too, an upgrade from the last release, and the race detector
+ci: ## the part of check that CI runs, without what has passed on these sources
+later: ## the deferred rest of check; it continues where it was stopped, and FOR=0 only says what is left
 soak: ## new seeds, fuzzing, chaos and planted bugs, the least recently run first; FOR=1h limits the time, SEED repeats a failure
-test check soak: $(TOOLS)/run
+TIERS := test check ci later soak
+$(TIERS):
+	@echo 'Downloading missing modules, and building the test runner.'
 	@$(GO) mod download # Tests that build a program may have no network.
-	@$< $(call flags,ONLY FOR SEED JOBS MAY_LACK V) $@
+	@$(GO) build -o $(TOOLS)/run ./internal/suite/run
+	@$(TOOLS)/run $(call flags,ONLY CHANGED FOR SEED JOBS MAY_LACK V) $@
 
 # Memory is cheaper than collecting garbage, also in the compiler and the linker.
-test check soak lint: export GOGC := 400
+$(TIERS) lint: export GOGC := 400
 # Page faults are slow on virtual machines, so programs keep their free pages until the kernel needs them.
-test check soak lint: export GODEBUG := madvdontneed=0
+$(TIERS) lint: export GODEBUG := madvdontneed=0
 
 sim: ## SEEDS (200) seeds of the simulations from FIRST on, or one SEED twice, so that they replay exactly; SIMS selects one
 	cd tools && $(GO) run ./replay $(if $(SIMS),-tests $(SIMS)) $(if $(SEED),-first $(SEED) -seeds 1 -twice 1,$(call flags,FIRST SEEDS))
@@ -86,16 +91,14 @@ gen.manifests = helm version --short && $(GO) test -count=1 ./deploy -rewrite
 gen: ## generate Go from proto/ (needs protoc), the reference pages and the alert rules; ONLY=proto, docs, alerts or manifests (needs helm)
 	@$(foreach part,$(or $(ONLY),proto docs alerts),$(or $(gen.$(part)),$(error ONLY must be proto, docs, alerts or manifests)) &&) true
 
-clean: ## remove what make has built, and the history of make soak
+clean: ## remove what make has built, and the recorded outcomes of tests
 	rm -rf bin out
 
-# The go command decides whether these three are up to date.
+# The go command decides whether these two are up to date.
 bin/dfs:
 	$(GO) build -ldflags "-X main.version=$(VERSION) $(COMMIT)" -o $@ ./cmd/dfs
 bin/static/dfs:
 	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=auto -ldflags "-s -w -X main.version=$(VERSION)" -o $@ ./cmd/dfs
-$(TOOLS)/run:
-	@$(GO) build -o $@ ./internal/suite/run
 
 $(TOOLS)/csi-sanity: tools/csi-sanity/go.mod
 	cd tools/csi-sanity && $(GO) build -o ../../$@ github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity
@@ -111,6 +114,6 @@ out/axe/axe.js: Makefile
 	tar -xOzf $(@D)/axe-core-$(AXE).tgz package/axe.min.js >$@.new
 	echo '$(AXE_SUM)  $@.new' | sha256sum --check --quiet && mv $@.new $@
 
-.PHONY: help build install hadoop packages demo test check soak sim interop bench lint fmt gen clean bin/dfs bin/static/dfs $(TOOLS)/run
+.PHONY: help build install hadoop packages demo $(TIERS) sim interop bench lint fmt gen clean bin/dfs bin/static/dfs
 
 -include tools/former-targets.mk

@@ -13,7 +13,8 @@ import (
 
 const root = "../.."
 
-// A change that moves a check or renames a test must update the tables too.
+// A change that moves a check or renames a test must update the tables too. One that removes or
+// merges code may delete the entries that it breaks, if their tests stay.
 func TestTablesFitTheSources(t *testing.T) {
 	suite.NoRace(t)
 	bugs, err := readBugs(root, regexp.MustCompile(""))
@@ -21,7 +22,7 @@ func TestTablesFitTheSources(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := writeOverlay(root, t.TempDir(), bugs); err != nil {
-		t.Error(err)
+		t.Errorf("%v\nUpdate these entries. If their code is gone, delete them and keep their tests.", err)
 	}
 	tests := map[string]string{} // the sources, by package
 	for _, b := range bugs {
@@ -30,8 +31,11 @@ func TestTablesFitTheSources(t *testing.T) {
 		if tests[pkg] == "" {
 			tests[pkg] = readTests(t, pkg)
 		}
-		if !strings.Contains(tests[pkg], "\nfunc "+test+"(") {
+		_, rest, found := strings.Cut(tests[pkg], "\nfunc "+test+"(")
+		if body, _, _ := strings.Cut(rest, "\n}\n"); !found {
 			t.Errorf("%s: %s has no %s", b.name, pkg, test)
+		} else if strings.Contains(body, "\n\tsuite.Later(") {
+			t.Errorf("%s: %s of %s is deferred, but must stay in CI", b.name, test, pkg)
 		}
 	}
 }
@@ -95,6 +99,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	suite.Need(t, suite.FUSE, suite.Ext4)
 	t.Setenv(suite.SoakVariable, "") // the tests must find them as CI runs them
 	t.Setenv(suite.SeedVariable, "")
+	t.Setenv(suite.CIVariable, "1")
 	tr := trial{root: root, out: t.Output()}
 	if err := tr.run(t.Context(), ""); err != nil {
 		t.Error(err)

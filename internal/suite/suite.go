@@ -1,7 +1,8 @@
 // Package suite lets a test declare its tier, its seed and what it needs of the machine
 // (docs/testing.md). 'make test' runs the short tier (go test -short), 'make check' the long tests
-// too, and 'make soak' new seeds and full lengths. No test skips itself in any other way, so the
-// command run can say why each skipped test did not run.
+// too, and 'make soak' new seeds and full lengths. 'make ci' and 'make later' are the two parts of
+// 'make check'. No test skips itself in any other way, so the command run can say why each skipped
+// test did not run.
 package suite
 
 import (
@@ -20,14 +21,19 @@ import (
 const (
 	SoakVariable = "DFS_TEST_SOAK" // not empty: this is the soak tier
 	SeedVariable = "DFS_TEST_SEED" // replaces the fixed seed
+	CIVariable   = "DFS_TEST_CI"   // not empty: deferred tests are skipped
 )
 
 // A skipped test prints SkipPrefix and its reason.
 const (
-	SkipPrefix = "skipped, because it "
-	SoakReason = "belongs to 'make soak'"
-	NeedReason = "needs " // the need follows
+	SkipPrefix  = "skipped, because it "
+	SoakReason  = "belongs to 'make soak'"
+	LaterReason = "belongs to 'make later'"
+	NeedReason  = "needs " // the need follows
 )
+
+// FewerCases is what a test logs if it does less in the short tier.
+const FewerCases = "fewer cases: 'make check' runs all"
 
 func skip(t testing.TB, reason string) {
 	t.Helper()
@@ -44,6 +50,16 @@ func Long(t testing.TB) {
 	}
 }
 
+// Later defers a test from 'make ci' to 'make later'. Unless the test is Long too, 'make test'
+// still runs its short form. A test that a planted bug names, or that has found a real fault, is
+// not deferred.
+func Later(t testing.TB) {
+	t.Helper()
+	if os.Getenv(CIVariable) != "" {
+		skip(t, LaterReason)
+	}
+}
+
 // NoRace marks a test that does not run with the race detector, because it is very slow there and
 // has no concurrency that other tests lack.
 func NoRace(t testing.TB) {
@@ -56,7 +72,7 @@ func NoRace(t testing.TB) {
 // Scale returns how many cases an exhaustive or randomized test runs in the current tier.
 func Scale(t testing.TB, short, full int) int {
 	if testing.Short() {
-		t.Log("fewer cases: 'make check' runs all")
+		t.Log(FewerCases)
 		return short
 	}
 	return full

@@ -33,6 +33,7 @@ type pkg struct {
 type test struct {
 	name      string
 	soaks     bool // it does more in the soak tier
+	deferred  bool // CI skips it, or some of its subtests
 	downloads bool // it needs the machine's network
 }
 
@@ -95,10 +96,11 @@ func testsOf(files []*ast.File) []test {
 		}
 	}
 	soaks := uses.reaching("suite.Soak", "suite.Soaking", "suite.Effort", "suite.Seed", "suite.Seeds", "suite.SeedRange", "suite.Rand", "rapid.Check")
+	deferred := uses.reaching("suite.Later")
 	downloads := uses.reaching("suite.Downloads", "suite.LastRelease")
 	tests := make([]test, len(names))
 	for i, name := range names {
-		tests[i] = test{name, soaks[name], downloads[name]}
+		tests[i] = test{name, soaks[name], deferred[name], downloads[name]}
 	}
 	return tests
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,7 +22,7 @@ type executor struct {
 	builds    map[bool]func() error // by mode.race; each builds its binaries at its first call
 }
 
-func newExecutor(ctx context.Context, dir string, jobs []job) (*executor, error) {
+func newExecutor(ctx context.Context, dir string, jobs []job, say func(line string)) (*executor, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return nil, err
@@ -35,30 +34,13 @@ func newExecutor(ctx context.Context, dir string, jobs []job) (*executor, error)
 	e := &executor{dir, strings.TrimSpace(string(tool)), map[bool]func() error{}}
 	for _, race := range []bool{false, true} {
 		own := slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return j.race != race })
-		e.builds[race] = sync.OnceValue(func() error { return e.build(ctx, own) })
+		e.builds[race] = sync.OnceValue(func() error { return e.build(ctx, own, say) })
 	}
 	return e, os.MkdirAll(filepath.Join(dir, "logs"), 0o755)
 }
 
 func (e *executor) binary(j job) string {
 	return filepath.Join(e.dir, "bin"+strings.Join(j.buildFlags(), ""), j.pkg.binary)
-}
-
-// build builds the binaries of jobs that have the same build flags. The go command does not link a
-// binary again that is up to date.
-func (e *executor) build(ctx context.Context, jobs []job) error {
-	byDir := map[string][]string{}
-	for _, j := range jobs {
-		dir := filepath.Dir(e.binary(j)) + "/"
-		byDir[dir] = append(byDir[dir], "./"+j.pkg.dir)
-	}
-	for _, dir := range slices.Sorted(maps.Keys(byDir)) {
-		args := slices.Concat([]string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", dir}, jobs[0].buildFlags(), byDir[dir])
-		if out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
-			return fmt.Errorf("the tests do not build: %w\n%s", err, out)
-		}
-	}
-	return nil
 }
 
 // run runs a job. An error means that the run cannot go on; the result has the failures of tests.

@@ -12,8 +12,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"dfs/internal/suite"
 )
 
 // A history remembers the last run of each test of the soak tier, so that the tier can continue
@@ -56,12 +54,12 @@ func (h *history) add(r *result, now time.Time) error {
 	}
 	for _, t := range r.tests {
 		label := r.label(t.name)
-		unmet := slices.DeleteFunc(r.skipsOf(t), func(reason string) bool { return !strings.HasPrefix(reason, suite.NeedReason) })
-		seeds := slices.DeleteFunc(h.last[label].FailedSeeds, func(seed uint64) bool { return seed == r.seed && len(unmet) == 0 })
+		unmet := r.unmetNeeds(t)
+		seeds := slices.DeleteFunc(h.last[label].FailedSeeds, func(seed uint64) bool { return seed == r.seed && unmet == "" })
 		if slices.Contains(r.failed, t) && !slices.Contains(seeds, r.seed) {
 			seeds = append(seeds, r.seed)
 		}
-		h.last[label] = record{now, h.commit, strings.Join(unmet, " and "), r.skipped[t.name] != "", seeds}
+		h.last[label] = record{now, h.commit, unmet, r.skipped[t.name] != "", seeds}
 	}
 	text, err := json.MarshalIndent(h.last, "", " ")
 	if err != nil {

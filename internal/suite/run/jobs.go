@@ -3,45 +3,11 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"dfs/internal/suite"
 )
-
-// A mode is a way to run tests. A tier consists of one or more.
-type mode struct {
-	name  string
-	takes func(test) bool
-	short bool // with -short
-	race  bool // with the race detector
-	soak  bool // with suite.Effort's greater value
-	// selector is the flag that selects the tests, if it is not -run, and limit bounds each.
-	selector, limit string
-	timeout         string // of a job, if it may take more than 40 minutes
-}
-
-func isBenchmark(t test) bool { return strings.HasPrefix(t.name, "Benchmark") }
-func isFuzzed(t test) bool    { return strings.HasPrefix(t.name, "Fuzz") }
-func isTest(t test) bool      { return !isBenchmark(t) }
-
-// tiers returns the modes of each tier.
-func tiers() map[string][]mode {
-	return map[string][]mode{
-		"test": {{name: "short", takes: isTest, short: true}},
-		"check": {
-			{name: "full", takes: isTest},
-			{name: "race", takes: isTest, short: true, race: true},
-		},
-		"soak": {
-			{name: "soak", takes: func(t test) bool { return isTest(t) && t.soaks }, soak: true, timeout: "4h"},
-			{name: "fuzz", takes: isFuzzed, selector: "fuzz", limit: "fuzztime=30s"},
-			{name: "race", takes: isTest, race: true, timeout: "4h"},
-			{name: "bench", takes: isBenchmark, selector: "bench", limit: "benchtime=1x"},
-		},
-	}
-}
 
 // shardSize is the most tests that share a process. It does not depend on the machine, so a test
 // has the same neighbors everywhere.
@@ -56,17 +22,20 @@ type job struct {
 	seed  uint64 // 0: the tests use their fixed seeds
 }
 
-// plan returns the jobs for the tests whose labels match. Those that may take long come first, and
-// the packages take turns, so that tests which wait run beside tests which compute.
-func plan(m mode, packages []*pkg, only *regexp.Regexp) []job {
+// plan returns the jobs for the tests whose labels are wanted. Those that may take long come first,
+// and the packages take turns, so that tests which wait run beside tests which compute.
+func plan(m mode, packages []*pkg, wanted func(label string) bool) []job {
 	var jobs []job
 	for _, p := range packages {
+		if m.packages != nil && !m.packages(p) {
+			continue
+		}
 		j := job{mode: m, pkg: p}
 		var shared []test
 		for _, t := range p.tests {
 			switch {
-			case !m.takes(t) || !only.MatchString(j.label(t.name)):
-			case !m.short && (t.soaks || t.downloads) || m.selector == "fuzz":
+			case !m.takes(t) || !wanted(j.label(t.name)):
+			case !m.short && (t.soaks || t.downloads || t.deferred) || m.selector == "fuzz":
 				jobs = append(jobs, job{mode: m, pkg: p, tests: []test{t}, alone: true})
 			default:
 				shared = append(shared, t)
@@ -78,6 +47,13 @@ func plan(m mode, packages []*pkg, only *regexp.Regexp) []job {
 	}
 	slices.SortStableFunc(jobs, func(a, b job) int { return cmp.Compare(a.turn(), b.turn()) })
 	return jobs
+}
+
+func countTests(jobs []job) (n int) {
+	for _, j := range jobs {
+		n += len(j.tests)
+	}
+	return n
 }
 
 // turn spreads the jobs of each package evenly over a run. Packages with one job fill its end.
@@ -130,6 +106,9 @@ func (j job) environment() []string {
 	}
 	if j.soak {
 		env = append(env, suite.SoakVariable+"=1")
+	}
+	if j.defers {
+		env = append(env, suite.CIVariable+"=1")
 	}
 	return env
 }

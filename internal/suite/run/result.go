@@ -20,13 +20,14 @@ type result struct {
 
 	passed  map[string]float64 // the seconds of each test that has passed
 	skipped map[string]string  // the reason of each skipped test or subtest
+	scaled  map[string]bool    // the tests that run fewer cases with -short
 	failed  []test
 	output  string // explains the failures
 }
 
 // read fills in the result from the job's events (go doc test2json) and the error of its process.
 func (r *result) read(events []byte, exit error) error {
-	r.passed, r.skipped = map[string]float64{}, map[string]string{}
+	r.passed, r.skipped, r.scaled = map[string]float64{}, map[string]string{}, map[string]bool{}
 	output := map[string][]byte{} // by test or subtest, until that has passed
 	for d := json.NewDecoder(bytes.NewReader(events)); d.More(); {
 		var e struct {
@@ -39,6 +40,10 @@ func (r *result) read(events []byte, exit error) error {
 		switch {
 		case e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
 			output[e.Test] = append(output[e.Test], e.Output...)
+			if strings.Contains(e.Output, suite.FewerCases) || strings.Contains(e.Output, "[rapid] OK") {
+				top, _, _ := strings.Cut(e.Test, "/")
+				r.scaled[top] = true
+			}
 		case e.Test == "":
 		case e.Action == "skip":
 			_, reason, _ := strings.Cut(string(output[e.Test]), suite.SkipPrefix)
@@ -89,6 +94,12 @@ func (r *result) skipsOf(t test) (reasons []string) {
 	return slices.Compact(reasons)
 }
 
+// unmetNeeds says for which needs a test or its subtests were skipped.
+func (r *result) unmetNeeds(t test) string {
+	unmet := slices.DeleteFunc(r.skipsOf(t), func(reason string) bool { return !strings.HasPrefix(reason, suite.NeedReason) })
+	return strings.Join(unmet, " and ")
+}
+
 // judgeSkips fails the tests that no tier would run, and those whose need had to be met.
 func (r *result) judgeSkips(mayLack func(need string) bool) {
 	for _, t := range r.tests {
@@ -98,6 +109,8 @@ func (r *result) judgeSkips(mayLack func(need string) bool) {
 				r.fail(t, "has skipped itself without package suite")
 			case reason == suite.SoakReason && !t.soaks:
 				r.fail(t, "calls suite.Soak in a method or through a variable, so 'make soak' does not find it")
+			case reason == suite.LaterReason && !t.deferred:
+				r.fail(t, "calls suite.Later in a method or through a variable, so 'make later' does not find it")
 			case lacks && !mayLack(need):
 				r.fail(t, reason+", which this machine must have")
 			}

@@ -9,7 +9,6 @@ import (
 	"go/token"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -43,6 +42,8 @@ func mustContain(t *testing.T, text string, parts ...string) {
 	}
 }
 
+func anyLabel(string) bool { return true }
+
 func TestTestsOf(t *testing.T) {
 	f, err := parser.ParseFile(token.NewFileSet(), "", `package p
 func TestMain(m *testing.M) {}
@@ -72,7 +73,7 @@ func TestEachTestIsInOneShard(t *testing.T) {
 	}
 	for _, m := range slices.Concat(tiers()["test"], tiers()["check"]) {
 		runs := map[test]int{}
-		for _, j := range plan(m, []*pkg{p}, regexp.MustCompile("")) {
+		for _, j := range plan(m, []*pkg{p}, anyLabel) {
 			if len(j.tests) > shardSize {
 				t.Errorf("%v is too large", j)
 			}
@@ -97,6 +98,8 @@ func TestSchedule(t *testing.T) {
 		{"soak", -1, 3 * time.Minute, 1, 3},
 		{"soak", -1, 2 * time.Minute, 2, 3},
 		{"soak", 0, 0, 2, 0},
+		{"later", time.Second, time.Minute, 2, 2},
+		{"later", time.Hour, 2 * time.Minute, 2, 3},
 		{"check", time.Second, 2 * time.Minute, 2, 3},
 		{"soak", 150 * time.Second, 3 * time.Minute, 2, 6}, // nothing starts after the end
 	} {
@@ -120,7 +123,7 @@ func TestSchedule(t *testing.T) {
 func TestHistory(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "history")
 	p := &pkg{dir: "p", tests: []test{{name: "TestA", soaks: true}, {name: "TestB", soaks: true}, {name: "TestC", soaks: true}}}
-	jobs := plan(tiers()["soak"][0], []*pkg{p}, regexp.MustCompile(""))
+	jobs := plan(tiers()["soak"][0], []*pkg{p}, anyLabel)
 	for i, step := range []struct {
 		job          int
 		seed         uint64
@@ -153,6 +156,7 @@ func TestHistory(t *testing.T) {
 // No way to fail, or not to run, may pass for a success.
 func TestOutcomes(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	suite.NoRace(t)
 	source := func(text string) *fstest.MapFile {
 		return &fstest.MapFile{Data: []byte(`package p; import ("syscall"; "testing"); var exit = syscall.Exit; ` + text)}
@@ -165,6 +169,7 @@ func TestOutcomes(t *testing.T) {
 			func TestFails(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Error("the cause") }) }
 			func TestLacks(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Skip("` + suite.SkipPrefix + `needs luck") }) }
 			func TestHides(t *testing.T) { t.Skip("` + suite.SkipPrefix + suite.SoakReason + `") }
+			func TestHidesLater(t *testing.T) { t.Skip("` + suite.SkipPrefix + suite.LaterReason + `") }
 			func TestSkips(t *testing.T) { t.Skip("why not") }
 			func TestPanics(t *testing.T) { go panic("the crash"); select {} }
 			func TestExits(t *testing.T) { exit(0) }
@@ -183,7 +188,7 @@ func TestOutcomes(t *testing.T) {
 		{"-only=Passes|Lacks", true, []string{"2 tests passed", "1  needs luck"}},
 		{"-only=Lacks -may-lack=nothing", false, []string{"needs luck, which this machine must have"}},
 		{"-only=Passes|Fails -seed=5", false, []string{"1 tests passed", "the cause", "DFS_TEST_SEED=5 go test", "'^(TestFails)$'"}},
-		{"-only=Hides", false, []string{"does not find it"}},
+		{"-only=Hides", false, []string{"'make soak' does not find it", "'make later' does not find it"}},
 		{"-only=Skips", false, []string{"without package suite"}},
 		{"-only=Panics|Last", false, []string{"the crash", "(TestPanics|TestLast)"}},
 		{"-only=ChildRaces", false, []string{"a data race"}},
