@@ -358,6 +358,7 @@ func randomSteps(usual, soak int) int {
 
 func TestExercise(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	suite.Need(t, suite.FUSE)
 	ops := randomSteps(10_000, 100_000)
 	t.Run("local", func(t *testing.T) {

@@ -228,6 +228,7 @@ func (w *stressWorker) release() error {
 
 func TestDirectoryStress(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	ops, seed := randomSteps(100, 1000), suite.Seed(t)
 	one, _ := mountCluster(t)
 	two, _ := mountCluster(t)

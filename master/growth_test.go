@@ -50,6 +50,7 @@ func TestStartFreesSpaceFirst(t *testing.T) {
 // TestStateStaysSmall makes and removes the same few files again and again.
 func TestStateStaysSmall(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		for range 700 {
 			w.mkdir("a")

@@ -77,6 +77,7 @@ func (w *codedCluster) awaitCalls(method string, n int) time.Duration {
 }
 
 func TestBackgroundWorkGrowsWithTheDisks(t *testing.T) {
+	suite.Later(t)
 	const chunks, size = 320, 64 * dfs.KiB
 	took := map[string][]time.Duration{}
 	for _, disks := range []int{2, 12} {

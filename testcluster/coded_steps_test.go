@@ -312,6 +312,7 @@ func serverFaults(role string, server func(*stepCase) int) []stepEvent {
 }
 
 func TestFaultsDuringConversions(t *testing.T) {
+	suite.Later(t)
 	events := slices.Concat(
 		serverFaults("source", func(s *stepCase) int { return s.source }),
 		serverFaults("target", func(s *stepCase) int { return s.target }),

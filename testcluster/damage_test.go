@@ -110,6 +110,7 @@ func namespaceOf(ctx context.Context, c *client.Client) ([]string, error) {
 // start or has everything as it was.
 func TestFlippedBitInMasterFiles(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	dir := t.TempDir()

@@ -316,6 +316,7 @@ func (w *failing) wantThreeServersUnderReplicated() {
 // TestFailedDiskAcrossRestarts interrupts the repair, and again after it. A new leader used to
 // refuse the chunk report of a chunkserver that could not delete its replicas.
 func TestFailedDiskAcrossRestarts(t *testing.T) {
+	suite.Later(t)
 	for name, interrupt := range map[string]func(w *failing){
 		"the master restarts": func(w *failing) {
 			check(w.t, w.cl.KillMaster(w.ctx))

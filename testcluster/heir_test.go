@@ -462,6 +462,7 @@ func TestHeirOfAnExpiredSession(t *testing.T) {
 // one before, while another client waits for the lock. Some leaders die with them.
 func TestHeirsDieAtEachStep(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	for _, masters := range []int{1, 3} {
 		withLineage(t, Config{MasterCount: masters}, nil, func(l *lineage) {
 			t, content := l.t, pattern(100_000, 1)

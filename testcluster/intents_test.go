@@ -167,6 +167,7 @@ func (w *homeCluster) whole(name string, n int) *client.File {
 // commit of its length.
 func TestWholeFileAtAnyMoment(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	for restarts, step := range map[bool]time.Duration{false: time.Millisecond, true: 2300 * time.Microsecond} {
 		t.Run(fmt.Sprintf("the master restarts %v", restarts), func(t *testing.T) {
 			for after := time.Duration(0); after < 12*time.Millisecond; after += step {

@@ -9,10 +9,12 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // TestPaperReads: each client reads random regions of 4 MiB, from a set of files or from one chunk.
 func TestPaperReads(t *testing.T) {
+	suite.Later(t)
 	onPaperCluster(t, func(ctx context.Context, t *testing.T, p *paperCluster) {
 		const region, fileSize = 4 * dfs.MiB, 2 * dfs.DefaultChunkSize
 		var files []string

@@ -11,6 +11,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // The tests of this file and of paper_reads_test.go repeat the micro-benchmarks of the GFS paper
@@ -99,6 +100,7 @@ func (p *paperCluster) served() (sent, received int64) {
 
 // TestPaperWrites: each client writes a new file, in writes of 1 MiB.
 func TestPaperWrites(t *testing.T) {
+	suite.Later(t)
 	onPaperCluster(t, func(ctx context.Context, t *testing.T, p *paperCluster) {
 		// In an empty cluster, the bound on each server's share of the chunks would spread the
 		// writers.
@@ -128,6 +130,7 @@ func TestPaperWrites(t *testing.T) {
 // TestPaperAppends: all clients append records of 1 MiB to one file. The links of its last chunk's
 // servers are the limit.
 func TestPaperAppends(t *testing.T) {
+	suite.Later(t)
 	onPaperCluster(t, func(ctx context.Context, t *testing.T, p *paperCluster) {
 		appendAll := func(clients int, records int64, want float64) {
 			path := fmt.Sprint("/log-", clients)

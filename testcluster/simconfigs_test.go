@@ -32,30 +32,30 @@ type simConfig struct {
 }
 
 var simRuns = []namedRun[simConfig]{
-	{"classes", 1, simConfig{
+	{"classes", 1, later, simConfig{
 		layout: layout{servers: 7, ssds: 3}, threeMasters: true, idleChunks: true, inlineGuard: true, slowParts: true, snapshots: true, policies: true,
 	}},
-	{"racks and certificates", 295, simConfig{
+	{"racks and certificates", 295, inCI, simConfig{
 		layout: layout{servers: 6, racks: 3}, threeMasters: true, certificates: true, idleChunks: true, policies: true,
 	}},
-	{"machines in uneven racks", 65, simConfig{layout: layout{servers: 8, machines: 4, racks: 3}, partialScans: true, policies: true}},
-	{"three machines", 76010, simConfig{layout: layout{servers: 7, machines: 3}, policies: true}},
-	{"no policies", 42, simConfig{layout: layout{servers: 4}, partialScans: true, snapshots: true}},
-	{"old pieces", 2012, simConfig{layout: layout{servers: 4}, oldPieces: true, snapshots: true, policies: true}},
-	{"lanes", 8, simConfig{layout: layout{servers: 4}, lanes: true, slowParts: true, snapshots: true, policies: true}},
-	{"hard disks", 26, simConfig{layout: layout{servers: 5}, hardDisks: true, idleChunks: true, snapshots: true, policies: true}},
-	{"hung syncs", 37, simConfig{layout: layout{servers: 4}, hardDisks: true, hungSyncs: true, snapshots: true}},
-	{"wide codes", 3049, simConfig{layout: layout{servers: 7}, threeMasters: true, idleChunks: true, snapshots: true, policies: true}},
-	{"inline guard", 3057, simConfig{
+	{"machines in uneven racks", 65, later, simConfig{layout: layout{servers: 8, machines: 4, racks: 3}, partialScans: true, policies: true}},
+	{"three machines", 76010, inCI, simConfig{layout: layout{servers: 7, machines: 3}, policies: true}},
+	{"no policies", 42, inCI, simConfig{layout: layout{servers: 4}, partialScans: true, snapshots: true}},
+	{"old pieces", 2012, inCI, simConfig{layout: layout{servers: 4}, oldPieces: true, snapshots: true, policies: true}},
+	{"lanes", 8, later, simConfig{layout: layout{servers: 4}, lanes: true, slowParts: true, snapshots: true, policies: true}},
+	{"hard disks", 26, later, simConfig{layout: layout{servers: 5}, hardDisks: true, idleChunks: true, snapshots: true, policies: true}},
+	{"hung syncs", 37, later, simConfig{layout: layout{servers: 4}, hardDisks: true, hungSyncs: true, snapshots: true}},
+	{"wide codes", 3049, later, simConfig{layout: layout{servers: 7}, threeMasters: true, idleChunks: true, snapshots: true, policies: true}},
+	{"inline guard", 3057, later, simConfig{
 		layout: layout{servers: 7}, threeMasters: true, partialScans: true, idleChunks: true, inlineGuard: true, snapshots: true, policies: true,
 	}},
-	{"late copy", 79179, simConfig{
+	{"late copy", 79179, inCI, simConfig{
 		layout: layout{servers: 5}, threeMasters: true, certificates: true, partialScans: true, idleChunks: true, lanes: true, snapshots: true, policies: true,
 	}},
-	{"killed writers", 79099, simConfig{
+	{"killed writers", 79099, inCI, simConfig{
 		layout: layout{servers: 7}, threeMasters: true, certificates: true, idleChunks: true, lanes: true, snapshots: true, policies: true,
 	}},
-	{"partial scans", 540021, simConfig{
+	{"partial scans", 540021, later, simConfig{
 		layout: layout{servers: 7}, threeMasters: true, partialScans: true, idleChunks: true, snapshots: true, policies: true,
 	}},
 }
@@ -87,11 +87,11 @@ type lifeConfig struct {
 func (c lifeConfig) layout() layout { return layout{servers: lifeMachines, ssds: c.ssds} }
 
 var lifeRuns = []namedRun[lifeConfig]{
-	{"early snapshot", 2, lifeConfig{earlySnapshot: true, policies: true}},
-	{"no policies", 21, lifeConfig{partialScans: true, earlySnapshot: true}},
-	{"classes", 3013, lifeConfig{ssds: 2, earlySnapshot: true, policies: true}},
-	{"late snapshots", 3028, lifeConfig{policies: true}},
-	{"torn mark", 82015, lifeConfig{earlySnapshot: true, policies: true}},
+	{"early snapshot", 2, later, lifeConfig{earlySnapshot: true, policies: true}},
+	{"no policies", 21, later, lifeConfig{partialScans: true, earlySnapshot: true}},
+	{"classes", 3013, inCI, lifeConfig{ssds: 2, earlySnapshot: true, policies: true}},
+	{"late snapshots", 3028, later, lifeConfig{policies: true}},
+	{"torn mark", 82015, inCI, lifeConfig{earlySnapshot: true, policies: true}},
 }
 
 // drawLifeConfig returns the configuration for a seed that has no row.
@@ -105,10 +105,14 @@ func drawLifeConfig(seed uint64) lifeConfig {
 
 // namedRun is a configuration with its fixed seed.
 type namedRun[C any] struct {
-	name   string
-	seed   uint64
-	config C
+	name     string
+	seed     uint64
+	deferred bool
+	config   C
 }
+
+// A row runs in CI if a planted bug names it, or if it has found a fault of the product.
+const inCI, later = false, true
 
 // runSeeds runs each row as a subtest. A chosen seed runs alone, as its row if it has one.
 func runSeeds[C any](t *testing.T, rows []namedRun[C], draw func(uint64) C, run func(*testing.T, uint64, C)) {
@@ -117,11 +121,14 @@ func runSeeds[C any](t *testing.T, rows []namedRun[C], draw func(uint64) C, run 
 		fixed = append(fixed, r.seed)
 	}
 	for _, seed := range suite.Seeds(t, fixed...) {
-		r := namedRun[C]{fmt.Sprint("seed ", seed), seed, draw(seed)}
+		r := namedRun[C]{fmt.Sprint("seed ", seed), seed, inCI, draw(seed)}
 		if i := slices.Index(fixed, seed); i >= 0 {
 			r = rows[i]
 		}
 		t.Run(r.name, func(t *testing.T) {
+			if r.deferred {
+				suite.Later(t)
+			}
 			t.Logf("%s=%d has the configuration %+v", suite.SeedVariable, seed, r.config)
 			run(t, seed, r.config)
 		})

@@ -487,6 +487,7 @@ var faultKinds = map[string]vfstest.Fault{
 // process and opens the disk again, and it cuts the power and opens it again.
 func TestFailEveryOperation(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	numbers := operations(t)
 	t.Logf("%d disk operations", len(numbers))
 	for name := range faultKinds {

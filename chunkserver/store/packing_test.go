@@ -143,6 +143,7 @@ func TestPackIdle(t *testing.T) {
 // process is killed, and the power fails.
 func TestPackedAtRandom(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	for seed := range suite.SeedRange(t, 300) {
 		fsys := formattedDisk(t)
 		w, _ := newWorkload(t, fsys)

@@ -27,6 +27,7 @@ type wipeCluster struct {
 // TestCodedDataSurvivesWipes codes files with 4+2, and wipes two chunkservers. After the repair it
 // wipes two others, so that reads depend on the fragments that were rebuilt.
 func TestCodedDataSurvivesWipes(t *testing.T) {
+	suite.Later(t)
 	w := newWorld(t)
 	t.Parallel()
 	c := &wipeCluster{world: w, local: filepath.Join(w.dir, "cluster"), sums: map[string][]byte{}}

@@ -141,6 +141,7 @@ func (c *trio) inject(h *host, rng *rand.Rand) string {
 // queued. A resumed leader used to store them under its successor's term.
 func TestLeaderFrozen(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	t.Parallel()
 	c := newTrio(t, 0)
 	var stop atomic.Bool

@@ -7,11 +7,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/internal/suite"
 )
 
 // TestThreeMachines builds a three-master cluster with the commands that 'dfs init' prints. A mount
 // keeps working when the first machine is switched off.
 func TestThreeMachines(t *testing.T) {
+	suite.Later(t)
 	hosts := newHosts(t, 4, ipv4)
 	first, user := hosts[0], hosts[3]
 	specified := first.must("dfs init", first.dirs()...)

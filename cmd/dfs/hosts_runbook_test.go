@@ -61,6 +61,9 @@ func TestRunbook(t *testing.T) {
 	} {
 		for _, first := range suite.Effort([]firstMaster{p.usual}, []firstMaster{leading, following, off}) {
 			t.Run(fmt.Sprintf("%s/first master %s", p.name, first), func(t *testing.T) {
+				if p.name != "restore with three masters" && p.name != "replace a disk" {
+					suite.Later(t)
+				}
 				if !race.Enabled { // with the detector, three clusters starve each other on two cores
 					t.Parallel()
 				}

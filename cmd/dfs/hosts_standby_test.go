@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"dfs/internal/suite"
 )
 
 // sites types the commands of docs/admin/disaster-recovery.md, which it reads from that page.
@@ -51,6 +53,7 @@ func (s *sites) follow(heading string) {
 }
 
 func TestRunbookOfStandby(t *testing.T) {
+	suite.Later(t)
 	s := newSites(t)
 	primary, standby := s.primary, s.standby
 	add := func(h *host, name, text string) {

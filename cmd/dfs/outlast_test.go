@@ -18,6 +18,7 @@ import (
 
 // TestMountOutlasts has events on a mount's machine that must not end the mount.
 func TestMountOutlasts(t *testing.T) {
+	suite.Later(t)
 	c := newRestartCluster(t)
 	concurrently(t, map[string]func(*testing.T){
 		"a shortage":    c.shortage,

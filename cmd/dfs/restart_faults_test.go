@@ -19,6 +19,7 @@ const (
 
 // TestRestartWithoutChunkservers freezes all chunkservers.
 func TestRestartWithoutChunkservers(t *testing.T) {
+	suite.Later(t)
 	c := newRestartCluster(t)
 
 	t.Run("a restart waits for the writes", func(t *testing.T) {
@@ -131,6 +132,7 @@ func TestRestartWithoutChunkservers(t *testing.T) {
 // TestRestartWithoutMasters freezes the leader, and then all masters. It kills none, because the
 // cluster of another test could take the port.
 func TestRestartWithoutMasters(t *testing.T) {
+	suite.Later(t)
 	c := newRestartCluster(t)
 	c.superviseMasters(t)
 	// holder returns a mount with a locked file, and a check that the file and its lock continue.

@@ -21,6 +21,7 @@ import (
 // TestRestartsUnderLoad replaces workers under real programs.
 func TestRestartsUnderLoad(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	suite.Need(t, "sqlite3", "git", "flock")
 	c, rounds := newRestartCluster(t), suite.Effort(2, 100)
 	concurrently(t, map[string]func(*testing.T){
@@ -226,6 +227,7 @@ func killUnderScript(m *guardedMount, options string, rounds int) {
 // TestRestartCost restarts a mount with many cached inodes and open files. The first restart
 // follows a stat of each file, so that the kernel still has valid attributes.
 func TestRestartCost(t *testing.T) {
+	suite.Later(t)
 	c, inodes, files := newRestartCluster(t), 1000, 100
 	if suite.Soaking() {
 		inodes, files = 100_000, 1000

@@ -25,6 +25,7 @@ import (
 
 // TestRestart has the cases that leave the cluster's servers alone.
 func TestRestart(t *testing.T) {
+	suite.Later(t)
 	c := newRestartCluster(t)
 	withOptions := func(options string) func(*testing.T) {
 		return func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 // ones.
 func TestEachAdditionCountsOnce(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	var tried, added atomic.Int64
 	look := func(ctx context.Context, k *counter) error {
 		least := added.Load()

@@ -15,6 +15,7 @@ import (
 // Each number is handed out once, and the file records the writer that received it.
 func TestNumbersAreGivenOnce(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	var mu sync.Mutex
 	given, failed := map[string]int64{}, 0
 	faulttest.Run(t, func(ctx context.Context, w *faulttest.Writer) error {

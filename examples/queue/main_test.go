@@ -15,6 +15,7 @@ import (
 // which fails if a message is consumed twice.
 func TestEachMessageTakesEffectOnce(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	var put sync.Map
 	consume := func(b *client.Batch, message string) { b.Mkdir("/jobs/"+message, 0o755) }
 	faulttest.Run(t, func(ctx context.Context, w *faulttest.Writer) error {

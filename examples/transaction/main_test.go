@@ -17,6 +17,7 @@ import (
 // the transfers.
 func TestMoneyIsKept(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	const accounts = 8
 	var least, most [accounts]atomic.Int64 // bounds on each account's change
 	audit := func(ctx context.Context, c *client.Client) (map[string]int, error) {

@@ -563,6 +563,7 @@ func TestWriteBackMkdir(t *testing.T) {
 // exceed the depth limit, because the master cannot refuse it later.
 func TestWriteBackMkdirDepthLimit(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	m := newMachine(t)
 	s, up := m.sender(), uint64(dfs.RootInode)
 	for depth := 1; depth < maxDepth; depth++ {

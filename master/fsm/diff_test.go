@@ -57,6 +57,7 @@ func (m *machine) inBatches(n int, change func(i int) *dfsv1.BatchChange) {
 // twice its live size, which leaves 100. The paths have about 70 bytes, of which 16 are random.
 func TestDiffMemory(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	bubble.Test(t, checkDiffMemory)
 }
 

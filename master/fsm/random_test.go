@@ -276,6 +276,7 @@ func checkState(t testing.TB, v *View) {
 // TestRandomState runs random commands at each level and verifies the whole state now and then.
 func TestRandomState(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	for level := range uint32(Level + 1) {
 		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
 			t.Parallel()

@@ -191,6 +191,7 @@ func TestNewOrphansAreReported(t *testing.T) {
 // in it loses none.
 func TestWriteBackAtDepthLimit(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	suite.NoRace(t)
 	m := newMachine(t)
 	s := m.sender()

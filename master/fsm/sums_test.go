@@ -257,6 +257,7 @@ func TestMovesCannotMakeATreeTooDeep(t *testing.T) {
 // An earlier level allowed any depth. The first count must still end, and the tree be removable.
 func TestCountOfATreeThatIsTooDeep(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	m := newOldMachine(t)
 	m.must(levelCmd(LevelQuotas - 1))
 	for range 3 {

@@ -221,6 +221,7 @@ func TestHoleBetweenMemtablesIsFound(t *testing.T) {
 // must refuse to open, or open with an earlier valid state, verified by its hash.
 func TestFlippedBits(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	for _, clean := range []bool{true, false} {
 		t.Run(fmt.Sprintf("clean=%v", clean), func(t *testing.T) {
 			dir := t.TempDir()

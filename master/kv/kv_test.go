@@ -293,6 +293,7 @@ func TestHashIsOrderIndependent(t *testing.T) {
 // floor rise, and counts what Badger still has.
 func TestCompactionDropsHistoryBelowTheFloorOnly(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()
 	value := func(i, k int) string { return fmt.Sprintf("%d-%d-%s", i, k, strings.Repeat("x", 5000)) }

@@ -10,6 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs/vfstest"
 )
 
@@ -162,6 +163,7 @@ func TestBusyDisksAreNotHung(t *testing.T) {
 }
 
 func TestNewFilesLeaveFrozenDisk(t *testing.T) {
+	suite.Later(t)
 	run(t, hardware{linkRate: 10e6 / 8}, func(c *cluster) {
 		c.start(2, c.newFiles(dfs.MiB/2)).keeps(0.5, func() { c.disks[0][0].Hang(vfstest.OpWrite) })
 	})

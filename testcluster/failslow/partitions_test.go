@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/onclient/health"
+	"dfs/internal/suite"
 	"dfs/testcluster"
 )
 
@@ -22,6 +23,7 @@ func smallFilesOnSlowLinks(t *testing.T, servers int, scenario func(*cluster, *l
 }
 
 func TestClientsCannotReachAChunkserver(t *testing.T) {
+	suite.Later(t)
 	smallFilesOnSlowLinks(t, 5, func(c *cluster, l *load) {
 		l.keeps(0.7, func() {
 			for _, host := range l.hosts {
@@ -61,6 +63,7 @@ func TestOverwritesBehindAFirewall(t *testing.T) {
 }
 
 func TestChunkserverReachesNoOther(t *testing.T) {
+	suite.Later(t)
 	for name, servers := range map[string]int{"three servers": 3, "five servers": 5} {
 		t.Run(name, func(t *testing.T) {
 			smallFilesOnSlowLinks(t, servers, func(c *cluster, l *load) {

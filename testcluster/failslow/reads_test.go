@@ -11,6 +11,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs/vfstest"
 	"dfs/testcluster"
 )
@@ -53,6 +54,7 @@ func (c *cluster) writeCodedFiles(n int, data []byte) []string {
 }
 
 func TestReadsFromSlowDisks(t *testing.T) {
+	suite.Later(t)
 	const base = 5
 	for _, tc := range []struct{ culprits, disks, slowdown int }{{1, 1, 10}, {1, 1, 100}, {2, 1, 10}, {1, 3, 100}} {
 		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
@@ -78,6 +80,7 @@ func TestReadsOverASlowLink(t *testing.T) {
 }
 
 func TestCodedReadsWithAHungDisk(t *testing.T) {
+	suite.Later(t)
 	run(t, hardware{servers: 7}, func(c *cluster) {
 		data := randomBytes(2 * dfs.MiB)
 		reads := c.randomReads(c.writeCodedFiles(7, data), data, 4*dfs.KiB)

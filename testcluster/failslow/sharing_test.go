@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // flood starts one client that does the work in many threads.
@@ -26,6 +27,7 @@ func (c *cluster) flood(threads int, w work) {
 }
 
 func TestReadsBesideAFlood(t *testing.T) {
+	suite.Later(t)
 	// With one replica, the clients cannot escape to a disk that the flood has left.
 	for _, replicas := range []int{3, 1} {
 		run(t, hardware{servers: replicas + 2}, func(c *cluster) {

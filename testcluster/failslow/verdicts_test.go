@@ -11,6 +11,7 @@ import (
 	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/testcluster"
 )
 
@@ -74,6 +75,7 @@ func (l *openLogs) syncedAppends(*client.Client, int) func(int) error {
 }
 
 func TestNewFilesLeaveSlowLink(t *testing.T) {
+	suite.Later(t)
 	for _, tc := range []struct{ servers, culprits, slowdown int }{{5, 1, 10}, {5, 1, 100}, {7, 2, 10}} {
 		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
 			run(t, hardware{servers: tc.servers, linkRate: thinLink}, func(c *cluster) {
@@ -115,6 +117,7 @@ func TestNewChunksLeaveBeforeTheirFirstFrame(t *testing.T) {
 }
 
 func TestOpenLogsLeaveSlowParts(t *testing.T) {
+	suite.Later(t)
 	disk := func(c *cluster, slowdown int) { c.disks[0][0].TakeTime(slowdown) }
 	for name, tc := range map[string]struct {
 		hardware
@@ -178,6 +181,7 @@ func (c *cluster) hotFile(clients, blockSize int) {
 }
 
 func TestHealthyServersGetNoVerdict(t *testing.T) {
+	suite.Later(t)
 	writers := func(c *cluster) { c.start(2, c.newFiles(thinFile)) }
 	for name, tc := range map[string]struct{ setUp, strain func(*cluster) }{
 		"evenly overloaded": {strain: func(c *cluster) { c.slowAllDisks(10); c.start(12, c.newFiles(thinFile)) }},

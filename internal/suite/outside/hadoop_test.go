@@ -14,6 +14,7 @@ import (
 // Hadoop's contract tests and the adapter's own tests against a recent one.
 func TestHadoopAdapter(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	suite.Need(t, suite.Downloads, suite.FUSE, suite.Xattrs, "Linux 6.6", "mvn", "javac", "setpriv", "setfacl")
 	suite.Program(t)
 	suite.Make(t, "out/hadoop/dfs-hadoop.jar")

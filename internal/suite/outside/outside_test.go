@@ -32,12 +32,14 @@ func TestManual(t *testing.T) {
 
 // TestScale runs the scale benchmark at small sizes. Only counts and outcomes can fail it.
 func TestScale(t *testing.T) {
+	suite.Later(t)
 	t.Setenv("GODEBUG", "") // With the Makefile's value, free pages would count as used.
 	suite.Run(t, "go", "run", "./bench/scale", "-dfs", suite.Program(t), "-small")
 }
 
 func TestBoto3(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	suite.Need(t, suite.Downloads, "python3")
 	suite.Program(t)
 	suite.Run(t, "tools/interop/s3/run", "boto3")
@@ -85,6 +87,7 @@ func TestGeneratedFiles(t *testing.T) {
 // TestBrowser leaves its screenshots in out/browser.
 func TestBrowser(t *testing.T) {
 	suite.Long(t)
+	suite.Later(t)
 	suite.Need(t, suite.Downloads, "chromium", "npm")
 	const quickly = "-gcflags=github.com/chromedp/...=-N -l -dwarf=false" // these packages are huge
 	testTool(t, "browser", quickly, "-dfs", suite.Program(t), "-axe", suite.Make(t, "out/axe/axe.js"), "-out", suite.RootDir(t)+"/out/browser")

@@ -181,6 +181,7 @@ func TestControllerKilledAtEveryStep(t *testing.T) {
 
 // During an upgrade, a controller may continue after its successor has repeated the call.
 func TestControllerOvertakenAtEveryStep(t *testing.T) {
+	suite.Later(t)
 	inMemory(t, func(r *rig) {
 		var h hook
 		slow := r.newController(h.fault)

@@ -14,6 +14,7 @@ import (
 	"dfs/cmd/dfs/internal/mount"
 	"dfs/internal/auth"
 	"dfs/internal/join"
+	"dfs/internal/suite"
 )
 
 func TestRestartChangesNothing(t *testing.T) {
@@ -252,6 +253,7 @@ func TestDamagedLoginIsFetchedAgain(t *testing.T) {
 }
 
 func TestNodeKeepsItsLoginInAnOutage(t *testing.T) {
+	suite.Later(t)
 	r := newRig(t)
 	r.working(r.token())
 	n := r.node("a")
