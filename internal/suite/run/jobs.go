@@ -56,9 +56,14 @@ func countTests(jobs []job) (n int) {
 	return n
 }
 
-// turn spreads the jobs of each package evenly over a run. Packages with one job fill its end.
+// turn spreads the jobs of each package evenly over a run. Packages with one job fill the end of
+// a short mode. In the others they come first, because such a job may take minutes.
 func (j job) turn() float64 {
-	position := float64(slices.Index(j.pkg.tests, j.tests[len(j.tests)-1])+1) / float64(len(j.pkg.tests))
+	at := slices.Index(j.pkg.tests, j.tests[0])
+	if j.short {
+		at = slices.Index(j.pkg.tests, j.tests[len(j.tests)-1]) + 1
+	}
+	position := float64(at) / float64(len(j.pkg.tests))
 	if j.alone {
 		return position / 2
 	}
