@@ -24,6 +24,7 @@ type activation struct {
 	others           []peerLog
 	kept             dfs.Seq // the local log had the mutations up to this one before the activation
 	requiredSeq      dfs.Seq // as in grantReply
+	requiredLength   int64   // likewise
 	first            bool    // the chunk is new: its first mutation prepares the secondaries
 	prepareTimeout   time.Duration
 }
@@ -239,10 +240,10 @@ func (a *activation) alignSelf(ctx context.Context) error {
 func (a *activation) checkRequired() error {
 	state, err := a.rep.State()
 	removed := a.cfg.truncVersion != 0 && state.Length >= a.cfg.truncLength && len(a.cfg.pins) == 0 // a snapshot needs them
-	if err != nil || state.LastSeq >= a.requiredSeq || removed {
+	if err != nil || (state.LastSeq >= a.requiredSeq || removed) && state.Length >= a.requiredLength {
 		return err
 	}
-	return dfserr.Errorf(dfserr.ErrNoReplica, "every replica has lost unsynced writes of a closed file")
+	return dfserr.Errorf(dfserr.ErrNoReplica, "every replica has lost recorded writes")
 }
 
 // create creates the replica of a new chunk, with its seed. The caller holds the token.

@@ -138,6 +138,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l.FSM.Watch(func(c fsm.Change) {
 		l.replicas.Fleet.Leases.ChunksMade(c.NewChunks)
 		l.replicas.Repairer.ChunksLowered(c.Index, c.Lowered)
+		l.replicas.Unsynced.Changed(c)
 		l.meta.Changed(c)
 		l.policies.Changed(c)
 	})

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -22,11 +23,12 @@ const logHalf = 50_000
 // unsyncedFile is the open file /f, whose only chunk has had two writes.
 type unsyncedFile struct {
 	*client.File
-	cl    *Cluster
-	disks []*vfstest.Crashable
-	data  []byte
-	log   string // the path of the chunk's log on each disk
-	half  int64  // the length of the logs after the first write
+	writer *client.Client
+	cl     *Cluster
+	disks  []*vfstest.Crashable
+	data   []byte
+	log    string // the path of the chunk's log on each disk
+	half   int64  // the length of the logs after the first write
 }
 
 // withUnsyncedFile runs a test on a file with replicas on up to three servers. between may be nil,
@@ -41,7 +43,7 @@ func withUnsyncedFile(
 		c := cl.dial(ctx, t)
 		h, err := c.CreateFile(ctx, "/f", os.O_RDWR, 0o644, client.CreateOptions{Replication: min(servers, 3)})
 		check(t, err)
-		f := &unsyncedFile{File: h, cl: cl, disks: disks, data: pattern(2*logHalf, 1)}
+		f := &unsyncedFile{File: h, writer: c, cl: cl, disks: disks, data: pattern(2*logHalf, 1)}
 		check(t, second(f.WriteAt(f.data[:100], 0))) // becomes the chunk's seed
 		check(t, second(f.WriteAt(f.data[:logHalf], 0)))
 		if between != nil {
@@ -85,21 +87,16 @@ func (f *unsyncedFile) restartCut(ctx context.Context, t *testing.T, size int64,
 	time.Sleep(45 * time.Second)
 }
 
-// upTo returns the file's contents with zeros after the first n bytes.
-func (f *unsyncedFile) upTo(n int) []byte {
-	return slices.Concat(f.data[:n], make([]byte, len(f.data)-n))
-}
-
-// The lost end of a closed file used to read as zeros, while fsck found nothing.
+// Without a power failure, the lost end of a closed file is an error. It used to read as zeros,
+// while fsck found nothing.
 func TestLostEndOfClosedFile(t *testing.T) {
 	for name, test := range map[string]struct {
-		servers, kept           int
-		power, open, writesMore bool
+		servers, kept    int
+		open, writesMore bool
 	}{
 		"only headers are left":  {servers: 3},
 		"one write is left":      {servers: 3, kept: logHalf},
 		"one replica":            {servers: 1, kept: logHalf},
-		"the master is off too":  {servers: 3, kept: logHalf, power: true},
 		"closed after the loss":  {servers: 3, kept: logHalf, open: true},
 		"written after the loss": {servers: 1, kept: logHalf, open: true, writesMore: true},
 	} {
@@ -114,12 +111,14 @@ func TestLostEndOfClosedFile(t *testing.T) {
 				if !test.open {
 					check(t, f.Close())
 				}
-				f.restartCut(ctx, t, f.half, test.power)
+				f.restartCut(ctx, t, f.half, false)
 				if test.writesMore {
 					check(t, second(f.WriteAt(f.data[:10], 0)))
 				}
 				if test.open {
-					check(t, f.Close())
+					if err := f.Close(); errors.Is(err, syscall.EIO) != test.writesMore {
+						t.Errorf("the close returns %v", err)
+					}
 					time.Sleep(5 * time.Second)
 				}
 				c := f.cl.dial(ctx, t)
@@ -128,7 +127,7 @@ func TestLostEndOfClosedFile(t *testing.T) {
 				}
 				wantLost(ctx, t, c, "/f")
 				check(t, second(c.Admin().RevertFile(ctx, "/f", client.RevertOptions{})))
-				wantContent(ctx, t, c, "/f", f.upTo(test.kept))
+				wantContent(ctx, t, c, "/f", slices.Concat(f.data[:test.kept], make([]byte, max(0, 100-test.kept))))
 				if awaitIdle(t, c, 5*time.Minute); len(broken(ctx, t, c)) > 0 {
 					t.Errorf("after the revert:%s", states(ctx, t, c, "/f"))
 				}
@@ -171,7 +170,7 @@ func TestLostEndLeavesDurableDataReadable(t *testing.T) {
 				// PostgreSQL writes and closes in one process, and syncs later in another.
 				write(ctx, t, f.cl.dial(ctx, t), "/f", pattern(logHalf, 2), false)
 				f.restartCut(ctx, t, f.half, true)
-				wantContent(ctx, t, f.cl.dial(ctx, t), "/f", f.upTo(logHalf))
+				wantContent(ctx, t, f.cl.dial(ctx, t), "/f", f.data[:logHalf])
 			})
 		})
 	}
@@ -182,7 +181,7 @@ func TestTruncationOfLostEnd(t *testing.T) {
 	suite.Long(t)
 	withUnsyncedFile(t, 3, nil, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
 		check(t, errors.Join(second(f.WriteAt(f.data, 3*logHalf)), f.Close()))
-		f.restartCut(ctx, t, f.half, true)
+		f.restartCut(ctx, t, f.half, false)
 		c := f.cl.dial(ctx, t)
 		check(t, c.Truncate(ctx, "/f", 3))
 		time.Sleep(2 * time.Minute)
@@ -271,7 +270,8 @@ func withWriteAfterLoss(t *testing.T, test func(context.Context, *testing.T, *un
 
 func TestLostWriteSparesALaterSnapshot(t *testing.T) {
 	withWriteAfterLoss(t, func(ctx context.Context, t *testing.T, f *unsyncedFile, c *client.Client) {
-		check(t, errors.Join(second(c.CreateSnapshot(ctx, "/", "s")), f.Close()))
+		check(t, second(c.CreateSnapshot(ctx, "/", "s")))
+		wantEIO(t, "the close", f.Close())
 		time.Sleep(5 * time.Second)
 		wantContent(ctx, t, c, "/.snapshot/s/f", f.data)
 	})
@@ -279,11 +279,14 @@ func TestLostWriteSparesALaterSnapshot(t *testing.T) {
 
 func TestRevertLastsWhileTheWriterGoesOn(t *testing.T) {
 	withWriteAfterLoss(t, func(ctx context.Context, t *testing.T, f *unsyncedFile, c *client.Client) {
-		check(t, f.LowLevel().Record(ctx, time.Now))
+		wantEIO(t, "the record", f.LowLevel().Record(ctx, time.Now))
 		time.Sleep(5 * time.Second)
 		wantLost(ctx, t, c, "/f")
 		check(t, second(c.Admin().RevertFile(ctx, "/f", client.RevertOptions{})))
-		check(t, errors.Join(second(f.WriteAt(f.data, 0)), f.Close()))
+		again, err := f.writer.OpenFile(ctx, "/f", os.O_RDWR, 0)
+		check(t, err)
+		check(t, second(again.WriteAt(f.data, 0)))
+		wantEIO(t, "the close", errors.Join(again.Close(), f.Close()))
 		time.Sleep(5 * time.Second)
 		wantContent(ctx, t, c, "/f", f.data)
 	})
@@ -311,6 +314,6 @@ func TestRevertFindsAnUnnoticedLoss(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		c := f.cl.dial(ctx, t)
 		check(t, second(c.Admin().RevertFile(ctx, "/f", client.RevertOptions{})))
-		wantContent(ctx, t, c, "/f", f.upTo(logHalf))
+		wantContent(ctx, t, c, "/f", f.data[:logHalf])
 	})
 }

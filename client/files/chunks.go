@@ -18,8 +18,11 @@ type openChunk struct {
 	paused   bool            // usable again after the pause (tail.go), unless the tail is finalized
 	written  bool            // since the last sync
 	unsynced bool            // written, and not acknowledged as being on stable storage
-	own      ownMutations
-	count    holeCount // to report to the leader; zero if there is nothing to report
+	count    holeCount       // to report to the leader; zero if there is nothing to report
+
+	// These are the ends of the highest writes, in the chunk.
+	sentTo, ackedTo int64
+	appended        int64 // what the leader was told of them, until the next sync
 }
 
 // writersKept is the number of a file's Writers beyond which idle ones are evicted.
@@ -27,7 +30,7 @@ const writersKept = 64
 
 // idle reports whether the entry can be dropped without losing state.
 func (k *openChunk) idle() bool {
-	return !k.written && k.count == (holeCount{}) && k.writer.Idle()
+	return !k.written && k.appended == 0 && k.count == (holeCount{}) && k.writer.Idle()
 }
 
 // writerLocked returns a chunk's Writer, or nil if the client must first ask the leader.
@@ -65,11 +68,13 @@ func (in *inode) ackedLocked(index int64, w *chunkio.Writer, res chunkio.Result)
 	}
 	k := in.chunks[index]
 	k.written, k.unsynced = true, k.unsynced || !res.Synced
-	k.own.add(res.Seq, in.wasEmpty)
+	if !res.Synced {
+		in.t.atRisk.add(in.id, max(in.t.Masters.Seen(), uint64(res.Version)))
+	}
 	if !res.Synced && in.t.Caches {
 		in.markUnflushedLocked()
 	}
-	if c := (holeCount{res.Version, res.Seq, res.ChunkLength, res.Holes}); res.Counted && k.writer == w && k.count.before(c) {
+	if c := (holeCount{res.Version, res.Seq, res.ChunkLength, res.Holes, res.Synced, false}); res.Counted && k.writer == w && k.count.before(c) {
 		k.count = c
 	}
 	if k.count == (holeCount{}) && k.writer.Location().Chunk == w.Location().Chunk {
@@ -127,10 +132,12 @@ func (f *File) addChunk(ctx context.Context, index int64) (reply *dfsv1.AddChunk
 	begun := f.t.Boot.Now()
 	stream, asked := f.pending.Ask(f.wantsWriteBack.Load())
 	defer func() { asked(reply.GetBehind()) }()
+	appended := f.announceAppended(index - 1)
 	_, err = f.t.Pending.ByInode(ctx, f.Caller, f.id, true,
 		func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
 			reply, err = m.AddChunk(ctx, &dfsv1.AddChunkRequest{
 				Header: h, Inode: uint64(f.id), Index: index, NearServer: uint64(f.t.Masters.NearForPlacing()), Behind: stream, ObeysLimit: true,
+				Appended: appended,
 			})
 			return reply, err
 		})
@@ -213,6 +220,9 @@ func (f *File) acked(index int64, w *chunkio.Writer, off int64, res chunkio.Resu
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ackedLocked(index, w, res)
+	if k := f.chunks[index]; k.writer == w {
+		k.ackedTo = max(k.ackedTo, off)
+	}
 	if index > f.tail {
 		f.tail = -1 // the file ends after the cached last chunk
 	}

@@ -190,7 +190,6 @@ func (f *File) attach(p *pending.File, a *metacache.Attr) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.handles[f] = struct{}{}
-	f.wasEmpty = f.wasEmpty || a.Length == 0 && !a.TailOpen
 	f.learnLayoutLocked(a)
 }
 
@@ -277,6 +276,9 @@ func (f *File) Close(ctx context.Context, ok bool, r *dfsv1.RenameRequest) (rena
 		f.saved = statefile.Record{}
 		if delete(f.handles, f); len(f.handles) == 0 {
 			f.t.quotas.learn(&f.share, f.id, nil, 0)
+			if !f.t.Caches { // no flush would ever take its entry
+				f.t.atRisk.take(f.id)
+			}
 		}
 		f.mu.Unlock()
 		f.pending.Close()

@@ -36,7 +36,6 @@ func (in *inode) markUnflushedLocked() {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	in.everSynced = in.everSynced || in.flushRound != 0 // a flush has taken the earlier writes
 	in.flushRound = u.round.Load()
 	if _, ok := u.files[in.id]; ok {
 		return
@@ -44,7 +43,7 @@ func (in *inode) markUnflushedLocked() {
 	u.files[in.id] = struct{}{}
 	t.Masters.Permits.Keep(in.id)
 	if len(u.files)%flushAfter == 0 {
-		t.Tasks.Go(func() { _ = t.flush(t.Tasks.Life, 1) }) // failed files stay for the next flush
+		t.Tasks.Go(func() { _ = t.flush(t.Tasks.Life, false) }) // failed files stay for the next flush
 	}
 }
 
@@ -53,11 +52,11 @@ func (t *Table) Flush(ctx context.Context) error {
 	if err := t.Pending.Await(ctx, masters.Flushed); err != nil {
 		return err
 	}
-	return t.flush(ctx, syncsAtOnce)
+	return t.flush(ctx, true)
 }
 
-// flush syncs the unflushed files, atOnce at a time.
-func (t *Table) flush(ctx context.Context, atOnce int) error {
+// flush syncs the unflushed files. awaited means that a caller waits for it, and gets its error.
+func (t *Table) flush(ctx context.Context, awaited bool) error {
 	u := &t.unflushed
 	select {
 	case u.running <- struct{}{}:
@@ -72,14 +71,24 @@ func (t *Table) flush(ctx context.Context, atOnce int) error {
 	u.mu.Unlock()
 	var g errgroup.Group
 	var refused error // guarded by u.mu
-	g.SetLimit(atOnce)
+	if g.SetLimit(1); awaited {
+		g.SetLimit(syncsAtOnce)
+	}
 	for id := range maps.Keys(files) {
 		g.Go(func() error {
-			err := t.syncChunks(ctx, id)
+			since := t.atRisk.take(id)
+			err := t.syncChunks(ctx, id, since)
+			lost := errors.Is(err, dfserr.ErrUnsyncedLost) && awaited
+			if in, open := t.Pending.UserOf(id).(*inode); open && lost {
+				in.lostUnsynced(err)
+			}
 			u.mu.Lock()
 			defer u.mu.Unlock()
-			if noLongerPermitted(err) { // Another attempt would fail too.
+			if noLongerPermitted(err) || lost { // Another attempt would fail too.
 				refused, err = err, nil
+			}
+			if err != nil {
+				t.atRisk.add(id, since)
 			}
 			if _, listed := u.files[id]; err == nil || listed {
 				t.Masters.Permits.Drop(id)
@@ -102,10 +111,10 @@ func noLongerPermitted(err error) bool {
 }
 
 // syncChunks makes the chunks of a file durable, unless it has been removed.
-func (t *Table) syncChunks(ctx context.Context, id dfs.InodeID) error {
+func (t *Table) syncChunks(ctx context.Context, id dfs.InodeID, since uint64) error {
 	var g errgroup.Group
 	g.SetLimit(syncsAtOnce)
-	err := t.eachUnsynced(ctx, id, func(k *dfsv1.ChunkConfig) {
+	err := t.eachUnsynced(ctx, id, since, func(k *dfsv1.ChunkConfig) {
 		g.Go(func() error { return unlessGone(t.Chunks.Sync(ctx, locationOf(k))) })
 	})
 	return errors.Join(unlessGone(err), g.Wait())

@@ -132,7 +132,9 @@ func (f *File) copied(p []byte) mem.Buffer {
 func (f *File) send(ctx context.Context, fr *frame, data mem.Buffer) (err error) {
 	m := fr.m
 	m.Data = mem.BufferSlice{data}
-	fr.p, err = f.start(ctx, fr.w, m, fr.write)
+	if fr.p, err = f.start(ctx, fr.w, m, fr.write); err == nil {
+		f.sent(fr)
+	}
 	return err
 }
 

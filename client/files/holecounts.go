@@ -2,6 +2,7 @@ package files
 
 import (
 	"context"
+	"math"
 
 	"dfs/client/pending"
 	"dfs/internal/dfs"
@@ -10,17 +11,28 @@ import (
 
 // Write acknowledgements say how many bytes of a chunk are holes. The client reports these counts
 // with the modification time, so the leader knows a sparse file's allocated size without asking
-// chunkservers. A count also tells it that the chunk is born.
+// chunkservers. A count also tells it that the chunk is born, and which mutation its logs must
+// have.
 
 // holeCount is a chunk's length and hole bytes after a mutation.
 type holeCount struct {
 	version       dfs.Version
 	seq           dfs.Seq
 	length, holes int64
+	synced        bool // every replica has the mutation on stable storage
+	doubted       bool // a sync has failed since, so the next one proves nothing about the mutation
 }
 
 func (a holeCount) before(b holeCount) bool {
 	return a.version < b.version || a.version == b.version && a.seq < b.seq
+}
+
+// wireCount returns a chunk's count in wire form.
+func (k *openChunk) wireCount() *dfsv1.HoleCount {
+	return &dfsv1.HoleCount{
+		Chunk: uint64(k.writer.Location().Chunk), Version: uint64(k.count.version), Seq: uint64(k.count.seq), ChunkLength: k.count.length, Holes: k.count.holes,
+		Synced: k.count.synced, Lost: k.writer.UnsyncedSeq() == math.MaxUint64,
+	}
 }
 
 // countsPerCall bounds the hole counts in one RPC.
@@ -52,8 +64,8 @@ func (f *File) takeCounts() (counts []*dfsv1.HoleCount, more bool) {
 		if len(counts) == countsPerCall {
 			return counts, true
 		}
-		counts = append(counts, f.countLocked(k))
-		k.countReported()
+		counts = append(counts, k.wireCount())
+		k.count = holeCount{}
 	}
 	return counts, false
 }

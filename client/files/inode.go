@@ -51,8 +51,6 @@ type inode struct {
 	synced     uint64        // guarded by mu: lease under which other clients' writes were last synced, or 0
 	made       bool          // guarded by mu: this client created the file, and has had it open since
 	round      *syncRound    // guarded by mu: the next round; nil without waiters
-	wasEmpty   bool          // guarded by mu: an open or a truncation has left the file empty
-	everSynced bool          // guarded by mu: a program has asked to sync it
 	flushRound uint64        // guarded by mu: the round in which it was last marked unflushed
 	syncing    bool          // guarded by mu: syncRounds is running
 }

@@ -116,7 +116,7 @@ func (f *File) recordWriteBack(ctx context.Context, at time.Time) bool {
 	defer f.mu.Unlock()
 	f.tailOpen = false
 	for _, k := range f.chunks {
-		k.countReported()
+		k.count = holeCount{}
 	}
 	return true
 }
@@ -134,10 +134,10 @@ func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
 	for _, k := range f.chunks {
 		switch {
 		case k.count == (holeCount{}):
-		case k.count.holes > 0, len(r.GetCounts()) == countsPerCall:
+		case k.count.holes > 0, k.wireCount().GetLost(), len(r.GetCounts()) == countsPerCall:
 			return nil
 		default:
-			r.Counts = append(r.Counts, f.countLocked(k))
+			r.Counts = append(r.Counts, k.wireCount())
 		}
 	}
 	return r
@@ -229,6 +229,8 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 	renamed = r != nil && refusal == nil && err == nil
 	if !modified {
 		err = nil
+	} else if lost := f.Failure(); err == nil && errors.Is(lost, dfserr.ErrUnsyncedLost) {
+		err = lost
 	}
 	return renamed, refusal, err
 }
@@ -263,6 +265,9 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 		return err
 	}
 	counts = slices.Concat(last.refused[:min(len(last.refused), countsPerCall-len(counts))], counts)
+	if slices.ContainsFunc(counts, (*dfsv1.HoleCount).GetLost) {
+		f.lostUnsynced(errLostWrites(f.id))
+	}
 	modifiedNS := int64(0)
 	if !last.at.IsZero() {
 		modifiedNS = last.at.UnixNano()
@@ -285,8 +290,12 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 		if err == nil || !errors.Is(err, dfserr.ErrStaleVersion) || attempt == commitAttempts {
 			return err
 		}
+		wrote := end.off
 		if end, err = f.remaining(ctx, end); err != nil {
 			return err
+		}
+		if end.off < wrote && errors.Is(f.Sync(ctx, false), dfserr.ErrUnsyncedLost) { // the cause was no truncation
+			counts = append(counts[:min(len(counts), countsPerCall-1)], &dfsv1.HoleCount{Lost: true})
 		}
 		if end.off == 0 {
 			// Writes since the truncation may end anywhere below the old end. Only the leader can

@@ -33,7 +33,6 @@ func (f *File) Sync(ctx context.Context, all bool) error {
 		f.round = r
 	}
 	r.all = r.all || all
-	f.everSynced = true
 	if !f.syncing {
 		f.syncing = true
 		f.t.Tasks.Go(f.syncRounds)
@@ -60,11 +59,12 @@ func (f *File) syncRounds() {
 		}
 		all := r.all
 		f.mu.Unlock()
-		if r.err = f.sync(f.t.Tasks.Life, all); r.err != nil {
-			if errors.Is(r.err, dfserr.ErrUnsyncedLost) {
-				f.t.Tree.Drop(f.id) // the cached state reflects bytes that the replicas have lost
-				f.Changed()
-			}
+		since := f.t.atRisk.take(f.id)
+		switch r.err = f.sync(f.t.Tasks.Life, all, since); {
+		case errors.Is(r.err, dfserr.ErrUnsyncedLost):
+			f.lostUnsynced(r.err)
+		case r.err != nil:
+			f.t.atRisk.add(f.id, since)
 			f.fail(r.err)
 		}
 		close(r.done)
@@ -75,8 +75,8 @@ func (f *File) syncRounds() {
 const syncsAtOnce = 32
 
 // sync makes the chunks durable that this client has written, concurrently. With all, it also syncs
-// those that other clients have written.
-func (f *File) sync(ctx context.Context, all bool) error {
+// those that other clients have written. since is the file's entry in atRisk.
+func (f *File) sync(ctx context.Context, all bool, since uint64) error {
 	lease, private := f.t.Tree.Serial(f.id), f.t.Pending.Private(f.id) // before any RPC
 	f.mu.Lock()
 	f.predictor.synced()
@@ -84,7 +84,9 @@ func (f *File) sync(ctx context.Context, all bool) error {
 	// private.
 	all = all && (lease == 0 || lease != f.synced) && !(f.made && private)
 	written, writers := map[int64]openChunk{}, []*chunkio.Writer(nil)
+	withdraws := false // this round may sync a later chunk without the bytes that were announced as appended
 	for i, k := range f.chunks {
+		withdraws = withdraws || k.appended > k.ackedTo
 		if !k.written {
 			continue
 		}
@@ -94,11 +96,11 @@ func (f *File) sync(ctx context.Context, all bool) error {
 			writers = append(writers, k.writer)
 		}
 		written[i] = *k
-		k.written, k.unsynced = false, false
+		k.written, k.unsynced, k.appended = false, false, 0
 	}
 	// If the file's only chunk has been appended to, its primary knows that no other chunk exists.
 	first, own := written[0]
-	only := all && own && !first.unsynced && len(written) == 1 && f.tail == 0
+	only := all && since == 0 && own && !first.unsynced && len(written) == 1 && f.tail == 0
 	f.mu.Unlock()
 	var err error
 	if only {
@@ -117,7 +119,7 @@ func (f *File) sync(ctx context.Context, all bool) error {
 		g.Go(func() error {
 			err := sync()
 			if errors.Is(err, dfserr.ErrNotExist) {
-				return nil // removed by a truncation meanwhile
+				return f.t.checkLoss(ctx, f.id, since, false) // a truncation or a loss has removed it
 			}
 			return err
 		})
@@ -125,8 +127,11 @@ func (f *File) sync(ctx context.Context, all bool) error {
 	for _, w := range writers {
 		one(func() error { _, err := w.Sync(ctx); return err })
 	}
+	if withdraws && err == nil {
+		err = f.t.checkLoss(ctx, f.id, since, true)
+	}
 	if all && err == nil {
-		err = f.t.eachUnsynced(ctx, f.id, func(k *dfsv1.ChunkConfig) {
+		err = f.t.eachUnsynced(ctx, f.id, since, func(k *dfsv1.ChunkConfig) {
 			if _, own := written[k.GetIndex()]; !own {
 				one(func() error { return f.t.Chunks.Sync(ctx, locationOf(k)) })
 			}
@@ -135,22 +140,31 @@ func (f *File) sync(ctx context.Context, all bool) error {
 	if werr := g.Wait(); err == nil {
 		err = werr
 	}
-	switch {
-	case err != nil:
-		f.mu.Lock()
-		for i, was := range written {
-			k := f.chunks[i]
-			if k == nil { // it may have been evicted meanwhile
-				k = &openChunk{writer: was.writer}
-				f.chunks[i] = k
-			}
-			k.written, k.unsynced = true, k.unsynced || was.unsynced
-		}
-		f.mu.Unlock()
-	case all:
+	if f.endRound(written, err); err == nil && all {
 		f.othersSynced(lease)
 	}
 	return err
+}
+
+// endRound records the outcome of a round that has found these chunks written.
+func (f *File) endRound(written map[int64]openChunk, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i, was := range written {
+		k := f.chunks[i]
+		if err == nil {
+			if k != nil && k.count == was.count && k.count.seq != 0 {
+				k.count.synced = !k.count.doubted
+			}
+			continue
+		}
+		if k == nil { // it may have been evicted meanwhile
+			k = &openChunk{writer: was.writer}
+			f.chunks[i] = k
+		}
+		k.written, k.unsynced, k.appended = true, k.unsynced || was.unsynced, max(k.appended, was.appended)
+		k.count.doubted = k.count.seq != 0
+	}
 }
 
 // othersSynced records that all writes of other clients that precede the given lease are synced.
@@ -160,8 +174,9 @@ func (f *File) othersSynced(lease uint64) {
 	f.synced = lease
 }
 
-// eachUnsynced calls fn for each chunk that, according to the leader, may hold unsynced data.
-func (t *Table) eachUnsynced(ctx context.Context, id dfs.InodeID, fn func(*dfsv1.ChunkConfig)) error {
+// eachUnsynced calls fn for each chunk that, according to the leader, may hold unsynced data. It
+// returns ErrUnsyncedLost if the file has lost writes after the index since, unless that is 0.
+func (t *Table) eachUnsynced(ctx context.Context, id dfs.InodeID, since uint64, fn func(*dfsv1.ChunkConfig)) error {
 	for first := int64(0); ; {
 		reply, err := t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(id), First: first, Count: ChunksPage, Unsynced: true})
 		if err != nil {
@@ -173,7 +188,7 @@ func (t *Table) eachUnsynced(ctx context.Context, id dfs.InodeID, fn func(*dfsv1
 			first = k.GetIndex() + 1
 		}
 		if len(list) < ChunksPage {
-			return nil
+			return lossSince(reply, since)
 		}
 	}
 }

@@ -70,6 +70,7 @@ type Table struct {
 	buffers   *rpc.Buffers
 	located   *metacache.Cache[chunkio.Location]
 	unflushed unflushed
+	atRisk    atRisk
 	quotas    quotas
 	saved     *statefile.Table // nil without a state file; set before any file is open
 }

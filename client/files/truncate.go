@@ -118,8 +118,10 @@ func (in *inode) truncated(size int64, begun uint64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	maps.DeleteFunc(in.chunks, func(i int64, _ *openChunk) bool { return i*in.chunkSize >= size })
+	if k := in.chunks[size/in.chunkSize]; k != nil {
+		k.sentTo, k.ackedTo = 0, 0
+	}
 	in.tail = -1
-	in.wasEmpty = in.wasEmpty || size == 0
 	in.limit.truncated(size)
 	in.t.quotas.shrink(&in.share, size)
 	in.known = min(in.known, (size+in.chunkSize-1)/in.chunkSize)

@@ -55,3 +55,10 @@ const MaxListing = 10 * time.Minute
 
 // PingInterval is how often a chunkserver shows each master of a group that it reaches it.
 const PingInterval = 4 * time.Second
+
+// The leader has the chunks of closed files synced in rounds (docs/design/power-failures.md).
+const (
+	SyncInterval   = 5 * time.Second // between the starts of two rounds
+	SyncChunksTime = 4 * time.Second // a primary then answers with the chunks that are done
+	MaxSyncChunks  = 1 << 14         // for one primary in one round
+)

@@ -218,6 +218,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Chunk_CopyReplica_FullMethodName:     {roles: masters},
 		dfsv1.Chunk_DeleteReplicas_FullMethodName:  {roles: masters},
 		dfsv1.Chunk_MeasureReplica_FullMethodName:  {roles: masters},
+		dfsv1.Chunk_SyncChunks_FullMethodName:      {roles: masters},
 		dfsv1.Chunk_StatReplicas_FullMethodName:    {roles: masters},
 		dfsv1.Chunk_DescribeStripe_FullMethodName:  {roles: masters},
 		dfsv1.Chunk_BuildFragment_FullMethodName:   {roles: masters},

@@ -95,10 +95,12 @@ func mayImport() map[string][]string {
 		"master/internal/repairer": replicaPart("master/internal/snapdiff", "master/internal/garbage", "master/placement", "master/repair", "master/settings"),
 		"master/internal/coder":    replicaPart("master/internal/garbage", "master/internal/schema", "master/placement", "master/repair"),
 		"master/internal/reports":  replicaPart("master/internal/repairer", "master/internal/garbage"),
+		"master/internal/unsynced": replicaPart("master/internal/repairer", "master/internal/configs"),
 		// Scripted chunkservers and a state machine without Raft, for the tests of these parts.
 		"master/internal/replicatest": replicaPart("master/kv", "master/settings", "internal/rpc/memnet"),
 		"master/replicas": replicaPart(
 			"master/internal/reports", "master/internal/repairer", "master/internal/garbage", "master/internal/configs", "master/internal/coder", "master/settings",
+			"master/internal/unsynced",
 		),
 
 		"master/backup": {"proto/…", "internal/…"},

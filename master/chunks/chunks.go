@@ -61,6 +61,8 @@ type Env struct {
 	PinFactors bool
 	// Supersedes makes the garbage of a complete stripe NotKept. It is set for FinishDecode.
 	Supersedes bool
+	// RequiresAll means that records also require the writes that follow a snapshot.
+	RequiresAll bool
 }
 
 // File is the part of a regular file's inode that says where its bytes are. Inline is shared and
@@ -101,6 +103,7 @@ type Record struct {
 	Holes           int64    // the chunk's part of File.Holes
 	Counted         Mutation // the mutation after which Holes was counted
 	RequiredSeq     dfs.Seq  // a log that ends earlier has lost recorded writes; 0 if unknown
+	RequiredLength  int64    // so has the log of a shorter chunk
 
 	// Pins are the snapshot indexes whose states the replicas must keep, ascending. The slice is
 	// never modified in place.
@@ -259,6 +262,8 @@ func discard(tx Txn, env Env, inode dfs.InodeID, index int64, id dfs.ChunkID) (R
 	r.Disown()
 	if len(r.Pins) > len(before.Pins) {
 		r.Adoptable = r.Pins[len(r.Pins)-1]
+	} else if env.RequiresAll {
+		r.RequireNothing() // no snapshot has its last writes, so their loss must not block one
 	}
 	tx.SetChunk(id, r)
 	return before, nil

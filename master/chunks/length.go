@@ -211,6 +211,7 @@ func orderTruncation(tx Txn, env Env, f *File, length, current int64) error {
 		return err
 	}
 	r.TruncateLength, r.TruncateVersion = length&(f.ChunkSize()-1), r.Version
+	r.RequiredLength = min(r.RequiredLength, r.TruncateLength)
 	truncateHoles(env, f, &r, length, current)
 	tx.SetChunk(id, r)
 	return nil

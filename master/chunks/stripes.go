@@ -223,7 +223,7 @@ func FinishEncode(tx Txn, env Env, id dfs.ChunkID, expect dfs.Version, s Stripe)
 	}
 	r.Version, r.NeedsActivation, r.Encoding = dfs.Version(env.Index), false, 0
 	r.Replicas, r.Joining, r.Class = nil, nil, begun.Class
-	r.RequiredSeq = 0
+	r.RequireNothing()
 	r.Coded = &Coding{Stripe: s, Servers: begun.Replicas}
 	tx.SetChunk(id, r)
 	tx.SetChunk(s.ID, r.StripeRecord(id, begun.Fragments.PerRack))

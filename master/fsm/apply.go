@@ -40,17 +40,24 @@ func Stamp(cmd *dfsv1.Command, level uint32, term uint64) {
 	if level >= LevelTerms {
 		cmd.Term = term
 	}
-	if level < LevelLosses {
-		clearRequiredSeqs(cmd.GetCommitLength())
-		for _, c := range cmd.GetChangeNames().GetChanges() {
-			clearRequiredSeqs(c.GetCommit())
-		}
+	if level >= LevelPowerFailures {
+		return
+	}
+	if add := cmd.GetAddChunk(); add != nil {
+		add.Appended = 0
+	}
+	fitCounts(cmd.GetCommitLength(), level)
+	for _, c := range cmd.GetChangeNames().GetChanges() {
+		fitCounts(c.GetCommit(), level)
 	}
 }
 
-func clearRequiredSeqs(r *dfsv1.CommitLengthRequest) {
+// fitCounts is the part of Stamp for the counts of a writer, below LevelPowerFailures.
+func fitCounts(r *dfsv1.CommitLengthRequest, level uint32) {
 	for _, c := range r.GetCounts() {
-		c.RequiredSeq = 0
+		if c.Synced, c.Lost = false, false; level < LevelLosses {
+			c.RequiredSeq = 0
+		}
 	}
 }
 
@@ -417,6 +424,14 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		return &dfsv1.Result{}, o.dateSeen(c.Date)
 	case *dfsv1.Command_Born:
 		return o.markBorn(c.Born)
+	case *dfsv1.Command_ServerEvent:
+		return &dfsv1.Result{}, o.serverEvent(c.ServerEvent)
+	case *dfsv1.Command_Synced:
+		return &dfsv1.Result{}, o.synced(c.Synced)
+	case *dfsv1.Command_CutFile:
+		return o.cutFile(c.CutFile)
+	case *dfsv1.Command_ForgetLosses:
+		return &dfsv1.Result{}, o.forgetLosses(c.ForgetLosses)
 	case *dfsv1.Command_GiveUp:
 		return o.giveUp(c.GiveUp)
 	case *dfsv1.Command_Expiry:
@@ -438,7 +453,7 @@ type op struct {
 }
 
 func (o op) chunkEnv() chunks.Env {
-	env := chunks.Env{Now: o.env.Now, Index: o.env.Index, PinFactors: o.t.rules.pinFactors}
+	env := chunks.Env{Now: o.env.Now, Index: o.env.Index, PinFactors: o.t.rules.pinFactors, RequiresAll: o.t.rules.marks}
 	if o.t.rules.serverIndex {
 		env.MaxDeleted = maxDeletedChunks
 	}
@@ -505,6 +520,7 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 			if res.More, res.Dropped, err = o.truncateFile(&f, 0); err != nil {
 				return nil, err
 			}
+			o.markTruncated(&n, &f)
 			if !res.More {
 				if _, err := chunks.WriteInline(&f, 0, false, r.GetData()); err != nil {
 					return nil, err
@@ -570,9 +586,15 @@ func fileOf(id dfs.InodeID, n *namespace.Inode) chunks.File {
 	}
 }
 
-// putFile merges f, as updated by package chunks, into n, stores the inode and returns it. The
-// totals are adjusted by the difference from the stored inode.
+// putFile is storeFile for a length that does not depend on unsynced writes.
 func (o op) putFile(id dfs.InodeID, n namespace.Inode, f chunks.File) (namespace.Inode, error) {
+	o.markFile(&n, &f)
+	return o.storeFile(id, n, f)
+}
+
+// storeFile merges f, as updated by package chunks, into n, stores the inode and returns it. The
+// totals are adjusted by the difference from the stored inode.
+func (o op) storeFile(id dfs.InodeID, n namespace.Inode, f chunks.File) (namespace.Inode, error) {
 	old, err := namespace.Get(o.t, id)
 	if err != nil {
 		return n, err
@@ -620,9 +642,14 @@ func (o op) remove(r *dfsv1.RemoveRequest) (*dfsv1.Result, error) {
 
 func (o op) rename(r *dfsv1.RenameRequest) (res *dfsv1.Result, err error) {
 	err = o.checkUnlinks(func(tx namespace.Txn) (err error) {
-		res, err = named(namespace.Rename(tx, o.env, renameArgs(r)))
+		args := renameArgs(r)
+		args.NoReplace = args.NoReplace || o.cmd.GetNameWasFree()
+		res, err = named(namespace.Rename(tx, o.env, args))
 		return err
 	})
+	if o.cmd.GetNameWasFree() && errors.Is(err, dfserr.ErrExist) {
+		err = dfserr.Errorf(dfserr.ErrBusy, "%q has just been created, so its replacement must be synced first", r.GetNewName())
+	}
 	return res, err
 }
 
@@ -698,6 +725,7 @@ func (o op) truncate(r *dfsv1.TruncateRequest) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	o.markTruncated(&n, &f)
 	if n, err = o.putFile(id, n, f); err != nil {
 		return nil, err
 	}

@@ -106,6 +106,7 @@ func (o op) server(r *dfsv1.ServerCommand) (*dfsv1.Result, error) {
 		record.Draining = known.GetDraining() && r.GetAddr() != ""
 		if r.GetAddr() != "" {
 			record.Noted = known.GetNoted()
+			record.PowerFailedAt, record.DisksChangedAt, record.WorkingDisks = known.GetPowerFailedAt(), known.GetDisksChangedAt(), known.GetWorkingDisks()
 		}
 	}
 	o.t.dirty.set(schema.AppendServerKey(nil, id), record)
@@ -140,6 +141,25 @@ func (o op) master(r *dfsv1.MasterCommand) (*dfsv1.Result, error) {
 		o.t.dirty.set(key, record)
 	}
 	return &dfsv1.Result{Created: known == nil}, nil
+}
+
+// serverEvent dates what may have made a chunkserver lose data. It skips one that was forgotten.
+func (o op) serverEvent(r *dfsv1.ServerEventCommand) error {
+	id := dfs.ServerID(r.GetServer())
+	known, err := o.t.Server(id)
+	if err != nil || known.GetAddr() == "" {
+		return err
+	}
+	record := proto.CloneOf(known)
+	if r.GetPowerFailed() {
+		record.PowerFailedAt = uint64(o.t.index)
+	}
+	if r.GetDisksChanged() || r.GetWorkingDisks() < known.GetWorkingDisks() {
+		record.DisksChangedAt = uint64(o.t.index)
+	}
+	record.WorkingDisks = r.GetWorkingDisks()
+	o.t.dirty.set(schema.AppendServerKey(nil, id), record)
+	return nil
 }
 
 // drain starts or cancels the draining of a chunkserver.

@@ -113,7 +113,8 @@ func (o op) addChunk(r *dfsv1.AddChunkRequest) (*dfsv1.Result, error) {
 		if r.GetBehind() != 0 {
 			n.DelegatedTo, n.DelegationIndex = dfs.SessionID(o.cmd.GetHeader().GetSession()), o.env.Index
 		}
-		if n, err = o.putFile(id, n, f); err != nil {
+		o.markAdded(&n, &f, r)
+		if n, err = o.storeFile(id, n, f); err != nil {
 			return nil, err
 		}
 	}
@@ -157,6 +158,7 @@ func (o op) commitLength(r *dfsv1.CommitLengthRequest) (*dfsv1.Result, error) {
 			return nil, err
 		}
 	}
+	o.markCommitted(&n, &f, r)
 	if f.TailOpen && r.GetModified() {
 		o.t.recorded = append(o.t.recorded, id)
 	}
@@ -169,7 +171,7 @@ func (o op) commitLength(r *dfsv1.CommitLengthRequest) (*dfsv1.Result, error) {
 	closes = closes && !o.cmd.GetOthersWrite()
 	n.Unclosed = n.Unclosed && !closes
 	if closes || r.GetModified() || f.Length != n.Length || f.TailOpen != n.TailOpen || f.Holes != n.Holes {
-		if n, err = o.putFile(id, n, f); err != nil {
+		if n, err = o.storeFile(id, n, f); err != nil {
 			return nil, err
 		}
 	}
@@ -256,7 +258,8 @@ func (o op) finalizeTail(r *dfsv1.SettleTailCommand) (*dfsv1.Result, error) {
 		if r.GetAbandoned() && !n.TimeSet && f.Length > 0 {
 			o.dateAbandoned(&n)
 		}
-		if n, err = o.putFile(id, n, f); err != nil {
+		o.markCommitted(&n, &f, nil)
+		if n, err = o.storeFile(id, n, f); err != nil {
 			return nil, err
 		}
 	}
@@ -287,12 +290,15 @@ func (o op) dropEmpty(r *dfsv1.DropEmptyCommand) (*dfsv1.Result, error) {
 
 func (o op) reconfigure(r *dfsv1.ReconfigureCommand) (*dfsv1.Result, error) {
 	id := dfs.ChunkID(r.GetChunk())
+	if log := r.GetSurvivor(); log != nil && !log.GetExists() {
+		o.restartChunk(id, schema.ServerIDs(r.GetReplicas()))
+	}
 	rec, err := chunks.Reconfigure(o.t, o.chunkEnv(), id, dfs.Version(r.GetExpectVersion()), schema.ServerIDs(r.GetReplicas()))
 	if err != nil {
 		return nil, err
 	}
-	if r.RevertedTo != nil && rec.RequiredSeq != 0 {
-		rec.RequiredSeq = 0
+	if r.RevertedTo != nil && rec.RequiresData() {
+		rec.RequireNothing()
 		o.t.SetChunk(id, rec)
 	}
 	if r.RevertedTo != nil && o.t.hasSnapshots() {
@@ -302,6 +308,9 @@ func (o op) reconfigure(r *dfsv1.ReconfigureCommand) (*dfsv1.Result, error) {
 			o.t.keepChunk(rec.Inode, rec.Index, id)
 			rec, _, err = o.t.Chunk(id)
 		}
+	}
+	if r.GetSurvivor() != nil && err == nil {
+		rec, err = o.acceptLoss(id, r.GetSurvivor())
 	}
 	return &dfsv1.Result{Chunks: []*dfsv1.ChunkConfig{ConfigOf(id, &rec)}}, err
 }
@@ -314,6 +323,7 @@ func (o op) truncationDone(r *dfsv1.CutDoneCommand) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	o.markActivated(id, &rec)
 	return &dfsv1.Result{Chunks: []*dfsv1.ChunkConfig{ConfigOf(id, &rec)}}, nil
 }
 

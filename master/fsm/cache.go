@@ -62,7 +62,8 @@ type idKey struct {
 func asID(key []byte) (k idKey, ok bool) {
 	if len(key) == schema.PrefixLen+8 {
 		switch key[0] {
-		case schema.KindInode, schema.KindChunk, schema.KindSession, schema.KindLocks, schema.KindSums, schema.KindSnapshot, schema.KindDirSnaps:
+		case schema.KindInode, schema.KindChunk, schema.KindSession, schema.KindLocks, schema.KindSums, schema.KindSnapshot, schema.KindDirSnaps,
+			schema.KindUnsynced:
 			return idKey{binary.BigEndian.Uint64(key[schema.PrefixLen:]), key[0]}, true
 		}
 	}
@@ -111,7 +112,8 @@ func (c *cache) shard(key []byte) *shard {
 // cached reports whether values of a key's kind are cached.
 func cached(key []byte) bool {
 	switch key[0] {
-	case schema.KindInode, schema.KindDentry, schema.KindFile, schema.KindChunk, schema.KindSession, schema.KindLocks, schema.KindSums, schema.KindSnapshot, schema.KindDirSnaps:
+	case schema.KindInode, schema.KindDentry, schema.KindFile, schema.KindChunk, schema.KindSession, schema.KindLocks, schema.KindSums, schema.KindSnapshot, schema.KindDirSnaps,
+		schema.KindUnsynced:
 		return true
 	case schema.KindSetting:
 		return string(key) == string(schema.KeyCounters) || string(key) == string(schema.KeyClock) || string(key) == string(schema.KeyCount) ||

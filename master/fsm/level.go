@@ -83,8 +83,10 @@ const (
 	LevelRestoredIn = schema.LevelRestoredIn
 	// LevelAdoptionKeepsLag made the lag of a copy go on when it is adopted.
 	LevelAdoptionKeepsLag = 23
+	// LevelPowerFailures marks the files that may have unsynced writes, and accepts their loss.
+	LevelPowerFailures = 24
 	// Level is the highest apply level that this version supports.
-	Level = 23
+	Level = 24
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
@@ -136,6 +138,7 @@ type rules struct {
 	codeOwnerless bool // a chunk that only snapshots have may be erasure-coded
 	bornByCount   bool // a writer's count of a chunk marks it born
 	requiredSeqs  bool // such a count may name a mutation that the logs must have
+	marks         bool // instead, the logs must have every recorded write, and unsynced ones are marked
 	supersedes    bool // the stripe of a decoded chunk is not kept as garbage
 
 	policies bool // directories may have storage policies, and chunks may be erasure-coded
@@ -161,7 +164,8 @@ func rulesOf(level uint32) rules {
 	r.seenTimes = level >= LevelLosses
 	r.giveUp = level >= LevelGiveUp
 	r.born = level >= LevelBorn
-	r.requiredSeqs = level >= LevelLosses
+	r.marks = level >= LevelPowerFailures
+	r.requiredSeqs = level >= LevelLosses && !r.marks
 	r.bornByCount, r.supersedes = level >= LevelLosses, level >= LevelLosses
 	r.trashNames, r.arrivals = level >= LevelTrashNames, level >= LevelArrivals
 	r.keeping = level >= LevelKeeping

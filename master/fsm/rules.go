@@ -70,6 +70,14 @@ const (
 	mirrorDays        = 30      // daily ones
 )
 
+// Limits on the marks of unsynced files.
+const (
+	// MaxSynced bounds the files of a SyncedCommand plus their chunks.
+	MaxSynced       = 1024
+	maxMarkedChunks = 4096 // of one file; overwrites of further ones are not required
+	maxSyncedPins   = 8    // a SyncedCommand does not rewrite a record with more pins
+)
+
 // maxHolderDirs is how many directories with names of one file are always searched for snapshots.
 const maxHolderDirs = 64
 
@@ -88,6 +96,8 @@ func weight(key []byte, value any) int64 {
 		n += 96 + int64(len(v.GetValue()))
 	case *dfsv1.SnapshotRecord:
 		n += 96 + int64(len(v.GetName())+len(v.GetPurged()))
+	case *dfsv1.UnsyncedFile:
+		n += 96 * int64(1+len(v.GetChunks()))
 	case *locks.Record:
 		n += 64 * int64(1+len(v.Flock)+len(v.Posix))
 	case nil:

@@ -43,6 +43,9 @@ func (s *Service) batch(ctx context.Context, r *dfsv1.BatchRequest, expires *dfs
 	}
 	sets := slices.ContainsFunc(r.GetChanges(), func(c *dfsv1.BatchChange) bool { return setsTime(c.GetSetAttr()) })
 	cmd := &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Batch{Batch: r}, Expires: expires}
+	if err := s.syncBatch(ctx, cmd); err != nil {
+		return nil, err
+	}
 	res, err := s.watchingWrites(ctx, sets, s.proposeUnnaming, cmd)
 	if err != nil {
 		return nil, err

@@ -228,7 +228,7 @@ func (s *Service) ChangeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) 
 		}
 		if commit := c.GetCommit(); commit != nil {
 			s.intents.DropContent(session, dfs.InodeID(commit.GetInode()))
-			s.replicas.Repairer.Recorded(commit.GetCounts())
+			s.replicas.Unsynced.Closed(dfs.InodeID(commit.GetInode()))
 		}
 		if commit := c.GetCommit(); commit.GetClosing() {
 			if n, err := s.Inode(dfs.InodeID(commit.GetInode())); err == nil {

@@ -52,6 +52,9 @@ func (s *Service) GetChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*df
 	if r.GetFirst() < 0 || r.GetFirst() > dfs.MaxFileLength/dfs.MinChunkSize {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunks of inode %d from %d", id, r.GetFirst())
 	}
+	if err := s.replicas.Unsynced.Await(ctx, id); err != nil {
+		return nil, err
+	}
 	// Recall even if the caller wants no length, because it may cache the locations for a while.
 	if n, err := s.Inode(id); err == nil {
 		if err := s.recallWrite(ctx, id, &n); err != nil {
@@ -65,6 +68,10 @@ func (s *Service) GetChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*df
 		}
 		if err == nil && !r.GetUnsynced() {
 			reply.Attr, err = s.completeResult(ctx, reply.GetAttr())
+		} else if err == nil && r.GetEndsAppends() {
+			err = s.replicas.Unsynced.EndAppends(ctx, id, 0)
+		} else if err == nil {
+			err = s.replicas.Unsynced.EndAppends(ctx, id, dfs.SessionID(r.GetSession()))
 		}
 		return reply, err
 	}
@@ -111,6 +118,9 @@ func (s *Service) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksReques
 			return nil, err
 		}
 	}
+	if err := s.replicas.Unsynced.EndAppends(ctx, id, session); err != nil {
+		return nil, err
+	}
 	s.letWrite(ctx, session, id)
 	if c := reply.GetChunks(); len(c) > 0 {
 		if err := s.replicas.MayGrow(c[0]); err != nil {
@@ -152,7 +162,10 @@ func (s *Service) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (re
 	}
 	reply = &dfsv1.GetChunksReply{Attr: fsm.AttrOf(id, &n), InlineData: n.Inline, Index: uint64(v.Index())}
 	if r.GetUnsynced() {
-		reply.Chunks, err = s.replicas.Configs.UnsyncedConfigs(v, id, &n, first, int(count))
+		loss, err := v.LossOf(id)
+		if reply.LostAt = loss.GetIndex(); err == nil {
+			reply.Chunks, err = s.replicas.Configs.UnsyncedConfigs(v, id, &n, first, int(count))
+		}
 		return reply, true, err
 	}
 	reply.Chunks, err = v.FileConfigs(id, first, int(count))
@@ -192,6 +205,9 @@ func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv
 		return nil, err
 	}
 	id := dfs.InodeID(r.GetInode())
+	if err := s.replicas.Unsynced.Await(ctx, id); err != nil {
+		return nil, err
+	}
 	used, err := s.sessions.BeginUse(ctx, id)
 	if err != nil {
 		return nil, err
@@ -269,6 +285,9 @@ func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv
 		}
 		res.Attr.TailOpen = true
 	}
+	if err := s.replicas.Unsynced.EndAppends(ctx, id, session); err != nil {
+		return nil, err
+	}
 	s.letWrite(ctx, session, id)
 	config := res.GetChunks()[0]
 	s.replicas.Fleet.Fill(config)
@@ -299,11 +318,15 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "counts of %d chunks, the limit is %d", len(r.GetCounts()), chunks.MaxCounts)
 	}
 	id, session := dfs.InodeID(r.GetInode()), dfs.SessionID(r.GetHeader().GetSession())
+	cmd := &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_CommitLength{CommitLength: r}}
 	if n := r.GetRename(); n != nil {
 		if err := checkRequest(r.GetHeader(), []*dfsv1.Ref{n.GetOldParent(), n.GetNewParent()}, n.GetOldName(), n.GetNewName()); err != nil {
 			return nil, err
 		}
 		n.Header = nil
+		if err := s.syncReplacement(ctx, cmd, n); err != nil {
+			return nil, err
+		}
 	}
 	if r.GetClosing() {
 		done, ok := s.sessions.BeginFinalizeBy(session, id)
@@ -321,7 +344,6 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 	if s.datesDiscardedWrites(r) {
 		r.Modified = false
 	}
-	cmd := &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_CommitLength{CommitLength: r}}
 	if s.Level >= fsm.LevelLosses {
 		cmd.OthersWrite = s.expectsOtherWriters(session, id)
 		cmd.NotSoleWriter = s.sessions.SoleWriter(id) != session
@@ -331,7 +353,7 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 	if err != nil {
 		return nil, err
 	}
-	s.replicas.Repairer.Recorded(r.GetCounts())
+	s.replicas.Unsynced.Closed(id)
 	if r.GetClosing() {
 		if n, err := s.Inode(id); err == nil {
 			s.Coherence.DropStale(id, session, n.DelegationIndex, time.Now())

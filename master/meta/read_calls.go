@@ -53,11 +53,11 @@ func (s *Service) getAttrOnce(ctx context.Context, r *dfsv1.GetAttrRequest) (rep
 	if err != nil {
 		return nil, false, err
 	}
-	if a.GetTailOpen() && r.GetBoundOk() {
+	if s.mayBeInexact(a) && r.GetBoundOk() {
 		ctx, cancel := context.WithTimeout(ctx, ExactLengthTimeout)
 		defer cancel()
 		a, err = s.completeOrBound(ctx, a)
-	} else if a.GetTailOpen() {
+	} else {
 		a, err = s.completeAttr(ctx, a)
 	}
 	if err != nil {
@@ -127,6 +127,9 @@ func (s *Service) ReadDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.
 	}
 	limit := int(min(r.GetLimit(), 4096))
 	page, err := listing.ReadDir(v.Records(), fsm.CallerOf(r.GetCaller()), fsm.RefOf(r.GetRef()), r.GetAfter(), limit, r.GetNamesOnly())
+	if err == nil {
+		err = s.addDoubted(v, &page)
+	}
 	var values [][]byte
 	if err == nil && len(r.GetXattr()) > 0 {
 		values, err = listing.PageXattrs(v.Records(), fsm.CallerOf(r.GetCaller()), &page, r.GetXattr())

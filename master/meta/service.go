@@ -63,6 +63,7 @@ func New(t *term.Term, cfg Config, v *fsm.View) (*Service, error) {
 		gc: gc.New(t, cfg.Sessions), sessionTTL: cfg.SessionTTL, formerRecalledAt: cfg.Recalled, beganNs: t.Now().UnixNano(),
 	}
 	s.locks = lockwait.NewQueues(s.readLocks)
+	s.replicas.Unsynced.Connect(unsyncedFiles{s})
 	s.gc.Wake() // earlier terms may have left orphans
 	return s, v.Truncations(func(index dfs.Index, inode dfs.InodeID) bool {
 		s.Coherence.Changed(coherence.Change{Index: index, Truncated: inode}, time.Now())

@@ -94,6 +94,9 @@ func (u *openTails) later(id dfs.InodeID) {
 // The client retries other errors. With hold, the primary of the last chunk accepts no append after
 // that instant until it has asked where the file ends (AcquireLease).
 func (s *Service) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.Inode, hold bool) (int64, error) {
+	if err := s.awaitRecovery(ctx, id, n); err != nil {
+		return 0, err
+	}
 	if !hold {
 		if waited, err := s.awaitWriteRecall(ctx, id, n); err != nil {
 			return 0, err
@@ -227,7 +230,7 @@ func (s *Service) attr(ctx context.Context, id dfs.InodeID, n *namespace.Inode) 
 // completeAttr makes the length in attributes exact; see attr. ErrStaleInode: the file has been
 // removed since they were read.
 func (s *Service) completeAttr(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, error) {
-	if a == nil || !a.GetTailOpen() {
+	if a == nil || !s.mayBeInexact(a) {
 		return a, nil
 	}
 	id := dfs.InodeID(a.GetInode())

@@ -271,7 +271,11 @@ func (s *Service) Rename(ctx context.Context, r *dfsv1.RenameRequest) (*dfsv1.At
 	if err := s.prepareRename(ctx, r.GetHeader(), r); err != nil {
 		return nil, err
 	}
-	res, err := s.proposeUnnaming(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Rename{Rename: r}})
+	cmd := &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Rename{Rename: r}}
+	if err := s.syncReplacement(ctx, cmd, r); err != nil {
+		return nil, err
+	}
+	res, err := s.proposeUnnaming(ctx, cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -413,6 +417,11 @@ func (s *Service) Truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv
 	id, n, resolveErr := s.resolve(ctx, r.GetHeader(), ref)
 	if errors.Is(resolveErr, dfserr.ErrNamesHeld) {
 		return nil, resolveErr
+	}
+	if resolveErr == nil && r.GetLength() > 0 {
+		if err := s.replicas.Unsynced.Await(ctx, id); err != nil {
+			return nil, err
+		}
 	}
 	if resolveErr == nil {
 		// Recall before taking the file's lock, because the holder's writes may need that lock.

@@ -15,6 +15,7 @@
 //	configs     grants write leases, and changes chunk configurations
 //	repairer    knows the defects of replicas, and copies and moves replicas
 //	coder       converts chunks between replicas and stripes, and rebuilds fragments
+//	unsynced    has closed files synced, and recovers them after a power failure
 //	garbage     deletes the replicas that no chunk needs
 //
 // These call one another through interfaces that the caller defines, except that garbage, which
@@ -59,6 +60,7 @@ import (
 	"dfs/master/internal/repairer"
 	"dfs/master/internal/replicaenv"
 	"dfs/master/internal/reports"
+	"dfs/master/internal/unsynced"
 	"dfs/master/settings"
 )
 
@@ -70,6 +72,7 @@ type Replicas struct {
 	Reports  *reports.Receiver
 	Repairer *repairer.Repairer
 	Coder    *coder.Coder
+	Unsynced *unsynced.Tracker
 
 	garbage   *garbage.Remover
 	nextChunk placementHint
@@ -87,6 +90,10 @@ func New(ctx context.Context, cfg replicaenv.Config, meta records.Metadata) (*Re
 	rs.Coder = coder.New(e, rs.Configs, r, rs.garbage)
 	r.Connect(rs.Configs, rs.Coder, rs.garbage)
 	rs.Reports = reports.New(e, rs.Configs, rs.Coder, r, r.Defects, rs.garbage)
+	if rs.Unsynced, err = unsynced.New(e, rs.Configs, r); err != nil {
+		return nil, err
+	}
+	rs.Configs.Connect(rs.Unsynced)
 	return rs, nil
 }
 
@@ -96,6 +103,7 @@ func (rs *Replicas) Start() {
 	rs.garbage.Start()
 	rs.Repairer.Start()
 	rs.Reports.Start()
+	rs.Unsynced.Start()
 	if rs.Records.Indexing.Load() {
 		rs.Go(rs.Records.BuildIndex)
 	}

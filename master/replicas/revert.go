@@ -13,8 +13,10 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
+	"dfs/master/fsm"
 	"dfs/master/internal/records"
 	"dfs/master/internal/repairer"
+	"dfs/master/internal/unsynced"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -78,12 +80,12 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	}
 	best, end, refusal := rs.bestOf(ctx, id, all)
 	if best == nil && refusal == "" {
-		refusal = nothingLeft(id, &r, all)
+		return rs.revertToEmpty(ctx, id, r, all, plan)
 	}
 	if refusal != "" || plan {
 		return best, refusal, nil
 	}
-	revertedTo, err := rs.revertedTo(best, end, &r)
+	revertedTo, err := rs.revertedTo(id, best, end, &r)
 	if err != nil {
 		return nil, "", err
 	}
@@ -95,18 +97,63 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if refusal := rs.returnedServer(all); refusal != "" {
 		return nil, refusal, nil
 	}
-	if _, err = rs.Configs.ReconfigureLosing(ctx, id, r, []dfs.ServerID{best.ID}, revertReason, revertedTo); err != nil {
+	if err := rs.Unsynced.Accept(ctx, id, r, unsynced.Acceptance{Replicas: []dfs.ServerID{best.ID}, Log: end, RevertedTo: revertedTo, Why: revertReason}); err != nil {
 		return nil, "", err
 	}
-	rs.Repairer.Defects.Update(id, best.ID, 0, repairer.DefectUnsynced|repairer.DefectStale|repairer.DefectMissing) // no replica has more than this one now
-	rs.Repairer.Changed(id)
 	return best, "", nil
+}
+
+// mayEmpty reports whether a revert may make a chunk without a readable log continue as an empty
+// one. A member must confirm that its log is gone, unless none was ever synced. Otherwise the
+// revert of a directory would destroy the data of servers that are merely switched off.
+func (rs *Replicas) mayEmpty(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
+	c := rs.Unsynced.MarkOf(r.Inode).Chunk(id)
+	return rs.Level >= fsm.LevelPowerFailures && r.Inode != 0 && r.Replicated() && (c != nil && !c.GetLogSynced() || len(withoutLog(r, all)) > 0)
+}
+
+// withoutLog returns the available members that have no log.
+func withoutLog(r *chunks.Record, all []Remnant) (servers []dfs.ServerID) {
+	for _, m := range all {
+		if m.available() && m.defect == repairer.DefectMissing && slices.Contains(r.Replicas, m.ID) {
+			servers = append(servers, m.ID)
+		}
+	}
+	return servers
+}
+
+// revertToEmpty is the end of revert for a chunk of which no log can be read. The replica that it
+// returns is a missing one.
+func (rs *Replicas) revertToEmpty(ctx context.Context, id dfs.ChunkID, r chunks.Record, all []Remnant, plan bool) (*Remnant, string, error) {
+	if !rs.mayEmpty(id, &r, all) {
+		return nil, nothingLeft(id, &r, all), nil
+	}
+	servers := withoutLog(&r, all)
+	if len(servers) == 0 {
+		placed, err := rs.Place(ctx, r.Class, r.Replication, 0, 1<<r.ChunkSizeLog2)
+		if err != nil {
+			return nil, "", err
+		}
+		servers = dfs.Recast[dfs.ServerID](placed)
+	}
+	server, _ := rs.Fleet.Lookup(servers[0])
+	taken := &Remnant{server, repairer.DefectMissing}
+	if refusal := rs.returnedServer(all); refusal != "" {
+		return nil, refusal, nil
+	}
+	revertedTo, err := rs.revertedTo(id, taken, nil, &r)
+	if err == nil && !plan {
+		err = rs.Unsynced.Accept(ctx, id, r, unsynced.Acceptance{Replicas: servers, RevertedTo: revertedTo, Why: revertReason})
+	}
+	return taken, "", err
 }
 
 // revertedTo returns the version from which a replica may lack mutations that a snapshot needs, or
 // nil if it lacks none. A member that has only lost unsynced writes lacks none, because snapshots
-// are synced. The result is never nil for a log that lacks the required mutation.
-func (rs *Replicas) revertedTo(best *Remnant, end *dfsv1.ReplicaState, r *chunks.Record) (*uint64, error) {
+// are synced.
+func (rs *Replicas) revertedTo(id dfs.ChunkID, best *Remnant, end *dfsv1.ReplicaState, r *chunks.Record) (*uint64, error) {
+	if rs.Unsynced.LacksOnlyUnsynced(id, r, best.ID, end) {
+		return nil, nil
+	}
 	if dfs.Seq(end.GetSeq()) < r.RequiredSeq {
 		return new(end.GetLastVersion()), nil
 	}

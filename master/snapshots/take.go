@@ -173,6 +173,9 @@ func (s *Service) tryPaused(ctx context.Context, dir dfs.InodeID, cmd *dfsv1.Com
 	if err := s.meta.FlushSessions(ctx); err != nil {
 		return nil, err
 	}
+	if err := s.replicas.Unsynced.AwaitBelow(ctx, dir); err != nil {
+		return nil, err
+	}
 	if err := s.replicas.Configs.SyncBelow(ctx, dir); err != nil {
 		return nil, err
 	}

@@ -230,8 +230,8 @@ func (ca *Caller) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Record,
 // IsShort reports whether a log lacks recorded writes that no pending truncation removes. A
 // truncation removes nothing from a snapshot.
 func IsShort(log *dfsv1.ReplicaState, r *chunks.Record) bool {
-	return !log.GetUnusable() && dfs.Seq(log.GetSeq()) < r.RequiredSeq &&
-		(r.TruncateVersion == 0 || len(r.Pins) > 0 || log.GetLength() < r.TruncateLength)
+	removed := r.TruncateVersion != 0 && len(r.Pins) == 0 && log.GetLength() >= r.TruncateLength
+	return !log.GetUnusable() && !removed && (dfs.Seq(log.GetSeq()) < r.RequiredSeq || log.GetLength() < r.RequiredLength)
 }
 
 // LostByAll reports whether an error from a chunk's primary means that all replicas are missing or

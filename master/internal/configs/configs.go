@@ -71,12 +71,27 @@ type Defects interface {
 	Dropped(id dfs.ChunkID, servers []dfs.ServerID)
 }
 
+// Recovery finds out what a power failure has left of files.
+type Recovery interface {
+	// Await returns once a file may be used.
+	Await(ctx context.Context, id dfs.InodeID) error
+	// InDoubt returns the chunks of a file that may have lost recorded writes.
+	InDoubt(id dfs.InodeID) []dfs.ChunkID
+}
+
+// noRecovery is the Recovery until Connect.
+type noRecovery struct{}
+
+func (noRecovery) Await(context.Context, dfs.InodeID) error { return nil }
+func (noRecovery) InDoubt(dfs.InodeID) []dfs.ChunkID        { return nil }
+
 // Coordinator grants the write leases of one term, and changes chunk configurations. It is safe for
 // concurrent use.
 type Coordinator struct {
 	*replicaenv.Env
-	repairs Repairs
-	defects Defects
+	repairs  Repairs
+	defects  Defects
+	recovery Recovery
 
 	complaints      complaints
 	brokenRoutes    brokenRoutes
@@ -89,5 +104,8 @@ type Coordinator struct {
 
 // New returns the Coordinator of a term.
 func New(e *replicaenv.Env, repairs Repairs, defects Defects) *Coordinator {
-	return &Coordinator{Env: e, repairs: repairs, defects: defects}
+	return &Coordinator{Env: e, repairs: repairs, defects: defects, recovery: noRecovery{}}
 }
+
+// Connect gives the Coordinator the part that is built on it, before any other call.
+func (co *Coordinator) Connect(r Recovery) { co.recovery = r }

@@ -48,6 +48,16 @@ func (co *Coordinator) Retire(ctx context.Context, id dfs.ChunkID) error {
 	return co.retireOldVersions(ctx, id)
 }
 
+// Freeze gives a chunk a new version, and fences the old ones without an activation. Its logs then
+// stay as they are until the next lease. The caller holds the chunk's lock.
+func (co *Coordinator) Freeze(ctx context.Context, id dfs.ChunkID, r chunks.Record) (chunks.Record, error) {
+	r, err := co.Reconfigure(ctx, id, r, r.Replicas, PowerFailure)
+	if err == nil && !co.oldVersionsFenced(ctx, id, &r) {
+		err = dfserr.Errorf(dfserr.ErrBusy, "chunk %s may still be written under an old version", id)
+	}
+	return r, err
+}
+
 // retireOldVersions is the part of Retire that follows the new version.
 func (co *Coordinator) retireOldVersions(ctx context.Context, id dfs.ChunkID) error {
 	pause := rpc.Backoff{First: 10 * time.Millisecond, Last: 500 * time.Millisecond}

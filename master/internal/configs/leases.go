@@ -58,6 +58,9 @@ func (co *Coordinator) AcquireLease(
 		if err := co.awaitFence(ctx, id, &rec); err != nil {
 			return nil, rec, err
 		}
+		if err := co.recovery.Await(ctx, rec.Inode); err != nil {
+			return nil, rec, err
+		}
 		lease, first, err := co.Fleet.Leases.Grant(id, rec.Inode, rec.Version, server)
 		if err != nil {
 			return nil, rec, err
@@ -92,7 +95,7 @@ func (co *Coordinator) AcquireLease(
 		return &dfsv1.AcquireLeaseReply{
 			Config: co.Calls.Sealed(co.Records.Config(id, &again)), LeaseMs: time.Until(lease.Until).Milliseconds(),
 			MinReplicas: uint32(co.Settings().MinReplicas), First: first, ReadOnly: may == readOnly,
-			RequiredSeq: uint64(again.RequiredSeq),
+			RequiredSeq: uint64(again.RequiredSeq), RequiredLength: again.RequiredLength,
 		}, again, nil
 	}
 }
@@ -131,10 +134,12 @@ func (co *Coordinator) Unsynced(inode dfs.InodeID) []dfs.ChunkID {
 
 // UnsyncedConfigs returns the configurations of a file's chunks that may hold unsynced data, in
 // order, starting at index first and limited to count. These are the chunks whose lease was not
-// released after a sync, those whose state is still unknown early in a term, and the last chunk of
-// an open tail.
+// released after a sync, those whose state is still unknown early in a term or after a power
+// failure, and the last chunk of an open tail.
 func (co *Coordinator) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace.Inode, first int64, count int) ([]*dfsv1.ChunkConfig, error) {
-	ids := co.Fleet.Leases.UnsyncedOf(id)
+	ids := append(co.Fleet.Leases.UnsyncedOf(id), co.recovery.InDoubt(id)...)
+	slices.Sort(ids)
+	ids = slices.Compact(ids)
 	if n.TailOpen {
 		last, ok, err := v.FileChunk(id, n.Chunks-1)
 		if err != nil {

@@ -27,10 +27,22 @@ func (co *Coordinator) Reconfigure(ctx context.Context, id dfs.ChunkID, r chunks
 	return co.ReconfigureLosing(ctx, id, r, replicas, why, nil)
 }
 
-// ReconfigureLosing is Reconfigure to replicas that may lack the mutations from the version
-// revertedTo on, unless that is nil. Later snapshots then lose their state of the chunk.
+// PowerFailure is the reason of the reconfigurations that follow one. The leader logs their files
+// instead.
+const PowerFailure = "a power failure has taken unsynced writes"
+
+// Loss is a loss of writes that an administrator or the recovery from a power failure accepts.
+type Loss struct {
+	// RevertedTo, if not nil, is the version from which the replicas may lack synced mutations.
+	// Later snapshots then lose their state of the chunk.
+	RevertedTo *uint64
+	// Survivor is the log with which the chunk continues. It is nil below fsm.LevelPowerFailures.
+	Survivor *dfsv1.SurvivingLog
+}
+
+// ReconfigureLosing is Reconfigure to replicas that may lack writes, unless loss is nil.
 func (co *Coordinator) ReconfigureLosing(
-	ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string, revertedTo *uint64,
+	ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string, loss *Loss,
 ) (chunks.Record, error) {
 	var dropped []dfs.ServerID
 	for _, s := range r.Replicas {
@@ -41,7 +53,10 @@ func (co *Coordinator) ReconfigureLosing(
 	replicas = records.UpToDateFirst(replicas, &r)
 	excluded := co.Fleet.Exclusions.Add(id, dropped)
 	co.Fleet.Inherited.Keep(id, &r)
-	cmd := &dfsv1.ReconfigureCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version), Replicas: dfs.Recast[uint64](replicas), RevertedTo: revertedTo}
+	cmd := &dfsv1.ReconfigureCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version), Replicas: dfs.Recast[uint64](replicas)}
+	if loss != nil {
+		cmd.RevertedTo, cmd.Survivor = loss.RevertedTo, loss.Survivor
+	}
 	if err := co.Records.Commit(ctx, &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: cmd}}); err != nil {
 		refused := errors.Is(err, dfserr.ErrStaleVersion) || records.IsGone(err)
 		co.resolveSoon(excluded, refused)
@@ -55,7 +70,7 @@ func (co *Coordinator) ReconfigureLosing(
 		return r, err
 	}
 	level := hclog.Info
-	if co.repairs.SumsUp(why) {
+	if co.repairs.SumsUp(why) || why == PowerFailure {
 		level = hclog.Debug
 	}
 	co.Log.Log(level, "chunk reconfigured", "chunk", id.String(), "from", r.Version, "to", now.Version,

@@ -37,7 +37,7 @@ func TestReconfigure(t *testing.T) {
 func TestRevertCostsLaterSnapshotsTheirState(t *testing.T) {
 	run(t, func(r *rig) {
 		version, pin := uint64(r.record().Version), r.Pin(r.id)
-		now, err := r.co.ReconfigureLosing(r.ctx, r.id, r.record(), servers{3}, "test", &version)
+		now, err := r.co.ReconfigureLosing(r.ctx, r.id, r.record(), servers{3}, "test", &Loss{RevertedTo: &version})
 		r.Must(err)
 		r.want("lost", now.LostAfter < pin && pin < now.LostBefore, true)
 	})

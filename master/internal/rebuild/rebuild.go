@@ -381,7 +381,7 @@ func (r *Restoration) confirm(rec *chunks.Record, f Found) {
 		rec.Born, rec.Seed = true, nil
 	}
 	if dfs.Index(max(f.WrittenAt, f.TruncatedAt)) > r.Backup { // a revert or a truncation may have ended it
-		rec.RequiredSeq = 0
+		rec.RequireNothing()
 	}
 }
 
@@ -444,6 +444,8 @@ func (r *restorer) pair(key, value []byte) error {
 	switch key[0] {
 	case schema.KindSession, schema.KindNonce, schema.KindReply, schema.KindLocks, schema.KindMark:
 		return nil // clients see their sessions as ended
+	case schema.KindUnsynced:
+		return nil // the data has probably been synced since, so a loss is an error
 	case schema.KindFile:
 		if keep, err := r.fileChunk(key); err != nil || !keep {
 			return err

@@ -67,7 +67,7 @@ func (r *Restoration) confirmStripe(rec *chunks.Record, f Found) {
 	rec.Replicas, rec.Joining, rec.NeedsActivation = nil, nil, false
 	// A chunk is coded only once its replicas have stored the seed and applied the truncation.
 	rec.Born, rec.Seed, rec.TruncateVersion, rec.TruncateLength = true, nil, 0, 0
-	rec.RequiredSeq = 0
+	rec.RequireNothing()
 	// The restore may bring back snapshots that were deleted before the chunk was coded.
 	if len(rec.Pins) > 0 && !f.Stripe.HasState(rec.Pins[0]) {
 		rec.Lose(0, dfs.Index(f.Stripe.Newest)+1)

@@ -127,7 +127,7 @@ func (r *Repairer) synchronize(ctx context.Context, id dfs.ChunkID) error {
 	}
 	_, _, err = r.configs.Activate(ctx, id)
 	if errors.Is(err, dfserr.ErrNoReplica) && !rec.NeedsActivation {
-		return errors.Join(err, r.checkRequired(ctx, id))
+		return errors.Join(err, r.CheckRequired(ctx, id))
 	}
 	return err
 }

@@ -54,19 +54,14 @@ func (ds *Defects) RecordReportedUnsynced(id dfs.ChunkID, server dfs.ServerID) {
 }
 
 // markPowerLoss records DefectUnsynced for every replica for which MayLackUnsynced holds, once no
-// more witnesses are expected. It also has the newest chunks of those servers checked for lost
-// ends.
+// more witnesses are expected.
 func (r *Repairer) markPowerLoss(ctx context.Context) error {
 	ds := r.Defects
 	servers := ds.Fleet.Inherited.BeginMarking()
 	if len(servers) == 0 {
 		return nil
 	}
-	var newest []dfs.ChunkID
 	err := ds.Records.Walk(ctx, records.OnServers(servers...), func(_ *fsm.View, id dfs.ChunkID, rec *chunks.Record, _ fleet.States) {
-		if rec.RequiredSeq != 0 {
-			newest = append(newest[btoi(len(newest) == newestPerServer*len(servers)):], id)
-		}
 		for _, s := range rec.Replicas {
 			if slices.Contains(servers, s) && ds.Fleet.Inherited.MayLackUnsynced(s, rec) {
 				ds.Update(id, s, DefectUnsynced, 0)
@@ -75,7 +70,6 @@ func (r *Repairer) markPowerLoss(ctx context.Context) error {
 	}, func() {})
 	if err == nil {
 		ds.Fleet.Inherited.EndMarking(servers)
-		r.checkRequiredSoon(newest)
 	}
 	return err
 }
@@ -94,13 +88,11 @@ func (ds *Defects) RecoveryStatus(id dfs.ServerID, reg *fleet.Registration) (sou
 // unsyncedLoop activates the chunks that have unsynced data and either no primary or a replica with
 // DefectUnsynced.
 func (r *Repairer) unsyncedLoop(ctx context.Context) {
-	seen := map[dfs.ServerID]uint64{}
 	for range replicaenv.Ticks(ctx, unsyncedInterval) {
 		if r.Fleet.SafeMode().On {
 			continue
 		}
 		states := r.Fleet.States()
-		r.checkRestarted(states, seen)
 		var g errgroup.Group
 		g.SetLimit(activateParallelism)
 		for _, id := range slices.Concat(r.Fleet.Leases.WithoutPrimary(noPrimaryTimeout), r.Defects.powerLossChunks()) {

@@ -77,6 +77,7 @@ type Env struct {
 	// configuration or deletes its replicas.
 	Locks   async.KeyedLocks[dfs.ChunkID]
 	BeganAt dfs.Index       // the applied index at the start of the term
+	Level   uint32          // the apply level of the term
 	Context context.Context // ends with the term
 
 	settings atomic.Pointer[settings.Values]
@@ -103,6 +104,9 @@ func New(ctx context.Context, cfg Config, meta records.Metadata) (*Env, error) {
 		return nil, err
 	}
 	if e.Records, err = records.New(meta, v, e.Fleet, cfg.Log); err != nil {
+		return nil, err
+	}
+	if e.Level, err = v.Level(); err != nil {
 		return nil, err
 	}
 	e.BeganAt = v.Index()

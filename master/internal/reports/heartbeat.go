@@ -69,6 +69,9 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		rc.repairs.ServerLost(hello.Server)
 		rc.Pool.Forget(hello.Addr)
 	}
+	if err := rc.recordReturn(ctx, known, first); err != nil {
+		return err
+	}
 	rebooted := !first.GetSameRun()
 	if rebooted {
 		rc.defects.RecordPowerLoss(hello.Server)
@@ -322,6 +325,7 @@ func (rc *Receiver) heartbeats(
 	})
 	sent := fleet.SentLists{TakesChanges: first.GetTakesChanges()}
 	number, evidence := first.GetNumber(), ""
+	disks := workingDisks(first)
 	hearTime := func(int64) {}
 	if rc.ClockOf != nil {
 		hearTime = rc.ClockOf(id, h.Addr)
@@ -358,6 +362,7 @@ func (rc *Receiver) heartbeats(
 			if err := rc.processHeartbeat(id, reg, r.req); err != nil {
 				return err
 			}
+			disks = rc.followDisks(id, r.req, disks)
 			evidence = rc.followVerdicts(id, r.req, evidence)
 			reg.HasReply.Store(r.req.GetSwitched())
 			if r.req.GetSwitched() && !r.req.GetSettling() {

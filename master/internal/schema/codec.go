@@ -159,6 +159,10 @@ func unmarshal(key, value []byte) (m proto.Message, _ error) {
 		m = &dfsv1.SnapshotRecord{}
 	case key[0] == KindDirSnaps:
 		m = &dfsv1.DirectorySnapshots{}
+	case key[0] == KindUnsynced:
+		m = &dfsv1.UnsyncedFile{}
+	case under(key, KeyLosses):
+		m = &dfsv1.LossRecord{}
 	case key[0] == KindGivenUp:
 		m = &dfsv1.GivenUpChunk{}
 	case key[0] == KindOld:
@@ -291,7 +295,7 @@ func recordProto(r *chunks.Record) *dfsv1.ChunkRecord {
 		Inode: uint64(r.Inode), Index: r.Index, Version: uint64(r.Version), Replicas: dfs.Recast[uint64](r.Replicas), Replication: r.Replication,
 		ChunkSizeLog2: r.ChunkSizeLog2, BirthIndex: uint64(r.Birth), Born: r.Born, Seed: r.Seed, CutLength: r.TruncateLength, CutVersion: uint64(r.TruncateVersion),
 		Joining: dfs.Recast[uint64](r.Joining), Holes: r.Holes, CountedVersion: uint64(r.Counted.Version),
-		CountedSeq: uint64(r.Counted.Seq), Unsettled: r.NeedsActivation, RequiredSeq: uint64(r.RequiredSeq),
+		CountedSeq: uint64(r.Counted.Seq), Unsettled: r.NeedsActivation, RequiredSeq: uint64(r.RequiredSeq), RequiredLength: r.RequiredLength,
 		Pins: RecastOrNil[uint64](r.Pins), Adoptable: uint64(r.Adoptable), LostAfter: uint64(r.LostAfter), LostBefore: uint64(r.LostBefore),
 		PinReplication: r.PinReplication, Class: r.Class,
 	}, r)
@@ -305,7 +309,7 @@ func recordOf(m *dfsv1.ChunkRecord) *chunks.Record {
 		Seed: m.GetSeed(), TruncateLength: m.GetCutLength(), TruncateVersion: dfs.Version(m.GetCutVersion()),
 		Joining: ServerIDs(m.GetJoining()), Holes: m.GetHoles(),
 		Counted:         chunks.Mutation{Version: dfs.Version(m.GetCountedVersion()), Seq: dfs.Seq(m.GetCountedSeq())},
-		NeedsActivation: m.GetUnsettled(), RequiredSeq: dfs.Seq(m.GetRequiredSeq()),
+		NeedsActivation: m.GetUnsettled(), RequiredSeq: dfs.Seq(m.GetRequiredSeq()), RequiredLength: m.GetRequiredLength(),
 		Pins: RecastOrNil[dfs.Index](m.GetPins()), Adoptable: dfs.Index(m.GetAdoptable()),
 		LostAfter: dfs.Index(m.GetLostAfter()), LostBefore: dfs.Index(m.GetLostBefore()),
 		PinReplication: m.GetPinReplication(), Class: m.GetClass(),

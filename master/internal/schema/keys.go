@@ -38,6 +38,7 @@ const (
 	KindOld        = 'v' // v/<key> 0 <until>
 	KindReference  = 'w' // w/<index><v/ key>
 	KindGivenUp    = 'f' // f/<chunk>
+	KindUnsynced   = 'm' // m/<inode>
 	KindSetting    = 'z' // z/…
 )
 
@@ -56,6 +57,7 @@ var (
 	KeyQuotas      = []byte("z/quota/")
 	KeyExpiry      = []byte("z/expiry/")
 	KeyPolicies    = []byte("z/policy/")
+	KeyLosses      = []byte("z/loss/")
 	KeyServers     = []byte("z/server/")
 	KeyMasters     = []byte("z/master/")
 	KeyKeys        = []byte("z/key/")
@@ -84,6 +86,14 @@ func AppendFileKey(b []byte, inode dfs.InodeID, index int64) []byte {
 
 // AppendChunkKey appends the key of a chunk's record.
 func AppendChunkKey(b []byte, id dfs.ChunkID) []byte { return AppendID(b, KindChunk, uint64(id)) }
+
+// AppendUnsyncedKey appends the key of the mark of a file that may have unsynced writes.
+func AppendUnsyncedKey(b []byte, id dfs.InodeID) []byte { return AppendID(b, KindUnsynced, uint64(id)) }
+
+// AppendLossKey appends the key of the record that a file has lost writes.
+func AppendLossKey(b []byte, id dfs.InodeID) []byte {
+	return binary.BigEndian.AppendUint64(append(b, KeyLosses...), uint64(id))
+}
 
 // AppendGivenUpKey appends the key of a chunk that was given up.
 func AppendGivenUpKey(b []byte, id dfs.ChunkID) []byte { return AppendID(b, KindGivenUp, uint64(id)) }

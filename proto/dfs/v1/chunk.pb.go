@@ -1631,6 +1631,163 @@ func (x *SyncRequest) GetAckedSeq() uint64 {
 	return 0
 }
 
+type SyncChunksRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunks        []*SyncedChunk         `protobuf:"bytes,1,rep,name=chunks,proto3" json:"chunks,omitempty"` // only chunk and version are set
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncChunksRequest) Reset() {
+	*x = SyncChunksRequest{}
+	mi := &file_dfs_v1_chunk_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncChunksRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncChunksRequest) ProtoMessage() {}
+
+func (x *SyncChunksRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_chunk_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncChunksRequest.ProtoReflect.Descriptor instead.
+func (*SyncChunksRequest) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *SyncChunksRequest) GetChunks() []*SyncedChunk {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+type SyncChunksReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunks        []*SyncedChunk         `protobuf:"bytes,1,rep,name=chunks,proto3" json:"chunks,omitempty"` // those that are done
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncChunksReply) Reset() {
+	*x = SyncChunksReply{}
+	mi := &file_dfs_v1_chunk_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncChunksReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncChunksReply) ProtoMessage() {}
+
+func (x *SyncChunksReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_chunk_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncChunksReply.ProtoReflect.Descriptor instead.
+func (*SyncChunksReply) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *SyncChunksReply) GetChunks() []*SyncedChunk {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+// SyncedChunk is a state of a chunk that every replica has on stable storage.
+type SyncedChunk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Seq           uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"`
+	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncedChunk) Reset() {
+	*x = SyncedChunk{}
+	mi := &file_dfs_v1_chunk_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncedChunk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncedChunk) ProtoMessage() {}
+
+func (x *SyncedChunk) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_chunk_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncedChunk.ProtoReflect.Descriptor instead.
+func (*SyncedChunk) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *SyncedChunk) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *SyncedChunk) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *SyncedChunk) GetSeq() uint64 {
+	if x != nil {
+		return x.Seq
+	}
+	return 0
+}
+
+func (x *SyncedChunk) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
 type SyncReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FailedServer  uint64                 `protobuf:"varint,1,opt,name=failed_server,json=failedServer,proto3" json:"failed_server,omitempty"`
@@ -1642,7 +1799,7 @@ type SyncReply struct {
 
 func (x *SyncReply) Reset() {
 	*x = SyncReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[15]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1654,7 +1811,7 @@ func (x *SyncReply) String() string {
 func (*SyncReply) ProtoMessage() {}
 
 func (x *SyncReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[15]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1667,7 +1824,7 @@ func (x *SyncReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncReply.ProtoReflect.Descriptor instead.
 func (*SyncReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SyncReply) GetFailedServer() uint64 {
@@ -1721,7 +1878,7 @@ type ChunkStatRequest struct {
 
 func (x *ChunkStatRequest) Reset() {
 	*x = ChunkStatRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[16]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1733,7 +1890,7 @@ func (x *ChunkStatRequest) String() string {
 func (*ChunkStatRequest) ProtoMessage() {}
 
 func (x *ChunkStatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[16]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1746,7 +1903,7 @@ func (x *ChunkStatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatRequest.ProtoReflect.Descriptor instead.
 func (*ChunkStatRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ChunkStatRequest) GetChunk() uint64 {
@@ -1828,7 +1985,7 @@ type ChunkStatReply struct {
 
 func (x *ChunkStatReply) Reset() {
 	*x = ChunkStatReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[17]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1840,7 +1997,7 @@ func (x *ChunkStatReply) String() string {
 func (*ChunkStatReply) ProtoMessage() {}
 
 func (x *ChunkStatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[17]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1853,7 +2010,7 @@ func (x *ChunkStatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatReply.ProtoReflect.Descriptor instead.
 func (*ChunkStatReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ChunkStatReply) GetReplica() *ReplicaState {
@@ -1872,7 +2029,7 @@ type StatReplicasRequest struct {
 
 func (x *StatReplicasRequest) Reset() {
 	*x = StatReplicasRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[18]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1884,7 +2041,7 @@ func (x *StatReplicasRequest) String() string {
 func (*StatReplicasRequest) ProtoMessage() {}
 
 func (x *StatReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[18]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1897,7 +2054,7 @@ func (x *StatReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatReplicasRequest.ProtoReflect.Descriptor instead.
 func (*StatReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StatReplicasRequest) GetChunks() []uint64 {
@@ -1917,7 +2074,7 @@ type StatReplicasReply struct {
 
 func (x *StatReplicasReply) Reset() {
 	*x = StatReplicasReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[19]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1929,7 +2086,7 @@ func (x *StatReplicasReply) String() string {
 func (*StatReplicasReply) ProtoMessage() {}
 
 func (x *StatReplicasReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[19]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1942,7 +2099,7 @@ func (x *StatReplicasReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatReplicasReply.ProtoReflect.Descriptor instead.
 func (*StatReplicasReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StatReplicasReply) GetReplicas() []*ReplicaState {
@@ -1962,7 +2119,7 @@ type MeasureReplicaRequest struct {
 
 func (x *MeasureReplicaRequest) Reset() {
 	*x = MeasureReplicaRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[20]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1974,7 +2131,7 @@ func (x *MeasureReplicaRequest) String() string {
 func (*MeasureReplicaRequest) ProtoMessage() {}
 
 func (x *MeasureReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[20]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1987,7 +2144,7 @@ func (x *MeasureReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeasureReplicaRequest.ProtoReflect.Descriptor instead.
 func (*MeasureReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MeasureReplicaRequest) GetChunk() uint64 {
@@ -2016,7 +2173,7 @@ type MeasureReplicaReply struct {
 
 func (x *MeasureReplicaReply) Reset() {
 	*x = MeasureReplicaReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[21]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2028,7 +2185,7 @@ func (x *MeasureReplicaReply) String() string {
 func (*MeasureReplicaReply) ProtoMessage() {}
 
 func (x *MeasureReplicaReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[21]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2041,7 +2198,7 @@ func (x *MeasureReplicaReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeasureReplicaReply.ProtoReflect.Descriptor instead.
 func (*MeasureReplicaReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MeasureReplicaReply) GetPins() []*MeasureReplicaReply_Pin {
@@ -2076,7 +2233,7 @@ type Epoch struct {
 
 func (x *Epoch) Reset() {
 	*x = Epoch{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[22]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2088,7 +2245,7 @@ func (x *Epoch) String() string {
 func (*Epoch) ProtoMessage() {}
 
 func (x *Epoch) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[22]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2101,7 +2258,7 @@ func (x *Epoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Epoch.ProtoReflect.Descriptor instead.
 func (*Epoch) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Epoch) GetVersion() uint64 {
@@ -2135,7 +2292,7 @@ type PrepareRequest struct {
 
 func (x *PrepareRequest) Reset() {
 	*x = PrepareRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[23]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2147,7 +2304,7 @@ func (x *PrepareRequest) String() string {
 func (*PrepareRequest) ProtoMessage() {}
 
 func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[23]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2160,7 +2317,7 @@ func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{23}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PrepareRequest) GetConfig() *ChunkConfig {
@@ -2219,7 +2376,7 @@ type PrepareReply struct {
 
 func (x *PrepareReply) Reset() {
 	*x = PrepareReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[24]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2231,7 +2388,7 @@ func (x *PrepareReply) String() string {
 func (*PrepareReply) ProtoMessage() {}
 
 func (x *PrepareReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[24]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2244,7 +2401,7 @@ func (x *PrepareReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareReply.ProtoReflect.Descriptor instead.
 func (*PrepareReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{24}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PrepareReply) GetExists() bool {
@@ -2303,7 +2460,7 @@ type CatchUpRequest struct {
 
 func (x *CatchUpRequest) Reset() {
 	*x = CatchUpRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[25]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2315,7 +2472,7 @@ func (x *CatchUpRequest) String() string {
 func (*CatchUpRequest) ProtoMessage() {}
 
 func (x *CatchUpRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[25]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2328,7 +2485,7 @@ func (x *CatchUpRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatchUpRequest.ProtoReflect.Descriptor instead.
 func (*CatchUpRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CatchUpRequest) GetConfig() *ChunkConfig {
@@ -2382,7 +2539,7 @@ type CatchUpReply struct {
 
 func (x *CatchUpReply) Reset() {
 	*x = CatchUpReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[26]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2394,7 +2551,7 @@ func (x *CatchUpReply) String() string {
 func (*CatchUpReply) ProtoMessage() {}
 
 func (x *CatchUpReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[26]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2407,7 +2564,7 @@ func (x *CatchUpReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatchUpReply.ProtoReflect.Descriptor instead.
 func (*CatchUpReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CatchUpReply) GetLastSeq() uint64 {
@@ -2434,7 +2591,7 @@ type FetchLogRequest struct {
 
 func (x *FetchLogRequest) Reset() {
 	*x = FetchLogRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[27]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2446,7 +2603,7 @@ func (x *FetchLogRequest) String() string {
 func (*FetchLogRequest) ProtoMessage() {}
 
 func (x *FetchLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[27]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2459,7 +2616,7 @@ func (x *FetchLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchLogRequest.ProtoReflect.Descriptor instead.
 func (*FetchLogRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FetchLogRequest) GetChunk() uint64 {
@@ -2532,7 +2689,7 @@ type LogHeader struct {
 
 func (x *LogHeader) Reset() {
 	*x = LogHeader{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[28]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2544,7 +2701,7 @@ func (x *LogHeader) String() string {
 func (*LogHeader) ProtoMessage() {}
 
 func (x *LogHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[28]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2557,7 +2714,7 @@ func (x *LogHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogHeader.ProtoReflect.Descriptor instead.
 func (*LogHeader) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{28}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LogHeader) GetLogOffset() int64 {
@@ -2612,7 +2769,7 @@ type LogFrame struct {
 
 func (x *LogFrame) Reset() {
 	*x = LogFrame{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[29]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2624,7 +2781,7 @@ func (x *LogFrame) String() string {
 func (*LogFrame) ProtoMessage() {}
 
 func (x *LogFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[29]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2637,7 +2794,7 @@ func (x *LogFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFrame.ProtoReflect.Descriptor instead.
 func (*LogFrame) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{29}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *LogFrame) GetHeader() *LogHeader {
@@ -2670,7 +2827,7 @@ type CommittedRequest struct {
 
 func (x *CommittedRequest) Reset() {
 	*x = CommittedRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[30]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2682,7 +2839,7 @@ func (x *CommittedRequest) String() string {
 func (*CommittedRequest) ProtoMessage() {}
 
 func (x *CommittedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[30]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2695,7 +2852,7 @@ func (x *CommittedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedRequest.ProtoReflect.Descriptor instead.
 func (*CommittedRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{30}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CommittedRequest) GetChunk() uint64 {
@@ -2743,7 +2900,7 @@ type CommittedReply struct {
 
 func (x *CommittedReply) Reset() {
 	*x = CommittedReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[31]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2755,7 +2912,7 @@ func (x *CommittedReply) String() string {
 func (*CommittedReply) ProtoMessage() {}
 
 func (x *CommittedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[31]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +2925,7 @@ func (x *CommittedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedReply.ProtoReflect.Descriptor instead.
 func (*CommittedReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{31}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CommittedReply) GetCommittedSeq() uint64 {
@@ -2794,7 +2951,7 @@ type ConfirmSyncRequest struct {
 
 func (x *ConfirmSyncRequest) Reset() {
 	*x = ConfirmSyncRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[32]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2806,7 +2963,7 @@ func (x *ConfirmSyncRequest) String() string {
 func (*ConfirmSyncRequest) ProtoMessage() {}
 
 func (x *ConfirmSyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[32]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2819,7 +2976,7 @@ func (x *ConfirmSyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmSyncRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmSyncRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{32}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ConfirmSyncRequest) GetConfig() *ChunkConfig {
@@ -2839,7 +2996,7 @@ type ConfirmSyncReply struct {
 
 func (x *ConfirmSyncReply) Reset() {
 	*x = ConfirmSyncReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2851,7 +3008,7 @@ func (x *ConfirmSyncReply) String() string {
 func (*ConfirmSyncReply) ProtoMessage() {}
 
 func (x *ConfirmSyncReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +3021,7 @@ func (x *ConfirmSyncReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmSyncReply.ProtoReflect.Descriptor instead.
 func (*ConfirmSyncReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{33}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ConfirmSyncReply) GetHung() bool {
@@ -2891,7 +3048,7 @@ type LeftRequest struct {
 
 func (x *LeftRequest) Reset() {
 	*x = LeftRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2903,7 +3060,7 @@ func (x *LeftRequest) String() string {
 func (*LeftRequest) ProtoMessage() {}
 
 func (x *LeftRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2916,7 +3073,7 @@ func (x *LeftRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftRequest.ProtoReflect.Descriptor instead.
 func (*LeftRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{34}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LeftRequest) GetChunk() uint64 {
@@ -2941,7 +3098,7 @@ type LeftReply struct {
 
 func (x *LeftReply) Reset() {
 	*x = LeftReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[35]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2953,7 +3110,7 @@ func (x *LeftReply) String() string {
 func (*LeftReply) ProtoMessage() {}
 
 func (x *LeftReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[35]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2966,7 +3123,7 @@ func (x *LeftReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftReply.ProtoReflect.Descriptor instead.
 func (*LeftReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{35}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{38}
 }
 
 // ActivateRequest orders the primary of a new configuration to make its replicas equal now.
@@ -2981,7 +3138,7 @@ type ActivateRequest struct {
 
 func (x *ActivateRequest) Reset() {
 	*x = ActivateRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[36]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2993,7 +3150,7 @@ func (x *ActivateRequest) String() string {
 func (*ActivateRequest) ProtoMessage() {}
 
 func (x *ActivateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[36]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3006,7 +3163,7 @@ func (x *ActivateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateRequest.ProtoReflect.Descriptor instead.
 func (*ActivateRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{36}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ActivateRequest) GetConfig() *ChunkConfig {
@@ -3032,7 +3189,7 @@ type ActivateReply struct {
 
 func (x *ActivateReply) Reset() {
 	*x = ActivateReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[37]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3044,7 +3201,7 @@ func (x *ActivateReply) String() string {
 func (*ActivateReply) ProtoMessage() {}
 
 func (x *ActivateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[37]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3057,7 +3214,7 @@ func (x *ActivateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateReply.ProtoReflect.Descriptor instead.
 func (*ActivateReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{37}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ActivateReply) GetReplica() *ReplicaState {
@@ -3082,7 +3239,7 @@ type CopyReplicaRequest struct {
 
 func (x *CopyReplicaRequest) Reset() {
 	*x = CopyReplicaRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[38]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3094,7 +3251,7 @@ func (x *CopyReplicaRequest) String() string {
 func (*CopyReplicaRequest) ProtoMessage() {}
 
 func (x *CopyReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[38]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3107,7 +3264,7 @@ func (x *CopyReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CopyReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{38}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CopyReplicaRequest) GetConfig() *ChunkConfig {
@@ -3153,7 +3310,7 @@ type CopyReplicaReply struct {
 
 func (x *CopyReplicaReply) Reset() {
 	*x = CopyReplicaReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[39]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3165,7 +3322,7 @@ func (x *CopyReplicaReply) String() string {
 func (*CopyReplicaReply) ProtoMessage() {}
 
 func (x *CopyReplicaReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[39]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3178,7 +3335,7 @@ func (x *CopyReplicaReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyReplicaReply.ProtoReflect.Descriptor instead.
 func (*CopyReplicaReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{39}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{42}
 }
 
 type DeleteReplicasRequest struct {
@@ -3199,7 +3356,7 @@ type DeleteReplicasRequest struct {
 
 func (x *DeleteReplicasRequest) Reset() {
 	*x = DeleteReplicasRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[40]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3211,7 +3368,7 @@ func (x *DeleteReplicasRequest) String() string {
 func (*DeleteReplicasRequest) ProtoMessage() {}
 
 func (x *DeleteReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[40]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3224,7 +3381,7 @@ func (x *DeleteReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicasRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{40}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeleteReplicasRequest) GetItems() []*DeleteReplicasRequest_Item {
@@ -3265,7 +3422,7 @@ type DeleteReplicasReply struct {
 
 func (x *DeleteReplicasReply) Reset() {
 	*x = DeleteReplicasReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[41]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3277,7 +3434,7 @@ func (x *DeleteReplicasReply) String() string {
 func (*DeleteReplicasReply) ProtoMessage() {}
 
 func (x *DeleteReplicasReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[41]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3290,7 +3447,7 @@ func (x *DeleteReplicasReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicasReply.ProtoReflect.Descriptor instead.
 func (*DeleteReplicasReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{41}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DeleteReplicasReply) GetDeleted() []uint64 {
@@ -3309,7 +3466,7 @@ type ProbeRequest struct {
 
 func (x *ProbeRequest) Reset() {
 	*x = ProbeRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[42]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3321,7 +3478,7 @@ func (x *ProbeRequest) String() string {
 func (*ProbeRequest) ProtoMessage() {}
 
 func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[42]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3334,7 +3491,7 @@ func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeRequest.ProtoReflect.Descriptor instead.
 func (*ProbeRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{42}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ProbeRequest) GetServer() uint64 {
@@ -3353,7 +3510,7 @@ type ProbeReply struct {
 
 func (x *ProbeReply) Reset() {
 	*x = ProbeReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[43]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3365,7 +3522,7 @@ func (x *ProbeReply) String() string {
 func (*ProbeReply) ProtoMessage() {}
 
 func (x *ProbeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[43]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3378,7 +3535,7 @@ func (x *ProbeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeReply.ProtoReflect.Descriptor instead.
 func (*ProbeReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{43}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ProbeReply) GetReached() bool {
@@ -3398,7 +3555,7 @@ type ProbeLinkRequest struct {
 
 func (x *ProbeLinkRequest) Reset() {
 	*x = ProbeLinkRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[44]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3410,7 +3567,7 @@ func (x *ProbeLinkRequest) String() string {
 func (*ProbeLinkRequest) ProtoMessage() {}
 
 func (x *ProbeLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[44]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3423,7 +3580,7 @@ func (x *ProbeLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeLinkRequest.ProtoReflect.Descriptor instead.
 func (*ProbeLinkRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{44}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ProbeLinkRequest) GetPadding() []byte {
@@ -3450,7 +3607,7 @@ type ProbeLinkReply struct {
 
 func (x *ProbeLinkReply) Reset() {
 	*x = ProbeLinkReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[45]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3462,7 +3619,7 @@ func (x *ProbeLinkReply) String() string {
 func (*ProbeLinkReply) ProtoMessage() {}
 
 func (x *ProbeLinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[45]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3475,7 +3632,7 @@ func (x *ProbeLinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeLinkReply.ProtoReflect.Descriptor instead.
 func (*ProbeLinkReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{45}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ProbeLinkReply) GetPadding() []byte {
@@ -3505,7 +3662,7 @@ type DescribeStripeRequest struct {
 
 func (x *DescribeStripeRequest) Reset() {
 	*x = DescribeStripeRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[46]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3517,7 +3674,7 @@ func (x *DescribeStripeRequest) String() string {
 func (*DescribeStripeRequest) ProtoMessage() {}
 
 func (x *DescribeStripeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[46]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3530,7 +3687,7 @@ func (x *DescribeStripeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeStripeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeStripeRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{46}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DescribeStripeRequest) GetChunk() uint64 {
@@ -3580,7 +3737,7 @@ type ComputeFragmentRequest struct {
 
 func (x *ComputeFragmentRequest) Reset() {
 	*x = ComputeFragmentRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3592,7 +3749,7 @@ func (x *ComputeFragmentRequest) String() string {
 func (*ComputeFragmentRequest) ProtoMessage() {}
 
 func (x *ComputeFragmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3605,7 +3762,7 @@ func (x *ComputeFragmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComputeFragmentRequest.ProtoReflect.Descriptor instead.
 func (*ComputeFragmentRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{47}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ComputeFragmentRequest) GetStripe() *Stripe {
@@ -3651,7 +3808,7 @@ type ReadFragmentRequest struct {
 
 func (x *ReadFragmentRequest) Reset() {
 	*x = ReadFragmentRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3663,7 +3820,7 @@ func (x *ReadFragmentRequest) String() string {
 func (*ReadFragmentRequest) ProtoMessage() {}
 
 func (x *ReadFragmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3676,7 +3833,7 @@ func (x *ReadFragmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFragmentRequest.ProtoReflect.Descriptor instead.
 func (*ReadFragmentRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{48}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ReadFragmentRequest) GetStripe() uint64 {
@@ -3745,7 +3902,7 @@ type BuildFragmentRequest struct {
 
 func (x *BuildFragmentRequest) Reset() {
 	*x = BuildFragmentRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[49]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3757,7 +3914,7 @@ func (x *BuildFragmentRequest) String() string {
 func (*BuildFragmentRequest) ProtoMessage() {}
 
 func (x *BuildFragmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[49]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3770,7 +3927,7 @@ func (x *BuildFragmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildFragmentRequest.ProtoReflect.Descriptor instead.
 func (*BuildFragmentRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{49}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *BuildFragmentRequest) GetStripe() *Stripe {
@@ -3823,7 +3980,7 @@ type BuildFragmentReply struct {
 
 func (x *BuildFragmentReply) Reset() {
 	*x = BuildFragmentReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[50]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3835,7 +3992,7 @@ func (x *BuildFragmentReply) String() string {
 func (*BuildFragmentReply) ProtoMessage() {}
 
 func (x *BuildFragmentReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[50]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3848,7 +4005,7 @@ func (x *BuildFragmentReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildFragmentReply.ProtoReflect.Descriptor instead.
 func (*BuildFragmentReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{50}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{53}
 }
 
 type DecodeChunkRequest struct {
@@ -3863,7 +4020,7 @@ type DecodeChunkRequest struct {
 
 func (x *DecodeChunkRequest) Reset() {
 	*x = DecodeChunkRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[51]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3875,7 +4032,7 @@ func (x *DecodeChunkRequest) String() string {
 func (*DecodeChunkRequest) ProtoMessage() {}
 
 func (x *DecodeChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[51]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3888,7 +4045,7 @@ func (x *DecodeChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecodeChunkRequest.ProtoReflect.Descriptor instead.
 func (*DecodeChunkRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{51}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *DecodeChunkRequest) GetConfig() *ChunkConfig {
@@ -3921,7 +4078,7 @@ type DecodeChunkReply struct {
 
 func (x *DecodeChunkReply) Reset() {
 	*x = DecodeChunkReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[52]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3933,7 +4090,7 @@ func (x *DecodeChunkReply) String() string {
 func (*DecodeChunkReply) ProtoMessage() {}
 
 func (x *DecodeChunkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[52]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3946,7 +4103,7 @@ func (x *DecodeChunkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecodeChunkReply.ProtoReflect.Descriptor instead.
 func (*DecodeChunkReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{52}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DecodeChunkReply) GetLostBlocks() bool {
@@ -3966,7 +4123,7 @@ type RenewReplicaRequest struct {
 
 func (x *RenewReplicaRequest) Reset() {
 	*x = RenewReplicaRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[53]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3978,7 +4135,7 @@ func (x *RenewReplicaRequest) String() string {
 func (*RenewReplicaRequest) ProtoMessage() {}
 
 func (x *RenewReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[53]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3991,7 +4148,7 @@ func (x *RenewReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewReplicaRequest.ProtoReflect.Descriptor instead.
 func (*RenewReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{53}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RenewReplicaRequest) GetChunk() uint64 {
@@ -4016,7 +4173,7 @@ type RenewReplicaReply struct {
 
 func (x *RenewReplicaReply) Reset() {
 	*x = RenewReplicaReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[54]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4028,7 +4185,7 @@ func (x *RenewReplicaReply) String() string {
 func (*RenewReplicaReply) ProtoMessage() {}
 
 func (x *RenewReplicaReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[54]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4041,7 +4198,7 @@ func (x *RenewReplicaReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewReplicaReply.ProtoReflect.Descriptor instead.
 func (*RenewReplicaReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{54}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{57}
 }
 
 type MeasureReplicaReply_Pin struct {
@@ -4054,7 +4211,7 @@ type MeasureReplicaReply_Pin struct {
 
 func (x *MeasureReplicaReply_Pin) Reset() {
 	*x = MeasureReplicaReply_Pin{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[55]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4066,7 +4223,7 @@ func (x *MeasureReplicaReply_Pin) String() string {
 func (*MeasureReplicaReply_Pin) ProtoMessage() {}
 
 func (x *MeasureReplicaReply_Pin) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[55]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4079,7 +4236,7 @@ func (x *MeasureReplicaReply_Pin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeasureReplicaReply_Pin.ProtoReflect.Descriptor instead.
 func (*MeasureReplicaReply_Pin) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{21, 0}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{24, 0}
 }
 
 func (x *MeasureReplicaReply_Pin) GetPin() uint64 {
@@ -4107,7 +4264,7 @@ type DeleteReplicasRequest_Item struct {
 
 func (x *DeleteReplicasRequest_Item) Reset() {
 	*x = DeleteReplicasRequest_Item{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[56]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4119,7 +4276,7 @@ func (x *DeleteReplicasRequest_Item) String() string {
 func (*DeleteReplicasRequest_Item) ProtoMessage() {}
 
 func (x *DeleteReplicasRequest_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[56]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4132,7 +4289,7 @@ func (x *DeleteReplicasRequest_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicasRequest_Item.ProtoReflect.Descriptor instead.
 func (*DeleteReplicasRequest_Item) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{40, 0}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{43, 0}
 }
 
 func (x *DeleteReplicasRequest_Item) GetChunk() uint64 {
@@ -4318,7 +4475,16 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x06permit\x18\x04 \x01(\fR\x06permit\x12!\n" +
 	"\facked_writer\x18\x14 \x01(\x04R\vackedWriter\x12#\n" +
 	"\racked_request\x18\x15 \x01(\x04R\fackedRequest\x12\x1b\n" +
-	"\tacked_seq\x18\x16 \x01(\x04R\backedSeqJ\x04\b\x03\x10\x04\"g\n" +
+	"\tacked_seq\x18\x16 \x01(\x04R\backedSeqJ\x04\b\x03\x10\x04\"@\n" +
+	"\x11SyncChunksRequest\x12+\n" +
+	"\x06chunks\x18\x01 \x03(\v2\x13.dfs.v1.SyncedChunkR\x06chunks\">\n" +
+	"\x0fSyncChunksReply\x12+\n" +
+	"\x06chunks\x18\x01 \x03(\v2\x13.dfs.v1.SyncedChunkR\x06chunks\"g\n" +
+	"\vSyncedChunk\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x10\n" +
+	"\x03seq\x18\x03 \x01(\x04R\x03seq\x12\x16\n" +
+	"\x06length\x18\x04 \x01(\x03R\x06length\"g\n" +
 	"\tSyncReply\x12#\n" +
 	"\rfailed_server\x18\x01 \x01(\x04R\ffailedServer\x12!\n" +
 	"\fchunk_length\x18\x02 \x01(\x03R\vchunkLength\x12\x12\n" +
@@ -4515,7 +4681,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\vRELAY_BEGIN\x10\x01\x12\x0f\n" +
 	"\vRELAY_PIECE\x10\x02\x12\x0e\n" +
 	"\n" +
-	"RELAY_DROP\x10\x032\xda\f\n" +
+	"RELAY_DROP\x10\x032\x9c\r\n" +
 	"\x05Chunk\x121\n" +
 	"\x05Write\x12\x12.dfs.v1.WriteFrame\x1a\x10.dfs.v1.WriteAck(\x010\x01\x120\n" +
 	"\x04Read\x12\x13.dfs.v1.ReadRequest\x1a\x11.dfs.v1.ReadFrame0\x01\x12:\n" +
@@ -4537,7 +4703,9 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\bActivate\x12\x17.dfs.v1.ActivateRequest\x1a\x15.dfs.v1.ActivateReply\x12C\n" +
 	"\vCopyReplica\x12\x1a.dfs.v1.CopyReplicaRequest\x1a\x18.dfs.v1.CopyReplicaReply\x12L\n" +
 	"\x0eDeleteReplicas\x12\x1d.dfs.v1.DeleteReplicasRequest\x1a\x1b.dfs.v1.DeleteReplicasReply\x12F\n" +
-	"\fStatReplicas\x12\x1b.dfs.v1.StatReplicasRequest\x1a\x19.dfs.v1.StatReplicasReply\x12L\n" +
+	"\fStatReplicas\x12\x1b.dfs.v1.StatReplicasRequest\x1a\x19.dfs.v1.StatReplicasReply\x12@\n" +
+	"\n" +
+	"SyncChunks\x12\x19.dfs.v1.SyncChunksRequest\x1a\x17.dfs.v1.SyncChunksReply\x12L\n" +
 	"\x0eMeasureReplica\x12\x1d.dfs.v1.MeasureReplicaRequest\x1a\x1b.dfs.v1.MeasureReplicaReply\x12?\n" +
 	"\x0eDescribeStripe\x12\x1d.dfs.v1.DescribeStripeRequest\x1a\x0e.dfs.v1.Stripe\x12I\n" +
 	"\rBuildFragment\x12\x1c.dfs.v1.BuildFragmentRequest\x1a\x1a.dfs.v1.BuildFragmentReply\x12C\n" +
@@ -4557,7 +4725,7 @@ func file_dfs_v1_chunk_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
+var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_dfs_v1_chunk_proto_goTypes = []any{
 	(MutationKind)(0),                  // 0: dfs.v1.MutationKind
 	(RelayStep)(0),                     // 1: dfs.v1.RelayStep
@@ -4576,138 +4744,145 @@ var file_dfs_v1_chunk_proto_goTypes = []any{
 	(*DigestRequest)(nil),              // 14: dfs.v1.DigestRequest
 	(*DigestReply)(nil),                // 15: dfs.v1.DigestReply
 	(*SyncRequest)(nil),                // 16: dfs.v1.SyncRequest
-	(*SyncReply)(nil),                  // 17: dfs.v1.SyncReply
-	(*ChunkStatRequest)(nil),           // 18: dfs.v1.ChunkStatRequest
-	(*ChunkStatReply)(nil),             // 19: dfs.v1.ChunkStatReply
-	(*StatReplicasRequest)(nil),        // 20: dfs.v1.StatReplicasRequest
-	(*StatReplicasReply)(nil),          // 21: dfs.v1.StatReplicasReply
-	(*MeasureReplicaRequest)(nil),      // 22: dfs.v1.MeasureReplicaRequest
-	(*MeasureReplicaReply)(nil),        // 23: dfs.v1.MeasureReplicaReply
-	(*Epoch)(nil),                      // 24: dfs.v1.Epoch
-	(*PrepareRequest)(nil),             // 25: dfs.v1.PrepareRequest
-	(*PrepareReply)(nil),               // 26: dfs.v1.PrepareReply
-	(*CatchUpRequest)(nil),             // 27: dfs.v1.CatchUpRequest
-	(*CatchUpReply)(nil),               // 28: dfs.v1.CatchUpReply
-	(*FetchLogRequest)(nil),            // 29: dfs.v1.FetchLogRequest
-	(*LogHeader)(nil),                  // 30: dfs.v1.LogHeader
-	(*LogFrame)(nil),                   // 31: dfs.v1.LogFrame
-	(*CommittedRequest)(nil),           // 32: dfs.v1.CommittedRequest
-	(*CommittedReply)(nil),             // 33: dfs.v1.CommittedReply
-	(*ConfirmSyncRequest)(nil),         // 34: dfs.v1.ConfirmSyncRequest
-	(*ConfirmSyncReply)(nil),           // 35: dfs.v1.ConfirmSyncReply
-	(*LeftRequest)(nil),                // 36: dfs.v1.LeftRequest
-	(*LeftReply)(nil),                  // 37: dfs.v1.LeftReply
-	(*ActivateRequest)(nil),            // 38: dfs.v1.ActivateRequest
-	(*ActivateReply)(nil),              // 39: dfs.v1.ActivateReply
-	(*CopyReplicaRequest)(nil),         // 40: dfs.v1.CopyReplicaRequest
-	(*CopyReplicaReply)(nil),           // 41: dfs.v1.CopyReplicaReply
-	(*DeleteReplicasRequest)(nil),      // 42: dfs.v1.DeleteReplicasRequest
-	(*DeleteReplicasReply)(nil),        // 43: dfs.v1.DeleteReplicasReply
-	(*ProbeRequest)(nil),               // 44: dfs.v1.ProbeRequest
-	(*ProbeReply)(nil),                 // 45: dfs.v1.ProbeReply
-	(*ProbeLinkRequest)(nil),           // 46: dfs.v1.ProbeLinkRequest
-	(*ProbeLinkReply)(nil),             // 47: dfs.v1.ProbeLinkReply
-	(*DescribeStripeRequest)(nil),      // 48: dfs.v1.DescribeStripeRequest
-	(*ComputeFragmentRequest)(nil),     // 49: dfs.v1.ComputeFragmentRequest
-	(*ReadFragmentRequest)(nil),        // 50: dfs.v1.ReadFragmentRequest
-	(*BuildFragmentRequest)(nil),       // 51: dfs.v1.BuildFragmentRequest
-	(*BuildFragmentReply)(nil),         // 52: dfs.v1.BuildFragmentReply
-	(*DecodeChunkRequest)(nil),         // 53: dfs.v1.DecodeChunkRequest
-	(*DecodeChunkReply)(nil),           // 54: dfs.v1.DecodeChunkReply
-	(*RenewReplicaRequest)(nil),        // 55: dfs.v1.RenewReplicaRequest
-	(*RenewReplicaReply)(nil),          // 56: dfs.v1.RenewReplicaReply
-	(*MeasureReplicaReply_Pin)(nil),    // 57: dfs.v1.MeasureReplicaReply.Pin
-	(*DeleteReplicasRequest_Item)(nil), // 58: dfs.v1.DeleteReplicasRequest.Item
-	(*ChunkConfig)(nil),                // 59: dfs.v1.ChunkConfig
-	(*ReplicaState)(nil),               // 60: dfs.v1.ReplicaState
-	(*Stripe)(nil),                     // 61: dfs.v1.Stripe
-	(*ServerAddr)(nil),                 // 62: dfs.v1.ServerAddr
+	(*SyncChunksRequest)(nil),          // 17: dfs.v1.SyncChunksRequest
+	(*SyncChunksReply)(nil),            // 18: dfs.v1.SyncChunksReply
+	(*SyncedChunk)(nil),                // 19: dfs.v1.SyncedChunk
+	(*SyncReply)(nil),                  // 20: dfs.v1.SyncReply
+	(*ChunkStatRequest)(nil),           // 21: dfs.v1.ChunkStatRequest
+	(*ChunkStatReply)(nil),             // 22: dfs.v1.ChunkStatReply
+	(*StatReplicasRequest)(nil),        // 23: dfs.v1.StatReplicasRequest
+	(*StatReplicasReply)(nil),          // 24: dfs.v1.StatReplicasReply
+	(*MeasureReplicaRequest)(nil),      // 25: dfs.v1.MeasureReplicaRequest
+	(*MeasureReplicaReply)(nil),        // 26: dfs.v1.MeasureReplicaReply
+	(*Epoch)(nil),                      // 27: dfs.v1.Epoch
+	(*PrepareRequest)(nil),             // 28: dfs.v1.PrepareRequest
+	(*PrepareReply)(nil),               // 29: dfs.v1.PrepareReply
+	(*CatchUpRequest)(nil),             // 30: dfs.v1.CatchUpRequest
+	(*CatchUpReply)(nil),               // 31: dfs.v1.CatchUpReply
+	(*FetchLogRequest)(nil),            // 32: dfs.v1.FetchLogRequest
+	(*LogHeader)(nil),                  // 33: dfs.v1.LogHeader
+	(*LogFrame)(nil),                   // 34: dfs.v1.LogFrame
+	(*CommittedRequest)(nil),           // 35: dfs.v1.CommittedRequest
+	(*CommittedReply)(nil),             // 36: dfs.v1.CommittedReply
+	(*ConfirmSyncRequest)(nil),         // 37: dfs.v1.ConfirmSyncRequest
+	(*ConfirmSyncReply)(nil),           // 38: dfs.v1.ConfirmSyncReply
+	(*LeftRequest)(nil),                // 39: dfs.v1.LeftRequest
+	(*LeftReply)(nil),                  // 40: dfs.v1.LeftReply
+	(*ActivateRequest)(nil),            // 41: dfs.v1.ActivateRequest
+	(*ActivateReply)(nil),              // 42: dfs.v1.ActivateReply
+	(*CopyReplicaRequest)(nil),         // 43: dfs.v1.CopyReplicaRequest
+	(*CopyReplicaReply)(nil),           // 44: dfs.v1.CopyReplicaReply
+	(*DeleteReplicasRequest)(nil),      // 45: dfs.v1.DeleteReplicasRequest
+	(*DeleteReplicasReply)(nil),        // 46: dfs.v1.DeleteReplicasReply
+	(*ProbeRequest)(nil),               // 47: dfs.v1.ProbeRequest
+	(*ProbeReply)(nil),                 // 48: dfs.v1.ProbeReply
+	(*ProbeLinkRequest)(nil),           // 49: dfs.v1.ProbeLinkRequest
+	(*ProbeLinkReply)(nil),             // 50: dfs.v1.ProbeLinkReply
+	(*DescribeStripeRequest)(nil),      // 51: dfs.v1.DescribeStripeRequest
+	(*ComputeFragmentRequest)(nil),     // 52: dfs.v1.ComputeFragmentRequest
+	(*ReadFragmentRequest)(nil),        // 53: dfs.v1.ReadFragmentRequest
+	(*BuildFragmentRequest)(nil),       // 54: dfs.v1.BuildFragmentRequest
+	(*BuildFragmentReply)(nil),         // 55: dfs.v1.BuildFragmentReply
+	(*DecodeChunkRequest)(nil),         // 56: dfs.v1.DecodeChunkRequest
+	(*DecodeChunkReply)(nil),           // 57: dfs.v1.DecodeChunkReply
+	(*RenewReplicaRequest)(nil),        // 58: dfs.v1.RenewReplicaRequest
+	(*RenewReplicaReply)(nil),          // 59: dfs.v1.RenewReplicaReply
+	(*MeasureReplicaReply_Pin)(nil),    // 60: dfs.v1.MeasureReplicaReply.Pin
+	(*DeleteReplicasRequest_Item)(nil), // 61: dfs.v1.DeleteReplicasRequest.Item
+	(*ChunkConfig)(nil),                // 62: dfs.v1.ChunkConfig
+	(*ReplicaState)(nil),               // 63: dfs.v1.ReplicaState
+	(*Stripe)(nil),                     // 64: dfs.v1.Stripe
+	(*ServerAddr)(nil),                 // 65: dfs.v1.ServerAddr
 }
 var file_dfs_v1_chunk_proto_depIdxs = []int32{
 	0,  // 0: dfs.v1.WriteHeader.kind:type_name -> dfs.v1.MutationKind
 	2,  // 1: dfs.v1.WriteHeader.each:type_name -> dfs.v1.WriteHeader
 	2,  // 2: dfs.v1.WriteFrame.header:type_name -> dfs.v1.WriteHeader
 	0,  // 3: dfs.v1.ForwardHeader.kind:type_name -> dfs.v1.MutationKind
-	59, // 4: dfs.v1.ForwardHeader.config:type_name -> dfs.v1.ChunkConfig
+	62, // 4: dfs.v1.ForwardHeader.config:type_name -> dfs.v1.ChunkConfig
 	5,  // 5: dfs.v1.ForwardHeader.each:type_name -> dfs.v1.ForwardHeader
 	1,  // 6: dfs.v1.ForwardHeader.relay_step:type_name -> dfs.v1.RelayStep
 	5,  // 7: dfs.v1.ForwardFrame.header:type_name -> dfs.v1.ForwardHeader
 	9,  // 8: dfs.v1.ReadFrame.header:type_name -> dfs.v1.ReadHeader
 	12, // 9: dfs.v1.ReadPlanReply.extents:type_name -> dfs.v1.PlannedExtent
-	60, // 10: dfs.v1.ChunkStatReply.replica:type_name -> dfs.v1.ReplicaState
-	60, // 11: dfs.v1.StatReplicasReply.replicas:type_name -> dfs.v1.ReplicaState
-	57, // 12: dfs.v1.MeasureReplicaReply.pins:type_name -> dfs.v1.MeasureReplicaReply.Pin
-	59, // 13: dfs.v1.PrepareRequest.config:type_name -> dfs.v1.ChunkConfig
-	24, // 14: dfs.v1.PrepareReply.epochs:type_name -> dfs.v1.Epoch
-	59, // 15: dfs.v1.CatchUpRequest.config:type_name -> dfs.v1.ChunkConfig
-	30, // 16: dfs.v1.LogFrame.header:type_name -> dfs.v1.LogHeader
-	59, // 17: dfs.v1.ConfirmSyncRequest.config:type_name -> dfs.v1.ChunkConfig
-	59, // 18: dfs.v1.ActivateRequest.config:type_name -> dfs.v1.ChunkConfig
-	60, // 19: dfs.v1.ActivateReply.replica:type_name -> dfs.v1.ReplicaState
-	59, // 20: dfs.v1.CopyReplicaRequest.config:type_name -> dfs.v1.ChunkConfig
-	58, // 21: dfs.v1.DeleteReplicasRequest.items:type_name -> dfs.v1.DeleteReplicasRequest.Item
-	61, // 22: dfs.v1.ComputeFragmentRequest.stripe:type_name -> dfs.v1.Stripe
-	61, // 23: dfs.v1.BuildFragmentRequest.stripe:type_name -> dfs.v1.Stripe
-	62, // 24: dfs.v1.BuildFragmentRequest.replicas:type_name -> dfs.v1.ServerAddr
-	62, // 25: dfs.v1.BuildFragmentRequest.fragments:type_name -> dfs.v1.ServerAddr
-	59, // 26: dfs.v1.DecodeChunkRequest.config:type_name -> dfs.v1.ChunkConfig
-	3,  // 27: dfs.v1.Chunk.Write:input_type -> dfs.v1.WriteFrame
-	8,  // 28: dfs.v1.Chunk.Read:input_type -> dfs.v1.ReadRequest
-	11, // 29: dfs.v1.Chunk.ReadPlan:input_type -> dfs.v1.ReadPlanRequest
-	14, // 30: dfs.v1.Chunk.Digest:input_type -> dfs.v1.DigestRequest
-	16, // 31: dfs.v1.Chunk.Sync:input_type -> dfs.v1.SyncRequest
-	18, // 32: dfs.v1.Chunk.Stat:input_type -> dfs.v1.ChunkStatRequest
-	6,  // 33: dfs.v1.Chunk.Forward:input_type -> dfs.v1.ForwardFrame
-	25, // 34: dfs.v1.Chunk.Prepare:input_type -> dfs.v1.PrepareRequest
-	27, // 35: dfs.v1.Chunk.CatchUp:input_type -> dfs.v1.CatchUpRequest
-	29, // 36: dfs.v1.Chunk.FetchLog:input_type -> dfs.v1.FetchLogRequest
-	32, // 37: dfs.v1.Chunk.Committed:input_type -> dfs.v1.CommittedRequest
-	34, // 38: dfs.v1.Chunk.ConfirmSync:input_type -> dfs.v1.ConfirmSyncRequest
-	36, // 39: dfs.v1.Chunk.Left:input_type -> dfs.v1.LeftRequest
-	49, // 40: dfs.v1.Chunk.ComputeFragment:input_type -> dfs.v1.ComputeFragmentRequest
-	50, // 41: dfs.v1.Chunk.ReadFragment:input_type -> dfs.v1.ReadFragmentRequest
-	44, // 42: dfs.v1.Chunk.Probe:input_type -> dfs.v1.ProbeRequest
-	46, // 43: dfs.v1.Chunk.ProbeLink:input_type -> dfs.v1.ProbeLinkRequest
-	38, // 44: dfs.v1.Chunk.Activate:input_type -> dfs.v1.ActivateRequest
-	40, // 45: dfs.v1.Chunk.CopyReplica:input_type -> dfs.v1.CopyReplicaRequest
-	42, // 46: dfs.v1.Chunk.DeleteReplicas:input_type -> dfs.v1.DeleteReplicasRequest
-	20, // 47: dfs.v1.Chunk.StatReplicas:input_type -> dfs.v1.StatReplicasRequest
-	22, // 48: dfs.v1.Chunk.MeasureReplica:input_type -> dfs.v1.MeasureReplicaRequest
-	48, // 49: dfs.v1.Chunk.DescribeStripe:input_type -> dfs.v1.DescribeStripeRequest
-	51, // 50: dfs.v1.Chunk.BuildFragment:input_type -> dfs.v1.BuildFragmentRequest
-	53, // 51: dfs.v1.Chunk.DecodeChunk:input_type -> dfs.v1.DecodeChunkRequest
-	55, // 52: dfs.v1.Chunk.RenewReplica:input_type -> dfs.v1.RenewReplicaRequest
-	4,  // 53: dfs.v1.Chunk.Write:output_type -> dfs.v1.WriteAck
-	10, // 54: dfs.v1.Chunk.Read:output_type -> dfs.v1.ReadFrame
-	13, // 55: dfs.v1.Chunk.ReadPlan:output_type -> dfs.v1.ReadPlanReply
-	15, // 56: dfs.v1.Chunk.Digest:output_type -> dfs.v1.DigestReply
-	17, // 57: dfs.v1.Chunk.Sync:output_type -> dfs.v1.SyncReply
-	19, // 58: dfs.v1.Chunk.Stat:output_type -> dfs.v1.ChunkStatReply
-	7,  // 59: dfs.v1.Chunk.Forward:output_type -> dfs.v1.ForwardAck
-	26, // 60: dfs.v1.Chunk.Prepare:output_type -> dfs.v1.PrepareReply
-	28, // 61: dfs.v1.Chunk.CatchUp:output_type -> dfs.v1.CatchUpReply
-	31, // 62: dfs.v1.Chunk.FetchLog:output_type -> dfs.v1.LogFrame
-	33, // 63: dfs.v1.Chunk.Committed:output_type -> dfs.v1.CommittedReply
-	35, // 64: dfs.v1.Chunk.ConfirmSync:output_type -> dfs.v1.ConfirmSyncReply
-	37, // 65: dfs.v1.Chunk.Left:output_type -> dfs.v1.LeftReply
-	10, // 66: dfs.v1.Chunk.ComputeFragment:output_type -> dfs.v1.ReadFrame
-	10, // 67: dfs.v1.Chunk.ReadFragment:output_type -> dfs.v1.ReadFrame
-	45, // 68: dfs.v1.Chunk.Probe:output_type -> dfs.v1.ProbeReply
-	47, // 69: dfs.v1.Chunk.ProbeLink:output_type -> dfs.v1.ProbeLinkReply
-	39, // 70: dfs.v1.Chunk.Activate:output_type -> dfs.v1.ActivateReply
-	41, // 71: dfs.v1.Chunk.CopyReplica:output_type -> dfs.v1.CopyReplicaReply
-	43, // 72: dfs.v1.Chunk.DeleteReplicas:output_type -> dfs.v1.DeleteReplicasReply
-	21, // 73: dfs.v1.Chunk.StatReplicas:output_type -> dfs.v1.StatReplicasReply
-	23, // 74: dfs.v1.Chunk.MeasureReplica:output_type -> dfs.v1.MeasureReplicaReply
-	61, // 75: dfs.v1.Chunk.DescribeStripe:output_type -> dfs.v1.Stripe
-	52, // 76: dfs.v1.Chunk.BuildFragment:output_type -> dfs.v1.BuildFragmentReply
-	54, // 77: dfs.v1.Chunk.DecodeChunk:output_type -> dfs.v1.DecodeChunkReply
-	56, // 78: dfs.v1.Chunk.RenewReplica:output_type -> dfs.v1.RenewReplicaReply
-	53, // [53:79] is the sub-list for method output_type
-	27, // [27:53] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	19, // 10: dfs.v1.SyncChunksRequest.chunks:type_name -> dfs.v1.SyncedChunk
+	19, // 11: dfs.v1.SyncChunksReply.chunks:type_name -> dfs.v1.SyncedChunk
+	63, // 12: dfs.v1.ChunkStatReply.replica:type_name -> dfs.v1.ReplicaState
+	63, // 13: dfs.v1.StatReplicasReply.replicas:type_name -> dfs.v1.ReplicaState
+	60, // 14: dfs.v1.MeasureReplicaReply.pins:type_name -> dfs.v1.MeasureReplicaReply.Pin
+	62, // 15: dfs.v1.PrepareRequest.config:type_name -> dfs.v1.ChunkConfig
+	27, // 16: dfs.v1.PrepareReply.epochs:type_name -> dfs.v1.Epoch
+	62, // 17: dfs.v1.CatchUpRequest.config:type_name -> dfs.v1.ChunkConfig
+	33, // 18: dfs.v1.LogFrame.header:type_name -> dfs.v1.LogHeader
+	62, // 19: dfs.v1.ConfirmSyncRequest.config:type_name -> dfs.v1.ChunkConfig
+	62, // 20: dfs.v1.ActivateRequest.config:type_name -> dfs.v1.ChunkConfig
+	63, // 21: dfs.v1.ActivateReply.replica:type_name -> dfs.v1.ReplicaState
+	62, // 22: dfs.v1.CopyReplicaRequest.config:type_name -> dfs.v1.ChunkConfig
+	61, // 23: dfs.v1.DeleteReplicasRequest.items:type_name -> dfs.v1.DeleteReplicasRequest.Item
+	64, // 24: dfs.v1.ComputeFragmentRequest.stripe:type_name -> dfs.v1.Stripe
+	64, // 25: dfs.v1.BuildFragmentRequest.stripe:type_name -> dfs.v1.Stripe
+	65, // 26: dfs.v1.BuildFragmentRequest.replicas:type_name -> dfs.v1.ServerAddr
+	65, // 27: dfs.v1.BuildFragmentRequest.fragments:type_name -> dfs.v1.ServerAddr
+	62, // 28: dfs.v1.DecodeChunkRequest.config:type_name -> dfs.v1.ChunkConfig
+	3,  // 29: dfs.v1.Chunk.Write:input_type -> dfs.v1.WriteFrame
+	8,  // 30: dfs.v1.Chunk.Read:input_type -> dfs.v1.ReadRequest
+	11, // 31: dfs.v1.Chunk.ReadPlan:input_type -> dfs.v1.ReadPlanRequest
+	14, // 32: dfs.v1.Chunk.Digest:input_type -> dfs.v1.DigestRequest
+	16, // 33: dfs.v1.Chunk.Sync:input_type -> dfs.v1.SyncRequest
+	21, // 34: dfs.v1.Chunk.Stat:input_type -> dfs.v1.ChunkStatRequest
+	6,  // 35: dfs.v1.Chunk.Forward:input_type -> dfs.v1.ForwardFrame
+	28, // 36: dfs.v1.Chunk.Prepare:input_type -> dfs.v1.PrepareRequest
+	30, // 37: dfs.v1.Chunk.CatchUp:input_type -> dfs.v1.CatchUpRequest
+	32, // 38: dfs.v1.Chunk.FetchLog:input_type -> dfs.v1.FetchLogRequest
+	35, // 39: dfs.v1.Chunk.Committed:input_type -> dfs.v1.CommittedRequest
+	37, // 40: dfs.v1.Chunk.ConfirmSync:input_type -> dfs.v1.ConfirmSyncRequest
+	39, // 41: dfs.v1.Chunk.Left:input_type -> dfs.v1.LeftRequest
+	52, // 42: dfs.v1.Chunk.ComputeFragment:input_type -> dfs.v1.ComputeFragmentRequest
+	53, // 43: dfs.v1.Chunk.ReadFragment:input_type -> dfs.v1.ReadFragmentRequest
+	47, // 44: dfs.v1.Chunk.Probe:input_type -> dfs.v1.ProbeRequest
+	49, // 45: dfs.v1.Chunk.ProbeLink:input_type -> dfs.v1.ProbeLinkRequest
+	41, // 46: dfs.v1.Chunk.Activate:input_type -> dfs.v1.ActivateRequest
+	43, // 47: dfs.v1.Chunk.CopyReplica:input_type -> dfs.v1.CopyReplicaRequest
+	45, // 48: dfs.v1.Chunk.DeleteReplicas:input_type -> dfs.v1.DeleteReplicasRequest
+	23, // 49: dfs.v1.Chunk.StatReplicas:input_type -> dfs.v1.StatReplicasRequest
+	17, // 50: dfs.v1.Chunk.SyncChunks:input_type -> dfs.v1.SyncChunksRequest
+	25, // 51: dfs.v1.Chunk.MeasureReplica:input_type -> dfs.v1.MeasureReplicaRequest
+	51, // 52: dfs.v1.Chunk.DescribeStripe:input_type -> dfs.v1.DescribeStripeRequest
+	54, // 53: dfs.v1.Chunk.BuildFragment:input_type -> dfs.v1.BuildFragmentRequest
+	56, // 54: dfs.v1.Chunk.DecodeChunk:input_type -> dfs.v1.DecodeChunkRequest
+	58, // 55: dfs.v1.Chunk.RenewReplica:input_type -> dfs.v1.RenewReplicaRequest
+	4,  // 56: dfs.v1.Chunk.Write:output_type -> dfs.v1.WriteAck
+	10, // 57: dfs.v1.Chunk.Read:output_type -> dfs.v1.ReadFrame
+	13, // 58: dfs.v1.Chunk.ReadPlan:output_type -> dfs.v1.ReadPlanReply
+	15, // 59: dfs.v1.Chunk.Digest:output_type -> dfs.v1.DigestReply
+	20, // 60: dfs.v1.Chunk.Sync:output_type -> dfs.v1.SyncReply
+	22, // 61: dfs.v1.Chunk.Stat:output_type -> dfs.v1.ChunkStatReply
+	7,  // 62: dfs.v1.Chunk.Forward:output_type -> dfs.v1.ForwardAck
+	29, // 63: dfs.v1.Chunk.Prepare:output_type -> dfs.v1.PrepareReply
+	31, // 64: dfs.v1.Chunk.CatchUp:output_type -> dfs.v1.CatchUpReply
+	34, // 65: dfs.v1.Chunk.FetchLog:output_type -> dfs.v1.LogFrame
+	36, // 66: dfs.v1.Chunk.Committed:output_type -> dfs.v1.CommittedReply
+	38, // 67: dfs.v1.Chunk.ConfirmSync:output_type -> dfs.v1.ConfirmSyncReply
+	40, // 68: dfs.v1.Chunk.Left:output_type -> dfs.v1.LeftReply
+	10, // 69: dfs.v1.Chunk.ComputeFragment:output_type -> dfs.v1.ReadFrame
+	10, // 70: dfs.v1.Chunk.ReadFragment:output_type -> dfs.v1.ReadFrame
+	48, // 71: dfs.v1.Chunk.Probe:output_type -> dfs.v1.ProbeReply
+	50, // 72: dfs.v1.Chunk.ProbeLink:output_type -> dfs.v1.ProbeLinkReply
+	42, // 73: dfs.v1.Chunk.Activate:output_type -> dfs.v1.ActivateReply
+	44, // 74: dfs.v1.Chunk.CopyReplica:output_type -> dfs.v1.CopyReplicaReply
+	46, // 75: dfs.v1.Chunk.DeleteReplicas:output_type -> dfs.v1.DeleteReplicasReply
+	24, // 76: dfs.v1.Chunk.StatReplicas:output_type -> dfs.v1.StatReplicasReply
+	18, // 77: dfs.v1.Chunk.SyncChunks:output_type -> dfs.v1.SyncChunksReply
+	26, // 78: dfs.v1.Chunk.MeasureReplica:output_type -> dfs.v1.MeasureReplicaReply
+	64, // 79: dfs.v1.Chunk.DescribeStripe:output_type -> dfs.v1.Stripe
+	55, // 80: dfs.v1.Chunk.BuildFragment:output_type -> dfs.v1.BuildFragmentReply
+	57, // 81: dfs.v1.Chunk.DecodeChunk:output_type -> dfs.v1.DecodeChunkReply
+	59, // 82: dfs.v1.Chunk.RenewReplica:output_type -> dfs.v1.RenewReplicaReply
+	56, // [56:83] is the sub-list for method output_type
+	29, // [29:56] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_chunk_proto_init() }
@@ -4723,7 +4898,7 @@ func file_dfs_v1_chunk_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_chunk_proto_rawDesc), len(file_dfs_v1_chunk_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   57,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -45,6 +45,7 @@ const (
 	Chunk_CopyReplica_FullMethodName     = "/dfs.v1.Chunk/CopyReplica"
 	Chunk_DeleteReplicas_FullMethodName  = "/dfs.v1.Chunk/DeleteReplicas"
 	Chunk_StatReplicas_FullMethodName    = "/dfs.v1.Chunk/StatReplicas"
+	Chunk_SyncChunks_FullMethodName      = "/dfs.v1.Chunk/SyncChunks"
 	Chunk_MeasureReplica_FullMethodName  = "/dfs.v1.Chunk/MeasureReplica"
 	Chunk_DescribeStripe_FullMethodName  = "/dfs.v1.Chunk/DescribeStripe"
 	Chunk_BuildFragment_FullMethodName   = "/dfs.v1.Chunk/BuildFragment"
@@ -96,6 +97,9 @@ type ChunkClient interface {
 	DeleteReplicas(ctx context.Context, in *DeleteReplicasRequest, opts ...grpc.CallOption) (*DeleteReplicasReply, error)
 	// StatReplicas is Stat for many chunks. It may answer for only the first of them, but for at least one.
 	StatReplicas(ctx context.Context, in *StatReplicasRequest, opts ...grpc.CallOption) (*StatReplicasReply, error)
+	// SyncChunks is Sync for many chunks of which the server is the primary, and for which no program waits. It answers
+	// within a few seconds, and the syncs go on. Releases up to 0.6.0 lack this call.
+	SyncChunks(ctx context.Context, in *SyncChunksRequest, opts ...grpc.CallOption) (*SyncChunksReply, error)
 	// MeasureReplica says how many bytes this server's replica keeps for snapshots. It may scan the replica's whole log.
 	MeasureReplica(ctx context.Context, in *MeasureReplicaRequest, opts ...grpc.CallOption) (*MeasureReplicaReply, error)
 	// DescribeStripe computes a stripe from this server's replica, checks that it decodes to the chunk again, and stores
@@ -371,6 +375,16 @@ func (c *chunkClient) StatReplicas(ctx context.Context, in *StatReplicasRequest,
 	return out, nil
 }
 
+func (c *chunkClient) SyncChunks(ctx context.Context, in *SyncChunksRequest, opts ...grpc.CallOption) (*SyncChunksReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SyncChunksReply)
+	err := c.cc.Invoke(ctx, Chunk_SyncChunks_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *chunkClient) MeasureReplica(ctx context.Context, in *MeasureReplicaRequest, opts ...grpc.CallOption) (*MeasureReplicaReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(MeasureReplicaReply)
@@ -465,6 +479,9 @@ type ChunkServer interface {
 	DeleteReplicas(context.Context, *DeleteReplicasRequest) (*DeleteReplicasReply, error)
 	// StatReplicas is Stat for many chunks. It may answer for only the first of them, but for at least one.
 	StatReplicas(context.Context, *StatReplicasRequest) (*StatReplicasReply, error)
+	// SyncChunks is Sync for many chunks of which the server is the primary, and for which no program waits. It answers
+	// within a few seconds, and the syncs go on. Releases up to 0.6.0 lack this call.
+	SyncChunks(context.Context, *SyncChunksRequest) (*SyncChunksReply, error)
 	// MeasureReplica says how many bytes this server's replica keeps for snapshots. It may scan the replica's whole log.
 	MeasureReplica(context.Context, *MeasureReplicaRequest) (*MeasureReplicaReply, error)
 	// DescribeStripe computes a stripe from this server's replica, checks that it decodes to the chunk again, and stores
@@ -550,6 +567,9 @@ func (UnimplementedChunkServer) DeleteReplicas(context.Context, *DeleteReplicasR
 }
 func (UnimplementedChunkServer) StatReplicas(context.Context, *StatReplicasRequest) (*StatReplicasReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method StatReplicas not implemented")
+}
+func (UnimplementedChunkServer) SyncChunks(context.Context, *SyncChunksRequest) (*SyncChunksReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method SyncChunks not implemented")
 }
 func (UnimplementedChunkServer) MeasureReplica(context.Context, *MeasureReplicaRequest) (*MeasureReplicaReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method MeasureReplica not implemented")
@@ -915,6 +935,24 @@ func _Chunk_StatReplicas_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Chunk_SyncChunks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SyncChunksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChunkServer).SyncChunks(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Chunk_SyncChunks_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChunkServer).SyncChunks(ctx, req.(*SyncChunksRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Chunk_MeasureReplica_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(MeasureReplicaRequest)
 	if err := dec(in); err != nil {
@@ -1071,6 +1109,10 @@ var Chunk_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "StatReplicas",
 			Handler:    _Chunk_StatReplicas_Handler,
+		},
+		{
+			MethodName: "SyncChunks",
+			Handler:    _Chunk_SyncChunks_Handler,
 		},
 		{
 			MethodName: "MeasureReplica",

@@ -767,6 +767,7 @@ type HeartbeatRequest struct {
 	DisksPresent   bool       `protobuf:"varint,38,opt,name=disks_present,json=disksPresent,proto3" json:"disks_present,omitempty"`       // no data directory can be the bare mount point of a disk that the server has used
 	Budgets        uint32     `protobuf:"varint,39,opt,name=budgets,proto3" json:"budgets,omitempty"`                                     // working devices, each with a budget of background work; 0 from release 0.5.0
 	Link           *LinkUsage `protobuf:"bytes,40,opt,name=link,proto3" json:"link,omitempty"`
+	NewDisks       bool       `protobuf:"varint,45,opt,name=new_disks,json=newDisks,proto3" json:"new_disks,omitempty"` // in the first request: the process has formatted a disk, and no master has answered it yet
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1030,6 +1031,13 @@ func (x *HeartbeatRequest) GetLink() *LinkUsage {
 		return x.Link
 	}
 	return nil
+}
+
+func (x *HeartbeatRequest) GetNewDisks() bool {
+	if x != nil {
+		return x.NewDisks
+	}
+	return false
 }
 
 // Admission gives the lowest admission number for which the certificates of a member name are valid.
@@ -1611,9 +1619,10 @@ type AcquireLeaseReply struct {
 	// mutation of a client. A renewal by heartbeat does not change that; only the reply to another request does.
 	ReadOnly bool `protobuf:"varint,8,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// As in ChunkRecord. The primary does not activate the chunk if all logs end earlier.
-	RequiredSeq   uint64 `protobuf:"varint,9,opt,name=required_seq,json=requiredSeq,proto3" json:"required_seq,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequiredSeq    uint64 `protobuf:"varint,9,opt,name=required_seq,json=requiredSeq,proto3" json:"required_seq,omitempty"`
+	RequiredLength int64  `protobuf:"varint,10,opt,name=required_length,json=requiredLength,proto3" json:"required_length,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AcquireLeaseReply) Reset() {
@@ -1705,6 +1714,13 @@ func (x *AcquireLeaseReply) GetReadOnly() bool {
 func (x *AcquireLeaseReply) GetRequiredSeq() uint64 {
 	if x != nil {
 		return x.RequiredSeq
+	}
+	return 0
+}
+
+func (x *AcquireLeaseReply) GetRequiredLength() int64 {
+	if x != nil {
+		return x.RequiredLength
 	}
 	return 0
 }
@@ -1890,7 +1906,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\tLinkUsage\x12\x19\n" +
 	"\btakes_us\x18\x01 \x01(\x03R\atakesUs\x12\x1a\n" +
 	"\bdegraded\x18\x02 \x01(\bR\bdegraded\x12#\n" +
-	"\ractive_chunks\x18\x03 \x03(\x04R\factiveChunks\"\xa9\b\n" +
+	"\ractive_chunks\x18\x03 \x03(\x04R\factiveChunks\"\xc6\b\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -1926,7 +1942,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x0frenews_replicas\x18% \x01(\bR\x0erenewsReplicas\x12#\n" +
 	"\rdisks_present\x18& \x01(\bR\fdisksPresent\x12\x18\n" +
 	"\abudgets\x18' \x01(\rR\abudgets\x12%\n" +
-	"\x04link\x18( \x01(\v2\x11.dfs.v1.LinkUsageR\x04link\"I\n" +
+	"\x04link\x18( \x01(\v2\x11.dfs.v1.LinkUsageR\x04link\x12\x1b\n" +
+	"\tnew_disks\x18- \x01(\bR\bnewDisks\"I\n" +
 	"\tAdmission\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1982,7 +1999,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x1d\n" +
 	"\n" +
 	"new_chunks\x18\x03 \x03(\x04R\tnewChunks\x12\x1b\n" +
-	"\tfor_write\x18\x04 \x01(\bR\bforWrite\"\xc7\x02\n" +
+	"\tfor_write\x18\x04 \x01(\bR\bforWrite\"\xf0\x02\n" +
 	"\x11AcquireLeaseReply\x12+\n" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12\x19\n" +
 	"\blease_ms\x18\x02 \x01(\x03R\aleaseMs\x12!\n" +
@@ -1993,7 +2010,9 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x05first\x18\x06 \x01(\bR\x05first\x123\n" +
 	"\agranted\x18\a \x03(\v2\x19.dfs.v1.AcquireLeaseReplyR\agranted\x12\x1b\n" +
 	"\tread_only\x18\b \x01(\bR\breadOnly\x12!\n" +
-	"\frequired_seq\x18\t \x01(\x04R\vrequiredSeq\"\xa9\x01\n" +
+	"\frequired_seq\x18\t \x01(\x04R\vrequiredSeq\x12'\n" +
+	"\x0frequired_length\x18\n" +
+	" \x01(\x03R\x0erequiredLength\"\xa9\x01\n" +
 	"\x14ReplicaCopiedRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +

@@ -91,6 +91,10 @@ type Command struct {
 	//	*Command_Date
 	//	*Command_Clock
 	//	*Command_Mirror
+	//	*Command_ServerEvent
+	//	*Command_Synced
+	//	*Command_CutFile
+	//	*Command_ForgetLosses
 	//	*Command_Renew
 	//	*Command_BeginEncode
 	//	*Command_FinishEncode
@@ -127,8 +131,11 @@ type Command struct {
 	JumpedNs int64 `protobuf:"varint,122,opt,name=jumped_ns,json=jumpedNs,proto3" json:"jumped_ns,omitempty"`
 	// From apply level 21: no other machine has confirmed the proposer's time since the proposer started.
 	TimeUnconfirmed bool `protobuf:"varint,123,opt,name=time_unconfirmed,json=timeUnconfirmed,proto3" json:"time_unconfirmed,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// From apply level 24: the proposer has not synced the file that the command renames, because the new name was free.
+	// The state machine answers BUSY if it is taken by now.
+	NameWasFree   bool `protobuf:"varint,124,opt,name=name_was_free,json=nameWasFree,proto3" json:"name_was_free,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Command) Reset() {
@@ -731,6 +738,42 @@ func (x *Command) GetMirror() *MirrorCommand {
 	return nil
 }
 
+func (x *Command) GetServerEvent() *ServerEventCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_ServerEvent); ok {
+			return x.ServerEvent
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSynced() *SyncedCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Synced); ok {
+			return x.Synced
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetCutFile() *CutFileCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_CutFile); ok {
+			return x.CutFile
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetForgetLosses() *ForgetLossesCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_ForgetLosses); ok {
+			return x.ForgetLosses
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetRenew() *RenewCommand {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Renew); ok {
@@ -863,6 +906,13 @@ func (x *Command) GetJumpedNs() int64 {
 func (x *Command) GetTimeUnconfirmed() bool {
 	if x != nil {
 		return x.TimeUnconfirmed
+	}
+	return false
+}
+
+func (x *Command) GetNameWasFree() bool {
+	if x != nil {
+		return x.NameWasFree
 	}
 	return false
 }
@@ -1116,6 +1166,23 @@ type Command_Mirror struct {
 	Mirror *MirrorCommand `protobuf:"bytes,144,opt,name=mirror,proto3,oneof"` // from apply level 22
 }
 
+type Command_ServerEvent struct {
+	// From apply level 24.
+	ServerEvent *ServerEventCommand `protobuf:"bytes,150,opt,name=server_event,json=serverEvent,proto3,oneof"`
+}
+
+type Command_Synced struct {
+	Synced *SyncedCommand `protobuf:"bytes,151,opt,name=synced,proto3,oneof"`
+}
+
+type Command_CutFile struct {
+	CutFile *CutFileCommand `protobuf:"bytes,152,opt,name=cut_file,json=cutFile,proto3,oneof"`
+}
+
+type Command_ForgetLosses struct {
+	ForgetLosses *ForgetLossesCommand `protobuf:"bytes,153,opt,name=forget_losses,json=forgetLosses,proto3,oneof"`
+}
+
 type Command_Renew struct {
 	// From apply level 20. Each of these is refused with STALE_VERSION unless its chunk or stripe has expect_version.
 	Renew *RenewCommand `protobuf:"bytes,130,opt,name=renew,proto3,oneof"`
@@ -1258,6 +1325,14 @@ func (*Command_Date) isCommand_Op() {}
 func (*Command_Clock) isCommand_Op() {}
 
 func (*Command_Mirror) isCommand_Op() {}
+
+func (*Command_ServerEvent) isCommand_Op() {}
+
+func (*Command_Synced) isCommand_Op() {}
+
+func (*Command_CutFile) isCommand_Op() {}
+
+func (*Command_ForgetLosses) isCommand_Op() {}
 
 func (*Command_Renew) isCommand_Op() {}
 
@@ -1917,7 +1992,9 @@ type ReconfigureCommand struct {
 	Replicas      []uint64               `protobuf:"varint,3,rep,packed,name=replicas,proto3" json:"replicas,omitempty"`
 	// From apply level 14, for a revert: the version of the last mutation that the new replicas have, or 0 if that is
 	// unknown. The existing snapshots with a higher index lose their state of the chunk, and its required_seq ends.
-	RevertedTo    *uint64 `protobuf:"varint,4,opt,name=reverted_to,json=revertedTo,proto3,oneof" json:"reverted_to,omitempty"`
+	RevertedTo *uint64 `protobuf:"varint,4,opt,name=reverted_to,json=revertedTo,proto3,oneof" json:"reverted_to,omitempty"`
+	// From apply level 24: the chunk continues with this log, and the loss of the rest is accepted.
+	Survivor      *SurvivingLog `protobuf:"bytes,5,opt,name=survivor,proto3" json:"survivor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1980,6 +2057,302 @@ func (x *ReconfigureCommand) GetRevertedTo() uint64 {
 	return 0
 }
 
+func (x *ReconfigureCommand) GetSurvivor() *SurvivingLog {
+	if x != nil {
+		return x.Survivor
+	}
+	return nil
+}
+
+// SurvivingLog describes the longest log that is left of a chunk.
+type SurvivingLog struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Exists        bool                   `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
+	Seq           uint64                 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
+	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"` // of the chunk, after any pending truncation
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SurvivingLog) Reset() {
+	*x = SurvivingLog{}
+	mi := &file_dfs_v1_command_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SurvivingLog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SurvivingLog) ProtoMessage() {}
+
+func (x *SurvivingLog) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SurvivingLog.ProtoReflect.Descriptor instead.
+func (*SurvivingLog) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *SurvivingLog) GetExists() bool {
+	if x != nil {
+		return x.Exists
+	}
+	return false
+}
+
+func (x *SurvivingLog) GetSeq() uint64 {
+	if x != nil {
+		return x.Seq
+	}
+	return 0
+}
+
+func (x *SurvivingLog) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+// CutFileCommand deletes the chunks at the end of a file that a chunk's loss makes worthless.
+type CutFileCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"` // the chunk with the loss
+	ExpectVersion uint64                 `protobuf:"varint,2,opt,name=expect_version,json=expectVersion,proto3" json:"expect_version,omitempty"`
+	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"` // as in SurvivingLog
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CutFileCommand) Reset() {
+	*x = CutFileCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CutFileCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CutFileCommand) ProtoMessage() {}
+
+func (x *CutFileCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CutFileCommand.ProtoReflect.Descriptor instead.
+func (*CutFileCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *CutFileCommand) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *CutFileCommand) GetExpectVersion() uint64 {
+	if x != nil {
+		return x.ExpectVersion
+	}
+	return 0
+}
+
+func (x *CutFileCommand) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+// ServerEventCommand records what may have made a chunkserver lose data.
+type ServerEventCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Server        uint64                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	PowerFailed   bool                   `protobuf:"varint,2,opt,name=power_failed,json=powerFailed,proto3" json:"power_failed,omitempty"`
+	DisksChanged  bool                   `protobuf:"varint,3,opt,name=disks_changed,json=disksChanged,proto3" json:"disks_changed,omitempty"` // fewer working disks than before imply it
+	WorkingDisks  uint32                 `protobuf:"varint,4,opt,name=working_disks,json=workingDisks,proto3" json:"working_disks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServerEventCommand) Reset() {
+	*x = ServerEventCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServerEventCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServerEventCommand) ProtoMessage() {}
+
+func (x *ServerEventCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServerEventCommand.ProtoReflect.Descriptor instead.
+func (*ServerEventCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ServerEventCommand) GetServer() uint64 {
+	if x != nil {
+		return x.Server
+	}
+	return 0
+}
+
+func (x *ServerEventCommand) GetPowerFailed() bool {
+	if x != nil {
+		return x.PowerFailed
+	}
+	return false
+}
+
+func (x *ServerEventCommand) GetDisksChanged() bool {
+	if x != nil {
+		return x.DisksChanged
+	}
+	return false
+}
+
+func (x *ServerEventCommand) GetWorkingDisks() uint32 {
+	if x != nil {
+		return x.WorkingDisks
+	}
+	return 0
+}
+
+// SyncedCommand updates the marks of unsynced files, and removes those that are no longer needed.
+type SyncedCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         []*SyncedCommand_File  `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncedCommand) Reset() {
+	*x = SyncedCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncedCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncedCommand) ProtoMessage() {}
+
+func (x *SyncedCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncedCommand.ProtoReflect.Descriptor instead.
+func (*SyncedCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *SyncedCommand) GetFiles() []*SyncedCommand_File {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+// ForgetLossesCommand removes the LossRecords of files, unless they are newer than an index.
+type ForgetLossesCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inodes        []uint64               `protobuf:"varint,1,rep,packed,name=inodes,proto3" json:"inodes,omitempty"`
+	UpTo          uint64                 `protobuf:"varint,2,opt,name=up_to,json=upTo,proto3" json:"up_to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetLossesCommand) Reset() {
+	*x = ForgetLossesCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetLossesCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetLossesCommand) ProtoMessage() {}
+
+func (x *ForgetLossesCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetLossesCommand.ProtoReflect.Descriptor instead.
+func (*ForgetLossesCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ForgetLossesCommand) GetInodes() []uint64 {
+	if x != nil {
+		return x.Inodes
+	}
+	return nil
+}
+
+func (x *ForgetLossesCommand) GetUpTo() uint64 {
+	if x != nil {
+		return x.UpTo
+	}
+	return 0
+}
+
 // GiveUpCommand deletes an ownerless chunk although snapshots need it. Reading it there fails from then on.
 type GiveUpCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1991,7 +2364,7 @@ type GiveUpCommand struct {
 
 func (x *GiveUpCommand) Reset() {
 	*x = GiveUpCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[13]
+	mi := &file_dfs_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2003,7 +2376,7 @@ func (x *GiveUpCommand) String() string {
 func (*GiveUpCommand) ProtoMessage() {}
 
 func (x *GiveUpCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[13]
+	mi := &file_dfs_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2016,7 +2389,7 @@ func (x *GiveUpCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GiveUpCommand.ProtoReflect.Descriptor instead.
 func (*GiveUpCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{13}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GiveUpCommand) GetChunk() uint64 {
@@ -2048,7 +2421,7 @@ type CutDoneCommand struct {
 
 func (x *CutDoneCommand) Reset() {
 	*x = CutDoneCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[14]
+	mi := &file_dfs_v1_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2060,7 +2433,7 @@ func (x *CutDoneCommand) String() string {
 func (*CutDoneCommand) ProtoMessage() {}
 
 func (x *CutDoneCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[14]
+	mi := &file_dfs_v1_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2073,7 +2446,7 @@ func (x *CutDoneCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDoneCommand.ProtoReflect.Descriptor instead.
 func (*CutDoneCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{14}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CutDoneCommand) GetChunk() uint64 {
@@ -2121,7 +2494,7 @@ type BornCommand struct {
 
 func (x *BornCommand) Reset() {
 	*x = BornCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[15]
+	mi := &file_dfs_v1_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2506,7 @@ func (x *BornCommand) String() string {
 func (*BornCommand) ProtoMessage() {}
 
 func (x *BornCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[15]
+	mi := &file_dfs_v1_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2519,7 @@ func (x *BornCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BornCommand.ProtoReflect.Descriptor instead.
 func (*BornCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BornCommand) GetChunks() []uint64 {
@@ -2170,7 +2543,7 @@ type ReclaimCommand struct {
 
 func (x *ReclaimCommand) Reset() {
 	*x = ReclaimCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[16]
+	mi := &file_dfs_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2182,7 +2555,7 @@ func (x *ReclaimCommand) String() string {
 func (*ReclaimCommand) ProtoMessage() {}
 
 func (x *ReclaimCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[16]
+	mi := &file_dfs_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2195,7 +2568,7 @@ func (x *ReclaimCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimCommand.ProtoReflect.Descriptor instead.
 func (*ReclaimCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReclaimCommand) GetInodes() []uint64 {
@@ -2228,7 +2601,7 @@ type GarbageDoneCommand struct {
 
 func (x *GarbageDoneCommand) Reset() {
 	*x = GarbageDoneCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	mi := &file_dfs_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2240,7 +2613,7 @@ func (x *GarbageDoneCommand) String() string {
 func (*GarbageDoneCommand) ProtoMessage() {}
 
 func (x *GarbageDoneCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	mi := &file_dfs_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2253,7 +2626,7 @@ func (x *GarbageDoneCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageDoneCommand.ProtoReflect.Descriptor instead.
 func (*GarbageDoneCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GarbageDoneCommand) GetItems() []*GarbageDoneCommand_Item {
@@ -2275,7 +2648,7 @@ type ServerCommand struct {
 
 func (x *ServerCommand) Reset() {
 	*x = ServerCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[18]
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2287,7 +2660,7 @@ func (x *ServerCommand) String() string {
 func (*ServerCommand) ProtoMessage() {}
 
 func (x *ServerCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[18]
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2300,7 +2673,7 @@ func (x *ServerCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerCommand.ProtoReflect.Descriptor instead.
 func (*ServerCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ServerCommand) GetServer() uint64 {
@@ -2342,7 +2715,7 @@ type DrainCommand struct {
 
 func (x *DrainCommand) Reset() {
 	*x = DrainCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[19]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2354,7 +2727,7 @@ func (x *DrainCommand) String() string {
 func (*DrainCommand) ProtoMessage() {}
 
 func (x *DrainCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[19]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2367,7 +2740,7 @@ func (x *DrainCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCommand.ProtoReflect.Descriptor instead.
 func (*DrainCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DrainCommand) GetServer() uint64 {
@@ -2394,7 +2767,7 @@ type UsedCommand struct {
 
 func (x *UsedCommand) Reset() {
 	*x = UsedCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[20]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2406,7 +2779,7 @@ func (x *UsedCommand) String() string {
 func (*UsedCommand) ProtoMessage() {}
 
 func (x *UsedCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[20]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2419,7 +2792,7 @@ func (x *UsedCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedCommand.ProtoReflect.Descriptor instead.
 func (*UsedCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *UsedCommand) GetUsedBytes() int64 {
@@ -2439,7 +2812,7 @@ type NotedCommand struct {
 
 func (x *NotedCommand) Reset() {
 	*x = NotedCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[21]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2451,7 +2824,7 @@ func (x *NotedCommand) String() string {
 func (*NotedCommand) ProtoMessage() {}
 
 func (x *NotedCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[21]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2464,7 +2837,7 @@ func (x *NotedCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotedCommand.ProtoReflect.Descriptor instead.
 func (*NotedCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NotedCommand) GetNotes() []*NotedCommand_Note {
@@ -2485,7 +2858,7 @@ type MasterCommand struct {
 
 func (x *MasterCommand) Reset() {
 	*x = MasterCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[22]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2497,7 +2870,7 @@ func (x *MasterCommand) String() string {
 func (*MasterCommand) ProtoMessage() {}
 
 func (x *MasterCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[22]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2510,7 +2883,7 @@ func (x *MasterCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterCommand.ProtoReflect.Descriptor instead.
 func (*MasterCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MasterCommand) GetMaster() uint64 {
@@ -2538,7 +2911,7 @@ type SettingsCommand struct {
 
 func (x *SettingsCommand) Reset() {
 	*x = SettingsCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2923,7 @@ func (x *SettingsCommand) String() string {
 func (*SettingsCommand) ProtoMessage() {}
 
 func (x *SettingsCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2936,7 @@ func (x *SettingsCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsCommand.ProtoReflect.Descriptor instead.
 func (*SettingsCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SettingsCommand) GetChanges() []*SettingsCommand_Change {
@@ -2584,7 +2957,7 @@ type FormatCommand struct {
 
 func (x *FormatCommand) Reset() {
 	*x = FormatCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2596,7 +2969,7 @@ func (x *FormatCommand) String() string {
 func (*FormatCommand) ProtoMessage() {}
 
 func (x *FormatCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2609,7 +2982,7 @@ func (x *FormatCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormatCommand.ProtoReflect.Descriptor instead.
 func (*FormatCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FormatCommand) GetClusterId() uint64 {
@@ -2644,7 +3017,7 @@ type LevelCommand struct {
 
 func (x *LevelCommand) Reset() {
 	*x = LevelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2656,7 +3029,7 @@ func (x *LevelCommand) String() string {
 func (*LevelCommand) ProtoMessage() {}
 
 func (x *LevelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2669,7 +3042,7 @@ func (x *LevelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelCommand.ProtoReflect.Descriptor instead.
 func (*LevelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LevelCommand) GetLevel() uint32 {
@@ -2688,7 +3061,7 @@ type IndexChunksCommand struct {
 
 func (x *IndexChunksCommand) Reset() {
 	*x = IndexChunksCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2700,7 +3073,7 @@ func (x *IndexChunksCommand) String() string {
 func (*IndexChunksCommand) ProtoMessage() {}
 
 func (x *IndexChunksCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2713,7 +3086,7 @@ func (x *IndexChunksCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexChunksCommand.ProtoReflect.Descriptor instead.
 func (*IndexChunksCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 // CountNamesCommand adds the next directory entries to the directories' sums, from apply level 13.
@@ -2725,7 +3098,7 @@ type CountNamesCommand struct {
 
 func (x *CountNamesCommand) Reset() {
 	*x = CountNamesCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2737,7 +3110,7 @@ func (x *CountNamesCommand) String() string {
 func (*CountNamesCommand) ProtoMessage() {}
 
 func (x *CountNamesCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2750,7 +3123,7 @@ func (x *CountNamesCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountNamesCommand.ProtoReflect.Descriptor instead.
 func (*CountNamesCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{32}
 }
 
 // QuotaCommand changes a directory's limits, from apply level 13.
@@ -2765,7 +3138,7 @@ type QuotaCommand struct {
 
 func (x *QuotaCommand) Reset() {
 	*x = QuotaCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2777,7 +3150,7 @@ func (x *QuotaCommand) String() string {
 func (*QuotaCommand) ProtoMessage() {}
 
 func (x *QuotaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2790,7 +3163,7 @@ func (x *QuotaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaCommand.ProtoReflect.Descriptor instead.
 func (*QuotaCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *QuotaCommand) GetInode() uint64 {
@@ -2831,7 +3204,7 @@ type TakeSnapshotCommand struct {
 
 func (x *TakeSnapshotCommand) Reset() {
 	*x = TakeSnapshotCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2843,7 +3216,7 @@ func (x *TakeSnapshotCommand) String() string {
 func (*TakeSnapshotCommand) ProtoMessage() {}
 
 func (x *TakeSnapshotCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2856,7 +3229,7 @@ func (x *TakeSnapshotCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotCommand.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TakeSnapshotCommand) GetDirectory() uint64 {
@@ -2912,7 +3285,7 @@ type DeleteSnapshotCommand struct {
 
 func (x *DeleteSnapshotCommand) Reset() {
 	*x = DeleteSnapshotCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2924,7 +3297,7 @@ func (x *DeleteSnapshotCommand) String() string {
 func (*DeleteSnapshotCommand) ProtoMessage() {}
 
 func (x *DeleteSnapshotCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2937,7 +3310,7 @@ func (x *DeleteSnapshotCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotCommand.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DeleteSnapshotCommand) GetSnapshot() uint64 {
@@ -2964,7 +3337,7 @@ type RenameSnapshotCommand struct {
 
 func (x *RenameSnapshotCommand) Reset() {
 	*x = RenameSnapshotCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2976,7 +3349,7 @@ func (x *RenameSnapshotCommand) String() string {
 func (*RenameSnapshotCommand) ProtoMessage() {}
 
 func (x *RenameSnapshotCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2989,7 +3362,7 @@ func (x *RenameSnapshotCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameSnapshotCommand.ProtoReflect.Descriptor instead.
 func (*RenameSnapshotCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RenameSnapshotCommand) GetSnapshot() uint64 {
@@ -3018,7 +3391,7 @@ type PurgeCommand struct {
 
 func (x *PurgeCommand) Reset() {
 	*x = PurgeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	mi := &file_dfs_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3030,7 +3403,7 @@ func (x *PurgeCommand) String() string {
 func (*PurgeCommand) ProtoMessage() {}
 
 func (x *PurgeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	mi := &file_dfs_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3043,7 +3416,7 @@ func (x *PurgeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeCommand.ProtoReflect.Descriptor instead.
 func (*PurgeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{32}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PurgeCommand) GetLimit() uint32 {
@@ -3064,7 +3437,7 @@ type AllowSnapshotsCommand struct {
 
 func (x *AllowSnapshotsCommand) Reset() {
 	*x = AllowSnapshotsCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[33]
+	mi := &file_dfs_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +3449,7 @@ func (x *AllowSnapshotsCommand) String() string {
 func (*AllowSnapshotsCommand) ProtoMessage() {}
 
 func (x *AllowSnapshotsCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[33]
+	mi := &file_dfs_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +3462,7 @@ func (x *AllowSnapshotsCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowSnapshotsCommand.ProtoReflect.Descriptor instead.
 func (*AllowSnapshotsCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{33}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AllowSnapshotsCommand) GetDirectory() uint64 {
@@ -3118,7 +3491,7 @@ type ScheduleCommand struct {
 
 func (x *ScheduleCommand) Reset() {
 	*x = ScheduleCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[34]
+	mi := &file_dfs_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3130,7 +3503,7 @@ func (x *ScheduleCommand) String() string {
 func (*ScheduleCommand) ProtoMessage() {}
 
 func (x *ScheduleCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[34]
+	mi := &file_dfs_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3143,7 +3516,7 @@ func (x *ScheduleCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleCommand.ProtoReflect.Descriptor instead.
 func (*ScheduleCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ScheduleCommand) GetDirectory() uint64 {
@@ -3173,7 +3546,7 @@ type KeepCommand struct {
 
 func (x *KeepCommand) Reset() {
 	*x = KeepCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[35]
+	mi := &file_dfs_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3185,7 +3558,7 @@ func (x *KeepCommand) String() string {
 func (*KeepCommand) ProtoMessage() {}
 
 func (x *KeepCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[35]
+	mi := &file_dfs_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3198,7 +3571,7 @@ func (x *KeepCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepCommand.ProtoReflect.Descriptor instead.
 func (*KeepCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *KeepCommand) GetChunk() uint64 {
@@ -3219,7 +3592,7 @@ type DateCommand struct {
 
 func (x *DateCommand) Reset() {
 	*x = DateCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[36]
+	mi := &file_dfs_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3231,7 +3604,7 @@ func (x *DateCommand) String() string {
 func (*DateCommand) ProtoMessage() {}
 
 func (x *DateCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[36]
+	mi := &file_dfs_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3244,7 +3617,7 @@ func (x *DateCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DateCommand.ProtoReflect.Descriptor instead.
 func (*DateCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DateCommand) GetInode() uint64 {
@@ -3279,7 +3652,7 @@ type AdoptCommand struct {
 
 func (x *AdoptCommand) Reset() {
 	*x = AdoptCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[37]
+	mi := &file_dfs_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3291,7 +3664,7 @@ func (x *AdoptCommand) String() string {
 func (*AdoptCommand) ProtoMessage() {}
 
 func (x *AdoptCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[37]
+	mi := &file_dfs_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3304,7 +3677,7 @@ func (x *AdoptCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptCommand.ProtoReflect.Descriptor instead.
 func (*AdoptCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AdoptCommand) GetInode() uint64 {
@@ -3354,7 +3727,7 @@ type RenewCommand struct {
 
 func (x *RenewCommand) Reset() {
 	*x = RenewCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[38]
+	mi := &file_dfs_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3366,7 +3739,7 @@ func (x *RenewCommand) String() string {
 func (*RenewCommand) ProtoMessage() {}
 
 func (x *RenewCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[38]
+	mi := &file_dfs_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3379,7 +3752,7 @@ func (x *RenewCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCommand.ProtoReflect.Descriptor instead.
 func (*RenewCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RenewCommand) GetChunk() uint64 {
@@ -3412,7 +3785,7 @@ type BeginEncodeCommand struct {
 
 func (x *BeginEncodeCommand) Reset() {
 	*x = BeginEncodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[39]
+	mi := &file_dfs_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3424,7 +3797,7 @@ func (x *BeginEncodeCommand) String() string {
 func (*BeginEncodeCommand) ProtoMessage() {}
 
 func (x *BeginEncodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[39]
+	mi := &file_dfs_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3437,7 +3810,7 @@ func (x *BeginEncodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginEncodeCommand.ProtoReflect.Descriptor instead.
 func (*BeginEncodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *BeginEncodeCommand) GetChunk() uint64 {
@@ -3493,7 +3866,7 @@ type FinishEncodeCommand struct {
 
 func (x *FinishEncodeCommand) Reset() {
 	*x = FinishEncodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[40]
+	mi := &file_dfs_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3505,7 +3878,7 @@ func (x *FinishEncodeCommand) String() string {
 func (*FinishEncodeCommand) ProtoMessage() {}
 
 func (x *FinishEncodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[40]
+	mi := &file_dfs_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3518,7 +3891,7 @@ func (x *FinishEncodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishEncodeCommand.ProtoReflect.Descriptor instead.
 func (*FinishEncodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *FinishEncodeCommand) GetStripe() *Stripe {
@@ -3548,7 +3921,7 @@ type FinishDecodeCommand struct {
 
 func (x *FinishDecodeCommand) Reset() {
 	*x = FinishDecodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[41]
+	mi := &file_dfs_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3560,7 +3933,7 @@ func (x *FinishDecodeCommand) String() string {
 func (*FinishDecodeCommand) ProtoMessage() {}
 
 func (x *FinishDecodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[41]
+	mi := &file_dfs_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3573,7 +3946,7 @@ func (x *FinishDecodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishDecodeCommand.ProtoReflect.Descriptor instead.
 func (*FinishDecodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *FinishDecodeCommand) GetChunk() uint64 {
@@ -3617,7 +3990,7 @@ type FinishRebuildCommand struct {
 
 func (x *FinishRebuildCommand) Reset() {
 	*x = FinishRebuildCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[42]
+	mi := &file_dfs_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3629,7 +4002,7 @@ func (x *FinishRebuildCommand) String() string {
 func (*FinishRebuildCommand) ProtoMessage() {}
 
 func (x *FinishRebuildCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[42]
+	mi := &file_dfs_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3642,7 +4015,7 @@ func (x *FinishRebuildCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRebuildCommand.ProtoReflect.Descriptor instead.
 func (*FinishRebuildCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *FinishRebuildCommand) GetStripe() uint64 {
@@ -3685,7 +4058,7 @@ type TokenCommand struct {
 
 func (x *TokenCommand) Reset() {
 	*x = TokenCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[43]
+	mi := &file_dfs_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3697,7 +4070,7 @@ func (x *TokenCommand) String() string {
 func (*TokenCommand) ProtoMessage() {}
 
 func (x *TokenCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[43]
+	mi := &file_dfs_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3710,7 +4083,7 @@ func (x *TokenCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenCommand.ProtoReflect.Descriptor instead.
 func (*TokenCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *TokenCommand) GetSecretHash() []byte {
@@ -3748,7 +4121,7 @@ type JoinCommand struct {
 
 func (x *JoinCommand) Reset() {
 	*x = JoinCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[44]
+	mi := &file_dfs_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3760,7 +4133,7 @@ func (x *JoinCommand) String() string {
 func (*JoinCommand) ProtoMessage() {}
 
 func (x *JoinCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[44]
+	mi := &file_dfs_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3773,7 +4146,7 @@ func (x *JoinCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinCommand.ProtoReflect.Descriptor instead.
 func (*JoinCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *JoinCommand) GetSecretHash() []byte {
@@ -3816,7 +4189,7 @@ type ExpelCommand struct {
 
 func (x *ExpelCommand) Reset() {
 	*x = ExpelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[45]
+	mi := &file_dfs_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3828,7 +4201,7 @@ func (x *ExpelCommand) String() string {
 func (*ExpelCommand) ProtoMessage() {}
 
 func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[45]
+	mi := &file_dfs_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3841,7 +4214,7 @@ func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpelCommand.ProtoReflect.Descriptor instead.
 func (*ExpelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ExpelCommand) GetRole() string {
@@ -3868,7 +4241,7 @@ type RevokeCommand struct {
 
 func (x *RevokeCommand) Reset() {
 	*x = RevokeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[46]
+	mi := &file_dfs_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3880,7 +4253,7 @@ func (x *RevokeCommand) String() string {
 func (*RevokeCommand) ProtoMessage() {}
 
 func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[46]
+	mi := &file_dfs_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3893,7 +4266,7 @@ func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCommand.ProtoReflect.Descriptor instead.
 func (*RevokeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RevokeCommand) GetSecretHash() []byte {
@@ -3916,7 +4289,7 @@ type LockCommand struct {
 
 func (x *LockCommand) Reset() {
 	*x = LockCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[47]
+	mi := &file_dfs_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3928,7 +4301,7 @@ func (x *LockCommand) String() string {
 func (*LockCommand) ProtoMessage() {}
 
 func (x *LockCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[47]
+	mi := &file_dfs_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3941,7 +4314,7 @@ func (x *LockCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockCommand.ProtoReflect.Descriptor instead.
 func (*LockCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LockCommand) GetRequest() *LockRequest {
@@ -3999,7 +4372,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_dfs_v1_command_proto_msgTypes[48]
+	mi := &file_dfs_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4384,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[48]
+	mi := &file_dfs_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4397,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Result) GetErrorReason() string {
@@ -4223,6 +4596,143 @@ func (x *Result) GetLocksHeld() int64 {
 	return 0
 }
 
+// Chunk says how far all replicas of a chunk's version have synced it.
+type SyncedCommand_Chunk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Seq           uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"`
+	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
+	Damaged       bool                   `protobuf:"varint,5,opt,name=damaged,proto3" json:"damaged,omitempty"` // instead of seq and length: sets UnsyncedChunk.damaged
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncedCommand_Chunk) Reset() {
+	*x = SyncedCommand_Chunk{}
+	mi := &file_dfs_v1_command_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncedCommand_Chunk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncedCommand_Chunk) ProtoMessage() {}
+
+func (x *SyncedCommand_Chunk) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncedCommand_Chunk.ProtoReflect.Descriptor instead.
+func (*SyncedCommand_Chunk) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16, 0}
+}
+
+func (x *SyncedCommand_Chunk) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *SyncedCommand_Chunk) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *SyncedCommand_Chunk) GetSeq() uint64 {
+	if x != nil {
+		return x.Seq
+	}
+	return 0
+}
+
+func (x *SyncedCommand_Chunk) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *SyncedCommand_Chunk) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+type SyncedCommand_File struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Chunks        []*SyncedCommand_Chunk `protobuf:"bytes,2,rep,name=chunks,proto3" json:"chunks,omitempty"`
+	EndsAppends   bool                   `protobuf:"varint,3,opt,name=ends_appends,json=endsAppends,proto3" json:"ends_appends,omitempty"` // clears UnsyncedChunk.appended in all its chunks
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncedCommand_File) Reset() {
+	*x = SyncedCommand_File{}
+	mi := &file_dfs_v1_command_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncedCommand_File) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncedCommand_File) ProtoMessage() {}
+
+func (x *SyncedCommand_File) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncedCommand_File.ProtoReflect.Descriptor instead.
+func (*SyncedCommand_File) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16, 1}
+}
+
+func (x *SyncedCommand_File) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *SyncedCommand_File) GetChunks() []*SyncedCommand_Chunk {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+func (x *SyncedCommand_File) GetEndsAppends() bool {
+	if x != nil {
+		return x.EndsAppends
+	}
+	return false
+}
+
 type GarbageDoneCommand_Item struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -4233,7 +4743,7 @@ type GarbageDoneCommand_Item struct {
 
 func (x *GarbageDoneCommand_Item) Reset() {
 	*x = GarbageDoneCommand_Item{}
-	mi := &file_dfs_v1_command_proto_msgTypes[49]
+	mi := &file_dfs_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4245,7 +4755,7 @@ func (x *GarbageDoneCommand_Item) String() string {
 func (*GarbageDoneCommand_Item) ProtoMessage() {}
 
 func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[49]
+	mi := &file_dfs_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4258,7 +4768,7 @@ func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageDoneCommand_Item.ProtoReflect.Descriptor instead.
 func (*GarbageDoneCommand_Item) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22, 0}
 }
 
 func (x *GarbageDoneCommand_Item) GetIndex() uint64 {
@@ -4285,7 +4795,7 @@ type NotedCommand_Note struct {
 
 func (x *NotedCommand_Note) Reset() {
 	*x = NotedCommand_Note{}
-	mi := &file_dfs_v1_command_proto_msgTypes[50]
+	mi := &file_dfs_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4297,7 +4807,7 @@ func (x *NotedCommand_Note) String() string {
 func (*NotedCommand_Note) ProtoMessage() {}
 
 func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[50]
+	mi := &file_dfs_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4310,7 +4820,7 @@ func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotedCommand_Note.ProtoReflect.Descriptor instead.
 func (*NotedCommand_Note) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26, 0}
 }
 
 func (x *NotedCommand_Note) GetServer() uint64 {
@@ -4337,7 +4847,7 @@ type SettingsCommand_Change struct {
 
 func (x *SettingsCommand_Change) Reset() {
 	*x = SettingsCommand_Change{}
-	mi := &file_dfs_v1_command_proto_msgTypes[51]
+	mi := &file_dfs_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4349,7 +4859,7 @@ func (x *SettingsCommand_Change) String() string {
 func (*SettingsCommand_Change) ProtoMessage() {}
 
 func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[51]
+	mi := &file_dfs_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4362,7 +4872,7 @@ func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsCommand_Change.ProtoReflect.Descriptor instead.
 func (*SettingsCommand_Change) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28, 0}
 }
 
 func (x *SettingsCommand_Change) GetName() string {
@@ -4383,7 +4893,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/expiry.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x13dfs/v1/mirror.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\xbc \n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/expiry.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x13dfs/v1/mirror.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\xcf\"\n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -4455,7 +4965,11 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x05class\x18\x8d\x01 \x01(\v2\x14.dfs.v1.ClassCommandH\x00R\x05class\x12*\n" +
 	"\x04date\x18\x8e\x01 \x01(\v2\x13.dfs.v1.DateCommandH\x00R\x04date\x12-\n" +
 	"\x05clock\x18\x8f\x01 \x01(\v2\x14.dfs.v1.ClockCommandH\x00R\x05clock\x120\n" +
-	"\x06mirror\x18\x90\x01 \x01(\v2\x15.dfs.v1.MirrorCommandH\x00R\x06mirror\x12-\n" +
+	"\x06mirror\x18\x90\x01 \x01(\v2\x15.dfs.v1.MirrorCommandH\x00R\x06mirror\x12@\n" +
+	"\fserver_event\x18\x96\x01 \x01(\v2\x1a.dfs.v1.ServerEventCommandH\x00R\vserverEvent\x120\n" +
+	"\x06synced\x18\x97\x01 \x01(\v2\x15.dfs.v1.SyncedCommandH\x00R\x06synced\x124\n" +
+	"\bcut_file\x18\x98\x01 \x01(\v2\x16.dfs.v1.CutFileCommandH\x00R\acutFile\x12C\n" +
+	"\rforget_losses\x18\x99\x01 \x01(\v2\x1b.dfs.v1.ForgetLossesCommandH\x00R\fforgetLosses\x12-\n" +
 	"\x05renew\x18\x82\x01 \x01(\v2\x14.dfs.v1.RenewCommandH\x00R\x05renew\x12@\n" +
 	"\fbegin_encode\x18\x83\x01 \x01(\v2\x1a.dfs.v1.BeginEncodeCommandH\x00R\vbeginEncode\x12C\n" +
 	"\rfinish_encode\x18\x84\x01 \x01(\v2\x1b.dfs.v1.FinishEncodeCommandH\x00R\ffinishEncode\x12C\n" +
@@ -4474,7 +4988,8 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x0fnot_sole_writer\x18f \x01(\bR\rnotSoleWriter\x12-\n" +
 	"\aexpires\x18y \x01(\v2\x13.dfs.v1.ExpiryGuardR\aexpires\x12\x1b\n" +
 	"\tjumped_ns\x18z \x01(\x03R\bjumpedNs\x12)\n" +
-	"\x10time_unconfirmed\x18{ \x01(\bR\x0ftimeUnconfirmedB\x04\n" +
+	"\x10time_unconfirmed\x18{ \x01(\bR\x0ftimeUnconfirmed\x12\"\n" +
+	"\rname_was_free\x18| \x01(\bR\vnameWasFreeB\x04\n" +
 	"\x02op\"\x0e\n" +
 	"\fClockCommand\"%\n" +
 	"\vDirectories\x12\x16\n" +
@@ -4516,14 +5031,43 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x10DropEmptyCommand\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\xa3\x01\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xd5\x01\n" +
 	"\x12ReconfigureCommand\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12%\n" +
 	"\x0eexpect_version\x18\x02 \x01(\x04R\rexpectVersion\x12\x1a\n" +
 	"\breplicas\x18\x03 \x03(\x04R\breplicas\x12$\n" +
 	"\vreverted_to\x18\x04 \x01(\x04H\x00R\n" +
-	"revertedTo\x88\x01\x01B\x0e\n" +
-	"\f_reverted_to\"L\n" +
+	"revertedTo\x88\x01\x01\x120\n" +
+	"\bsurvivor\x18\x05 \x01(\v2\x14.dfs.v1.SurvivingLogR\bsurvivorB\x0e\n" +
+	"\f_reverted_to\"P\n" +
+	"\fSurvivingLog\x12\x16\n" +
+	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x10\n" +
+	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x16\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\"e\n" +
+	"\x0eCutFileCommand\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12%\n" +
+	"\x0eexpect_version\x18\x02 \x01(\x04R\rexpectVersion\x12\x16\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\"\x99\x01\n" +
+	"\x12ServerEventCommand\x12\x16\n" +
+	"\x06server\x18\x01 \x01(\x04R\x06server\x12!\n" +
+	"\fpower_failed\x18\x02 \x01(\bR\vpowerFailed\x12#\n" +
+	"\rdisks_changed\x18\x03 \x01(\bR\fdisksChanged\x12#\n" +
+	"\rworking_disks\x18\x04 \x01(\rR\fworkingDisks\"\xb4\x02\n" +
+	"\rSyncedCommand\x120\n" +
+	"\x05files\x18\x01 \x03(\v2\x1a.dfs.v1.SyncedCommand.FileR\x05files\x1a{\n" +
+	"\x05Chunk\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x10\n" +
+	"\x03seq\x18\x03 \x01(\x04R\x03seq\x12\x16\n" +
+	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x18\n" +
+	"\adamaged\x18\x05 \x01(\bR\adamaged\x1at\n" +
+	"\x04File\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x123\n" +
+	"\x06chunks\x18\x02 \x03(\v2\x1b.dfs.v1.SyncedCommand.ChunkR\x06chunks\x12!\n" +
+	"\fends_appends\x18\x03 \x01(\bR\vendsAppends\"B\n" +
+	"\x13ForgetLossesCommand\x12\x16\n" +
+	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\x12\x13\n" +
+	"\x05up_to\x18\x02 \x01(\x04R\x04upTo\"L\n" +
 	"\rGiveUpCommand\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12%\n" +
 	"\x0eexpect_version\x18\x02 \x01(\x04R\rexpectVersion\"\xa4\x01\n" +
@@ -4705,7 +5249,7 @@ func file_dfs_v1_command_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_command_proto_rawDescData
 }
 
-var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
 var file_dfs_v1_command_proto_goTypes = []any{
 	(*Command)(nil),                 // 0: dfs.v1.Command
 	(*ClockCommand)(nil),            // 1: dfs.v1.ClockCommand
@@ -4720,172 +5264,186 @@ var file_dfs_v1_command_proto_goTypes = []any{
 	(*ContentCommand)(nil),          // 10: dfs.v1.ContentCommand
 	(*DropEmptyCommand)(nil),        // 11: dfs.v1.DropEmptyCommand
 	(*ReconfigureCommand)(nil),      // 12: dfs.v1.ReconfigureCommand
-	(*GiveUpCommand)(nil),           // 13: dfs.v1.GiveUpCommand
-	(*CutDoneCommand)(nil),          // 14: dfs.v1.CutDoneCommand
-	(*BornCommand)(nil),             // 15: dfs.v1.BornCommand
-	(*ReclaimCommand)(nil),          // 16: dfs.v1.ReclaimCommand
-	(*GarbageDoneCommand)(nil),      // 17: dfs.v1.GarbageDoneCommand
-	(*ServerCommand)(nil),           // 18: dfs.v1.ServerCommand
-	(*DrainCommand)(nil),            // 19: dfs.v1.DrainCommand
-	(*UsedCommand)(nil),             // 20: dfs.v1.UsedCommand
-	(*NotedCommand)(nil),            // 21: dfs.v1.NotedCommand
-	(*MasterCommand)(nil),           // 22: dfs.v1.MasterCommand
-	(*SettingsCommand)(nil),         // 23: dfs.v1.SettingsCommand
-	(*FormatCommand)(nil),           // 24: dfs.v1.FormatCommand
-	(*LevelCommand)(nil),            // 25: dfs.v1.LevelCommand
-	(*IndexChunksCommand)(nil),      // 26: dfs.v1.IndexChunksCommand
-	(*CountNamesCommand)(nil),       // 27: dfs.v1.CountNamesCommand
-	(*QuotaCommand)(nil),            // 28: dfs.v1.QuotaCommand
-	(*TakeSnapshotCommand)(nil),     // 29: dfs.v1.TakeSnapshotCommand
-	(*DeleteSnapshotCommand)(nil),   // 30: dfs.v1.DeleteSnapshotCommand
-	(*RenameSnapshotCommand)(nil),   // 31: dfs.v1.RenameSnapshotCommand
-	(*PurgeCommand)(nil),            // 32: dfs.v1.PurgeCommand
-	(*AllowSnapshotsCommand)(nil),   // 33: dfs.v1.AllowSnapshotsCommand
-	(*ScheduleCommand)(nil),         // 34: dfs.v1.ScheduleCommand
-	(*KeepCommand)(nil),             // 35: dfs.v1.KeepCommand
-	(*DateCommand)(nil),             // 36: dfs.v1.DateCommand
-	(*AdoptCommand)(nil),            // 37: dfs.v1.AdoptCommand
-	(*RenewCommand)(nil),            // 38: dfs.v1.RenewCommand
-	(*BeginEncodeCommand)(nil),      // 39: dfs.v1.BeginEncodeCommand
-	(*FinishEncodeCommand)(nil),     // 40: dfs.v1.FinishEncodeCommand
-	(*FinishDecodeCommand)(nil),     // 41: dfs.v1.FinishDecodeCommand
-	(*FinishRebuildCommand)(nil),    // 42: dfs.v1.FinishRebuildCommand
-	(*TokenCommand)(nil),            // 43: dfs.v1.TokenCommand
-	(*JoinCommand)(nil),             // 44: dfs.v1.JoinCommand
-	(*ExpelCommand)(nil),            // 45: dfs.v1.ExpelCommand
-	(*RevokeCommand)(nil),           // 46: dfs.v1.RevokeCommand
-	(*LockCommand)(nil),             // 47: dfs.v1.LockCommand
-	(*Result)(nil),                  // 48: dfs.v1.Result
-	(*GarbageDoneCommand_Item)(nil), // 49: dfs.v1.GarbageDoneCommand.Item
-	(*NotedCommand_Note)(nil),       // 50: dfs.v1.NotedCommand.Note
-	(*SettingsCommand_Change)(nil),  // 51: dfs.v1.SettingsCommand.Change
-	(*MutationHeader)(nil),          // 52: dfs.v1.MutationHeader
-	(*CreateRequest)(nil),           // 53: dfs.v1.CreateRequest
-	(*RemoveRequest)(nil),           // 54: dfs.v1.RemoveRequest
-	(*RenameRequest)(nil),           // 55: dfs.v1.RenameRequest
-	(*LinkRequest)(nil),             // 56: dfs.v1.LinkRequest
-	(*SetAttrRequest)(nil),          // 57: dfs.v1.SetAttrRequest
-	(*TruncateRequest)(nil),         // 58: dfs.v1.TruncateRequest
-	(*SetXattrRequest)(nil),         // 59: dfs.v1.SetXattrRequest
-	(*RemoveXattrRequest)(nil),      // 60: dfs.v1.RemoveXattrRequest
-	(*WriteInlineRequest)(nil),      // 61: dfs.v1.WriteInlineRequest
-	(*AddChunkRequest)(nil),         // 62: dfs.v1.AddChunkRequest
-	(*CommitLengthRequest)(nil),     // 63: dfs.v1.CommitLengthRequest
-	(*AccessedRequest)(nil),         // 64: dfs.v1.AccessedRequest
-	(*ChangeNamesRequest)(nil),      // 65: dfs.v1.ChangeNamesRequest
-	(*BatchRequest)(nil),            // 66: dfs.v1.BatchRequest
-	(*KeyCommand)(nil),              // 67: dfs.v1.KeyCommand
-	(*RemoveKeyCommand)(nil),        // 68: dfs.v1.RemoveKeyCommand
-	(*ExpiryCommand)(nil),           // 69: dfs.v1.ExpiryCommand
-	(*PolicyCommand)(nil),           // 70: dfs.v1.PolicyCommand
-	(*ClassCommand)(nil),            // 71: dfs.v1.ClassCommand
-	(*MirrorCommand)(nil),           // 72: dfs.v1.MirrorCommand
-	(*ExpiryGuard)(nil),             // 73: dfs.v1.ExpiryGuard
-	(*BehindRight)(nil),             // 74: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 75: dfs.v1.MasterRecord
-	(*QuotaLimits)(nil),             // 76: dfs.v1.QuotaLimits
-	(*Schedule)(nil),                // 77: dfs.v1.Schedule
-	(*Stripe)(nil),                  // 78: dfs.v1.Stripe
-	(*TokenRecord)(nil),             // 79: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 80: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 81: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 82: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 83: dfs.v1.RefusedChange
-	(*MirrorRecord)(nil),            // 84: dfs.v1.MirrorRecord
-	(*SettingRecord)(nil),           // 85: dfs.v1.SettingRecord
+	(*SurvivingLog)(nil),            // 13: dfs.v1.SurvivingLog
+	(*CutFileCommand)(nil),          // 14: dfs.v1.CutFileCommand
+	(*ServerEventCommand)(nil),      // 15: dfs.v1.ServerEventCommand
+	(*SyncedCommand)(nil),           // 16: dfs.v1.SyncedCommand
+	(*ForgetLossesCommand)(nil),     // 17: dfs.v1.ForgetLossesCommand
+	(*GiveUpCommand)(nil),           // 18: dfs.v1.GiveUpCommand
+	(*CutDoneCommand)(nil),          // 19: dfs.v1.CutDoneCommand
+	(*BornCommand)(nil),             // 20: dfs.v1.BornCommand
+	(*ReclaimCommand)(nil),          // 21: dfs.v1.ReclaimCommand
+	(*GarbageDoneCommand)(nil),      // 22: dfs.v1.GarbageDoneCommand
+	(*ServerCommand)(nil),           // 23: dfs.v1.ServerCommand
+	(*DrainCommand)(nil),            // 24: dfs.v1.DrainCommand
+	(*UsedCommand)(nil),             // 25: dfs.v1.UsedCommand
+	(*NotedCommand)(nil),            // 26: dfs.v1.NotedCommand
+	(*MasterCommand)(nil),           // 27: dfs.v1.MasterCommand
+	(*SettingsCommand)(nil),         // 28: dfs.v1.SettingsCommand
+	(*FormatCommand)(nil),           // 29: dfs.v1.FormatCommand
+	(*LevelCommand)(nil),            // 30: dfs.v1.LevelCommand
+	(*IndexChunksCommand)(nil),      // 31: dfs.v1.IndexChunksCommand
+	(*CountNamesCommand)(nil),       // 32: dfs.v1.CountNamesCommand
+	(*QuotaCommand)(nil),            // 33: dfs.v1.QuotaCommand
+	(*TakeSnapshotCommand)(nil),     // 34: dfs.v1.TakeSnapshotCommand
+	(*DeleteSnapshotCommand)(nil),   // 35: dfs.v1.DeleteSnapshotCommand
+	(*RenameSnapshotCommand)(nil),   // 36: dfs.v1.RenameSnapshotCommand
+	(*PurgeCommand)(nil),            // 37: dfs.v1.PurgeCommand
+	(*AllowSnapshotsCommand)(nil),   // 38: dfs.v1.AllowSnapshotsCommand
+	(*ScheduleCommand)(nil),         // 39: dfs.v1.ScheduleCommand
+	(*KeepCommand)(nil),             // 40: dfs.v1.KeepCommand
+	(*DateCommand)(nil),             // 41: dfs.v1.DateCommand
+	(*AdoptCommand)(nil),            // 42: dfs.v1.AdoptCommand
+	(*RenewCommand)(nil),            // 43: dfs.v1.RenewCommand
+	(*BeginEncodeCommand)(nil),      // 44: dfs.v1.BeginEncodeCommand
+	(*FinishEncodeCommand)(nil),     // 45: dfs.v1.FinishEncodeCommand
+	(*FinishDecodeCommand)(nil),     // 46: dfs.v1.FinishDecodeCommand
+	(*FinishRebuildCommand)(nil),    // 47: dfs.v1.FinishRebuildCommand
+	(*TokenCommand)(nil),            // 48: dfs.v1.TokenCommand
+	(*JoinCommand)(nil),             // 49: dfs.v1.JoinCommand
+	(*ExpelCommand)(nil),            // 50: dfs.v1.ExpelCommand
+	(*RevokeCommand)(nil),           // 51: dfs.v1.RevokeCommand
+	(*LockCommand)(nil),             // 52: dfs.v1.LockCommand
+	(*Result)(nil),                  // 53: dfs.v1.Result
+	(*SyncedCommand_Chunk)(nil),     // 54: dfs.v1.SyncedCommand.Chunk
+	(*SyncedCommand_File)(nil),      // 55: dfs.v1.SyncedCommand.File
+	(*GarbageDoneCommand_Item)(nil), // 56: dfs.v1.GarbageDoneCommand.Item
+	(*NotedCommand_Note)(nil),       // 57: dfs.v1.NotedCommand.Note
+	(*SettingsCommand_Change)(nil),  // 58: dfs.v1.SettingsCommand.Change
+	(*MutationHeader)(nil),          // 59: dfs.v1.MutationHeader
+	(*CreateRequest)(nil),           // 60: dfs.v1.CreateRequest
+	(*RemoveRequest)(nil),           // 61: dfs.v1.RemoveRequest
+	(*RenameRequest)(nil),           // 62: dfs.v1.RenameRequest
+	(*LinkRequest)(nil),             // 63: dfs.v1.LinkRequest
+	(*SetAttrRequest)(nil),          // 64: dfs.v1.SetAttrRequest
+	(*TruncateRequest)(nil),         // 65: dfs.v1.TruncateRequest
+	(*SetXattrRequest)(nil),         // 66: dfs.v1.SetXattrRequest
+	(*RemoveXattrRequest)(nil),      // 67: dfs.v1.RemoveXattrRequest
+	(*WriteInlineRequest)(nil),      // 68: dfs.v1.WriteInlineRequest
+	(*AddChunkRequest)(nil),         // 69: dfs.v1.AddChunkRequest
+	(*CommitLengthRequest)(nil),     // 70: dfs.v1.CommitLengthRequest
+	(*AccessedRequest)(nil),         // 71: dfs.v1.AccessedRequest
+	(*ChangeNamesRequest)(nil),      // 72: dfs.v1.ChangeNamesRequest
+	(*BatchRequest)(nil),            // 73: dfs.v1.BatchRequest
+	(*KeyCommand)(nil),              // 74: dfs.v1.KeyCommand
+	(*RemoveKeyCommand)(nil),        // 75: dfs.v1.RemoveKeyCommand
+	(*ExpiryCommand)(nil),           // 76: dfs.v1.ExpiryCommand
+	(*PolicyCommand)(nil),           // 77: dfs.v1.PolicyCommand
+	(*ClassCommand)(nil),            // 78: dfs.v1.ClassCommand
+	(*MirrorCommand)(nil),           // 79: dfs.v1.MirrorCommand
+	(*ExpiryGuard)(nil),             // 80: dfs.v1.ExpiryGuard
+	(*BehindRight)(nil),             // 81: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 82: dfs.v1.MasterRecord
+	(*QuotaLimits)(nil),             // 83: dfs.v1.QuotaLimits
+	(*Schedule)(nil),                // 84: dfs.v1.Schedule
+	(*Stripe)(nil),                  // 85: dfs.v1.Stripe
+	(*TokenRecord)(nil),             // 86: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 87: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 88: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 89: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 90: dfs.v1.RefusedChange
+	(*MirrorRecord)(nil),            // 91: dfs.v1.MirrorRecord
+	(*SettingRecord)(nil),           // 92: dfs.v1.SettingRecord
 }
 var file_dfs_v1_command_proto_depIdxs = []int32{
-	52, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
-	53, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
-	54, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
-	55, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
-	56, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
-	57, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
-	58, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
-	59, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
-	60, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
-	61, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
-	62, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
-	63, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
-	64, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
-	65, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
-	66, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
+	59, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
+	60, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
+	61, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
+	62, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
+	63, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
+	64, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
+	65, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
+	66, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
+	67, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
+	68, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
+	69, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
+	70, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
+	71, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
+	72, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
+	73, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
 	3,  // 15: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
 	4,  // 16: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
 	5,  // 17: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
 	12, // 18: dfs.v1.Command.reconfigure:type_name -> dfs.v1.ReconfigureCommand
-	14, // 19: dfs.v1.Command.cut_done:type_name -> dfs.v1.CutDoneCommand
-	16, // 20: dfs.v1.Command.reclaim:type_name -> dfs.v1.ReclaimCommand
-	17, // 21: dfs.v1.Command.garbage_done:type_name -> dfs.v1.GarbageDoneCommand
-	18, // 22: dfs.v1.Command.server:type_name -> dfs.v1.ServerCommand
-	24, // 23: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
+	19, // 19: dfs.v1.Command.cut_done:type_name -> dfs.v1.CutDoneCommand
+	21, // 20: dfs.v1.Command.reclaim:type_name -> dfs.v1.ReclaimCommand
+	22, // 21: dfs.v1.Command.garbage_done:type_name -> dfs.v1.GarbageDoneCommand
+	23, // 22: dfs.v1.Command.server:type_name -> dfs.v1.ServerCommand
+	29, // 23: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
 	9,  // 24: dfs.v1.Command.settle_tail:type_name -> dfs.v1.SettleTailCommand
 	6,  // 25: dfs.v1.Command.end_behind:type_name -> dfs.v1.EndBehindCommand
 	8,  // 26: dfs.v1.Command.fence_file:type_name -> dfs.v1.FenceFileCommand
 	11, // 27: dfs.v1.Command.drop_empty:type_name -> dfs.v1.DropEmptyCommand
 	7,  // 28: dfs.v1.Command.end_names:type_name -> dfs.v1.EndNamesCommand
-	25, // 29: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
-	19, // 30: dfs.v1.Command.drain:type_name -> dfs.v1.DrainCommand
-	23, // 31: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
+	30, // 29: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
+	24, // 30: dfs.v1.Command.drain:type_name -> dfs.v1.DrainCommand
+	28, // 31: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
 	10, // 32: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
-	21, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
-	22, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
-	47, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
-	20, // 36: dfs.v1.Command.used:type_name -> dfs.v1.UsedCommand
-	26, // 37: dfs.v1.Command.index_chunks:type_name -> dfs.v1.IndexChunksCommand
-	27, // 38: dfs.v1.Command.count_names:type_name -> dfs.v1.CountNamesCommand
-	28, // 39: dfs.v1.Command.quota:type_name -> dfs.v1.QuotaCommand
-	43, // 40: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
-	44, // 41: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
-	45, // 42: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
-	46, // 43: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
-	67, // 44: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
-	68, // 45: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
-	29, // 46: dfs.v1.Command.take_snapshot:type_name -> dfs.v1.TakeSnapshotCommand
-	30, // 47: dfs.v1.Command.delete_snapshot:type_name -> dfs.v1.DeleteSnapshotCommand
-	31, // 48: dfs.v1.Command.rename_snapshot:type_name -> dfs.v1.RenameSnapshotCommand
-	32, // 49: dfs.v1.Command.purge:type_name -> dfs.v1.PurgeCommand
-	33, // 50: dfs.v1.Command.allow_snapshots:type_name -> dfs.v1.AllowSnapshotsCommand
-	34, // 51: dfs.v1.Command.schedule:type_name -> dfs.v1.ScheduleCommand
-	35, // 52: dfs.v1.Command.keep:type_name -> dfs.v1.KeepCommand
-	37, // 53: dfs.v1.Command.adopt:type_name -> dfs.v1.AdoptCommand
-	13, // 54: dfs.v1.Command.give_up:type_name -> dfs.v1.GiveUpCommand
-	15, // 55: dfs.v1.Command.born:type_name -> dfs.v1.BornCommand
-	69, // 56: dfs.v1.Command.expiry:type_name -> dfs.v1.ExpiryCommand
-	70, // 57: dfs.v1.Command.policy:type_name -> dfs.v1.PolicyCommand
-	71, // 58: dfs.v1.Command.class:type_name -> dfs.v1.ClassCommand
-	36, // 59: dfs.v1.Command.date:type_name -> dfs.v1.DateCommand
+	26, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
+	27, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
+	52, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
+	25, // 36: dfs.v1.Command.used:type_name -> dfs.v1.UsedCommand
+	31, // 37: dfs.v1.Command.index_chunks:type_name -> dfs.v1.IndexChunksCommand
+	32, // 38: dfs.v1.Command.count_names:type_name -> dfs.v1.CountNamesCommand
+	33, // 39: dfs.v1.Command.quota:type_name -> dfs.v1.QuotaCommand
+	48, // 40: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
+	49, // 41: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
+	50, // 42: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
+	51, // 43: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
+	74, // 44: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
+	75, // 45: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
+	34, // 46: dfs.v1.Command.take_snapshot:type_name -> dfs.v1.TakeSnapshotCommand
+	35, // 47: dfs.v1.Command.delete_snapshot:type_name -> dfs.v1.DeleteSnapshotCommand
+	36, // 48: dfs.v1.Command.rename_snapshot:type_name -> dfs.v1.RenameSnapshotCommand
+	37, // 49: dfs.v1.Command.purge:type_name -> dfs.v1.PurgeCommand
+	38, // 50: dfs.v1.Command.allow_snapshots:type_name -> dfs.v1.AllowSnapshotsCommand
+	39, // 51: dfs.v1.Command.schedule:type_name -> dfs.v1.ScheduleCommand
+	40, // 52: dfs.v1.Command.keep:type_name -> dfs.v1.KeepCommand
+	42, // 53: dfs.v1.Command.adopt:type_name -> dfs.v1.AdoptCommand
+	18, // 54: dfs.v1.Command.give_up:type_name -> dfs.v1.GiveUpCommand
+	20, // 55: dfs.v1.Command.born:type_name -> dfs.v1.BornCommand
+	76, // 56: dfs.v1.Command.expiry:type_name -> dfs.v1.ExpiryCommand
+	77, // 57: dfs.v1.Command.policy:type_name -> dfs.v1.PolicyCommand
+	78, // 58: dfs.v1.Command.class:type_name -> dfs.v1.ClassCommand
+	41, // 59: dfs.v1.Command.date:type_name -> dfs.v1.DateCommand
 	1,  // 60: dfs.v1.Command.clock:type_name -> dfs.v1.ClockCommand
-	72, // 61: dfs.v1.Command.mirror:type_name -> dfs.v1.MirrorCommand
-	38, // 62: dfs.v1.Command.renew:type_name -> dfs.v1.RenewCommand
-	39, // 63: dfs.v1.Command.begin_encode:type_name -> dfs.v1.BeginEncodeCommand
-	40, // 64: dfs.v1.Command.finish_encode:type_name -> dfs.v1.FinishEncodeCommand
-	41, // 65: dfs.v1.Command.finish_decode:type_name -> dfs.v1.FinishDecodeCommand
-	42, // 66: dfs.v1.Command.finish_rebuild:type_name -> dfs.v1.FinishRebuildCommand
-	2,  // 67: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
-	73, // 68: dfs.v1.Command.expires:type_name -> dfs.v1.ExpiryGuard
-	74, // 69: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	49, // 70: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	50, // 71: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	75, // 72: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	51, // 73: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	76, // 74: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
-	77, // 75: dfs.v1.ScheduleCommand.schedule:type_name -> dfs.v1.Schedule
-	78, // 76: dfs.v1.FinishEncodeCommand.stripe:type_name -> dfs.v1.Stripe
-	79, // 77: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	80, // 78: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	81, // 79: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	82, // 80: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	81, // 81: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	74, // 82: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	83, // 83: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	84, // 84: dfs.v1.Result.mirror:type_name -> dfs.v1.MirrorRecord
-	85, // 85: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	86, // [86:86] is the sub-list for method output_type
-	86, // [86:86] is the sub-list for method input_type
-	86, // [86:86] is the sub-list for extension type_name
-	86, // [86:86] is the sub-list for extension extendee
-	0,  // [0:86] is the sub-list for field type_name
+	79, // 61: dfs.v1.Command.mirror:type_name -> dfs.v1.MirrorCommand
+	15, // 62: dfs.v1.Command.server_event:type_name -> dfs.v1.ServerEventCommand
+	16, // 63: dfs.v1.Command.synced:type_name -> dfs.v1.SyncedCommand
+	14, // 64: dfs.v1.Command.cut_file:type_name -> dfs.v1.CutFileCommand
+	17, // 65: dfs.v1.Command.forget_losses:type_name -> dfs.v1.ForgetLossesCommand
+	43, // 66: dfs.v1.Command.renew:type_name -> dfs.v1.RenewCommand
+	44, // 67: dfs.v1.Command.begin_encode:type_name -> dfs.v1.BeginEncodeCommand
+	45, // 68: dfs.v1.Command.finish_encode:type_name -> dfs.v1.FinishEncodeCommand
+	46, // 69: dfs.v1.Command.finish_decode:type_name -> dfs.v1.FinishDecodeCommand
+	47, // 70: dfs.v1.Command.finish_rebuild:type_name -> dfs.v1.FinishRebuildCommand
+	2,  // 71: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	80, // 72: dfs.v1.Command.expires:type_name -> dfs.v1.ExpiryGuard
+	81, // 73: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	13, // 74: dfs.v1.ReconfigureCommand.survivor:type_name -> dfs.v1.SurvivingLog
+	55, // 75: dfs.v1.SyncedCommand.files:type_name -> dfs.v1.SyncedCommand.File
+	56, // 76: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	57, // 77: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	82, // 78: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	58, // 79: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	83, // 80: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
+	84, // 81: dfs.v1.ScheduleCommand.schedule:type_name -> dfs.v1.Schedule
+	85, // 82: dfs.v1.FinishEncodeCommand.stripe:type_name -> dfs.v1.Stripe
+	86, // 83: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	87, // 84: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	88, // 85: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	89, // 86: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	88, // 87: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	81, // 88: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	90, // 89: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	91, // 90: dfs.v1.Result.mirror:type_name -> dfs.v1.MirrorRecord
+	54, // 91: dfs.v1.SyncedCommand.File.chunks:type_name -> dfs.v1.SyncedCommand.Chunk
+	92, // 92: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	93, // [93:93] is the sub-list for method output_type
+	93, // [93:93] is the sub-list for method input_type
+	93, // [93:93] is the sub-list for extension type_name
+	93, // [93:93] is the sub-list for extension extendee
+	0,  // [0:93] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -4963,6 +5521,10 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_Date)(nil),
 		(*Command_Clock)(nil),
 		(*Command_Mirror)(nil),
+		(*Command_ServerEvent)(nil),
+		(*Command_Synced)(nil),
+		(*Command_CutFile)(nil),
+		(*Command_ForgetLosses)(nil),
 		(*Command_Renew)(nil),
 		(*Command_BeginEncode)(nil),
 		(*Command_FinishEncode)(nil),
@@ -4976,7 +5538,7 @@ func file_dfs_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_command_proto_rawDesc), len(file_dfs_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   52,
+			NumMessages:   59,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -70,7 +70,7 @@ func (x DirectorySums_Link) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DirectorySums_Link.Descriptor instead.
 func (DirectorySums_Link) EnumDescriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{24, 0}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{27, 0}
 }
 
 // Inode is the value under i/<inode>.
@@ -722,9 +722,10 @@ type ChunkRecord struct {
 	// only version, birth_index and class, and born once it is complete.
 	Fragments *StripeRecord `protobuf:"bytes,29,opt,name=fragments,proto3" json:"fragments,omitempty"`
 	// From apply level 21: a log that ends before this mutation has lost recorded writes; 0 if unknown.
-	RequiredSeq   uint64 `protobuf:"varint,30,opt,name=required_seq,json=requiredSeq,proto3" json:"required_seq,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequiredSeq    uint64 `protobuf:"varint,30,opt,name=required_seq,json=requiredSeq,proto3" json:"required_seq,omitempty"`
+	RequiredLength int64  `protobuf:"varint,31,opt,name=required_length,json=requiredLength,proto3" json:"required_length,omitempty"` // from apply level 24: a log of a shorter chunk has lost recorded writes
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ChunkRecord) Reset() {
@@ -946,6 +947,270 @@ func (x *ChunkRecord) GetRequiredSeq() uint64 {
 	return 0
 }
 
+func (x *ChunkRecord) GetRequiredLength() int64 {
+	if x != nil {
+		return x.RequiredLength
+	}
+	return 0
+}
+
+// UnsyncedFile is the value under m/<inode>, from apply level 24. It marks a file that is being written, or whose
+// recorded writes may not be on stable storage yet.
+type UnsyncedFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Since         uint64                 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`                          // the index at which the file was marked; an earlier power failure explains no loss
+	MinLength     int64                  `protobuf:"varint,2,opt,name=min_length,json=minLength,proto3" json:"min_length,omitempty"` // the length at that index, or the one that a later truncation has set
+	Chunks        []*UnsyncedChunk       `protobuf:"bytes,3,rep,name=chunks,proto3" json:"chunks,omitempty"`                         // by ascending id
+	Appender      uint64                 `protobuf:"varint,4,opt,name=appender,proto3" json:"appender,omitempty"`                    // the session that has set UnsyncedChunk.appended, until a length is recorded
+	Rewritten     bool                   `protobuf:"varint,5,opt,name=rewritten,proto3" json:"rewritten,omitempty"`                  // a truncation has emptied the file, so its close starts a sync
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnsyncedFile) Reset() {
+	*x = UnsyncedFile{}
+	mi := &file_dfs_v1_state_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnsyncedFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnsyncedFile) ProtoMessage() {}
+
+func (x *UnsyncedFile) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnsyncedFile.ProtoReflect.Descriptor instead.
+func (*UnsyncedFile) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *UnsyncedFile) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *UnsyncedFile) GetMinLength() int64 {
+	if x != nil {
+		return x.MinLength
+	}
+	return 0
+}
+
+func (x *UnsyncedFile) GetChunks() []*UnsyncedChunk {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+func (x *UnsyncedFile) GetAppender() uint64 {
+	if x != nil {
+		return x.Appender
+	}
+	return 0
+}
+
+func (x *UnsyncedFile) GetRewritten() bool {
+	if x != nil {
+		return x.Rewritten
+	}
+	return false
+}
+
+// UnsyncedChunk marks a chunk whose record requires more than is known to be on stable storage.
+type UnsyncedChunk struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Chunk     uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version   uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`                      // the chunk's version when its record last required more
+	LogSynced bool                   `protobuf:"varint,3,opt,name=log_synced,json=logSynced,proto3" json:"log_synced,omitempty"` // a log is on stable storage
+	SyncedSeq uint64                 `protobuf:"varint,4,opt,name=synced_seq,json=syncedSeq,proto3" json:"synced_seq,omitempty"` // so are the mutations up to this one
+	// No program can have synced a later chunk of the file before this chunk was synced with this length.
+	Appended      int64 `protobuf:"varint,5,opt,name=appended,proto3" json:"appended,omitempty"`
+	Accepted      bool  `protobuf:"varint,6,opt,name=accepted,proto3" json:"accepted,omitempty"` // a loss was accepted, and the chunk's data ends at its required length
+	Damaged       bool  `protobuf:"varint,7,opt,name=damaged,proto3" json:"damaged,omitempty"`   // the chunk has a loss that no power failure explains
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnsyncedChunk) Reset() {
+	*x = UnsyncedChunk{}
+	mi := &file_dfs_v1_state_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnsyncedChunk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnsyncedChunk) ProtoMessage() {}
+
+func (x *UnsyncedChunk) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnsyncedChunk.ProtoReflect.Descriptor instead.
+func (*UnsyncedChunk) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *UnsyncedChunk) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *UnsyncedChunk) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *UnsyncedChunk) GetLogSynced() bool {
+	if x != nil {
+		return x.LogSynced
+	}
+	return false
+}
+
+func (x *UnsyncedChunk) GetSyncedSeq() uint64 {
+	if x != nil {
+		return x.SyncedSeq
+	}
+	return 0
+}
+
+func (x *UnsyncedChunk) GetAppended() int64 {
+	if x != nil {
+		return x.Appended
+	}
+	return 0
+}
+
+func (x *UnsyncedChunk) GetAccepted() bool {
+	if x != nil {
+		return x.Accepted
+	}
+	return false
+}
+
+func (x *UnsyncedChunk) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+// LossRecord is the value under z/loss/<inode>, from apply level 24. It says that a file has lost writes.
+type LossRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of the command that has recorded the latest loss
+	TimeNs        int64                  `protobuf:"varint,2,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`
+	OldLength     int64                  `protobuf:"varint,3,opt,name=old_length,json=oldLength,proto3" json:"old_length,omitempty"` // the recorded length before the loss
+	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`                        // the recorded length after it
+	Inside        bool                   `protobuf:"varint,5,opt,name=inside,proto3" json:"inside,omitempty"`                        // below that length, the file has holes or earlier bytes in place of lost writes
+	WrittenAt     uint64                 `protobuf:"varint,6,opt,name=written_at,json=writtenAt,proto3" json:"written_at,omitempty"` // the index at which the file was marked for those writes; 0 if it had no mark
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LossRecord) Reset() {
+	*x = LossRecord{}
+	mi := &file_dfs_v1_state_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LossRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LossRecord) ProtoMessage() {}
+
+func (x *LossRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LossRecord.ProtoReflect.Descriptor instead.
+func (*LossRecord) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *LossRecord) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *LossRecord) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
+}
+
+func (x *LossRecord) GetOldLength() int64 {
+	if x != nil {
+		return x.OldLength
+	}
+	return 0
+}
+
+func (x *LossRecord) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *LossRecord) GetInside() bool {
+	if x != nil {
+		return x.Inside
+	}
+	return false
+}
+
+func (x *LossRecord) GetWrittenAt() uint64 {
+	if x != nil {
+		return x.WrittenAt
+	}
+	return 0
+}
+
 // StripeRecord is the part of a ChunkRecord that only stripes have.
 type StripeRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -959,7 +1224,7 @@ type StripeRecord struct {
 
 func (x *StripeRecord) Reset() {
 	*x = StripeRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[6]
+	mi := &file_dfs_v1_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -971,7 +1236,7 @@ func (x *StripeRecord) String() string {
 func (*StripeRecord) ProtoMessage() {}
 
 func (x *StripeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[6]
+	mi := &file_dfs_v1_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -984,7 +1249,7 @@ func (x *StripeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripeRecord.ProtoReflect.Descriptor instead.
 func (*StripeRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{6}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StripeRecord) GetChunk() uint64 {
@@ -1027,7 +1292,7 @@ type Garbage struct {
 
 func (x *Garbage) Reset() {
 	*x = Garbage{}
-	mi := &file_dfs_v1_state_proto_msgTypes[7]
+	mi := &file_dfs_v1_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1039,7 +1304,7 @@ func (x *Garbage) String() string {
 func (*Garbage) ProtoMessage() {}
 
 func (x *Garbage) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[7]
+	mi := &file_dfs_v1_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1052,7 +1317,7 @@ func (x *Garbage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Garbage.ProtoReflect.Descriptor instead.
 func (*Garbage) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{7}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Garbage) GetReplicas() []uint64 {
@@ -1088,7 +1353,7 @@ type Truncation struct {
 
 func (x *Truncation) Reset() {
 	*x = Truncation{}
-	mi := &file_dfs_v1_state_proto_msgTypes[8]
+	mi := &file_dfs_v1_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1100,7 +1365,7 @@ func (x *Truncation) String() string {
 func (*Truncation) ProtoMessage() {}
 
 func (x *Truncation) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[8]
+	mi := &file_dfs_v1_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1113,7 +1378,7 @@ func (x *Truncation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Truncation.ProtoReflect.Descriptor instead.
 func (*Truncation) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{8}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Truncation) GetInode() uint64 {
@@ -1149,7 +1414,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[9]
+	mi := &file_dfs_v1_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1161,7 +1426,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[9]
+	mi := &file_dfs_v1_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1174,7 +1439,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{9}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SnapshotRecord) GetDirectory() uint64 {
@@ -1254,7 +1519,7 @@ type DirectorySnapshots struct {
 
 func (x *DirectorySnapshots) Reset() {
 	*x = DirectorySnapshots{}
-	mi := &file_dfs_v1_state_proto_msgTypes[10]
+	mi := &file_dfs_v1_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1266,7 +1531,7 @@ func (x *DirectorySnapshots) String() string {
 func (*DirectorySnapshots) ProtoMessage() {}
 
 func (x *DirectorySnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[10]
+	mi := &file_dfs_v1_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1279,7 +1544,7 @@ func (x *DirectorySnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectorySnapshots.ProtoReflect.Descriptor instead.
 func (*DirectorySnapshots) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{10}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DirectorySnapshots) GetSnapshots() []uint64 {
@@ -1328,7 +1593,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_dfs_v1_state_proto_msgTypes[11]
+	mi := &file_dfs_v1_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1605,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[11]
+	mi := &file_dfs_v1_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1618,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{11}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Schedule) GetEveryNs() int64 {
@@ -1388,7 +1653,7 @@ type SnapshotTotals struct {
 
 func (x *SnapshotTotals) Reset() {
 	*x = SnapshotTotals{}
-	mi := &file_dfs_v1_state_proto_msgTypes[12]
+	mi := &file_dfs_v1_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1400,7 +1665,7 @@ func (x *SnapshotTotals) String() string {
 func (*SnapshotTotals) ProtoMessage() {}
 
 func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[12]
+	mi := &file_dfs_v1_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1413,7 +1678,7 @@ func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTotals.ProtoReflect.Descriptor instead.
 func (*SnapshotTotals) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{12}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SnapshotTotals) GetSnapshots() int64 {
@@ -1487,7 +1752,7 @@ type OldValue struct {
 
 func (x *OldValue) Reset() {
 	*x = OldValue{}
-	mi := &file_dfs_v1_state_proto_msgTypes[13]
+	mi := &file_dfs_v1_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1764,7 @@ func (x *OldValue) String() string {
 func (*OldValue) ProtoMessage() {}
 
 func (x *OldValue) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[13]
+	mi := &file_dfs_v1_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1777,7 @@ func (x *OldValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OldValue.ProtoReflect.Descriptor instead.
 func (*OldValue) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{13}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *OldValue) GetValue() []byte {
@@ -1561,7 +1826,7 @@ type GivenUpChunk struct {
 
 func (x *GivenUpChunk) Reset() {
 	*x = GivenUpChunk{}
-	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	mi := &file_dfs_v1_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1573,7 +1838,7 @@ func (x *GivenUpChunk) String() string {
 func (*GivenUpChunk) ProtoMessage() {}
 
 func (x *GivenUpChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	mi := &file_dfs_v1_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1586,7 +1851,7 @@ func (x *GivenUpChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GivenUpChunk.ProtoReflect.Descriptor instead.
 func (*GivenUpChunk) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{14}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GivenUpChunk) GetPins() uint32 {
@@ -1607,7 +1872,7 @@ type OldValueReference struct {
 
 func (x *OldValueReference) Reset() {
 	*x = OldValueReference{}
-	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	mi := &file_dfs_v1_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1619,7 +1884,7 @@ func (x *OldValueReference) String() string {
 func (*OldValueReference) ProtoMessage() {}
 
 func (x *OldValueReference) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	mi := &file_dfs_v1_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1632,7 +1897,7 @@ func (x *OldValueReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OldValueReference.ProtoReflect.Descriptor instead.
 func (*OldValueReference) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *OldValueReference) GetFirst() uint64 {
@@ -1670,7 +1935,7 @@ type SessionRecord struct {
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	mi := &file_dfs_v1_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1682,7 +1947,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	mi := &file_dfs_v1_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1695,7 +1960,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SessionRecord) GetClient() string {
@@ -1806,7 +2071,7 @@ type NonceRecord struct {
 
 func (x *NonceRecord) Reset() {
 	*x = NonceRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	mi := &file_dfs_v1_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1818,7 +2083,7 @@ func (x *NonceRecord) String() string {
 func (*NonceRecord) ProtoMessage() {}
 
 func (x *NonceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	mi := &file_dfs_v1_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1831,7 +2096,7 @@ func (x *NonceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NonceRecord.ProtoReflect.Descriptor instead.
 func (*NonceRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NonceRecord) GetSession() uint64 {
@@ -1852,7 +2117,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	mi := &file_dfs_v1_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1864,7 +2129,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	mi := &file_dfs_v1_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1877,7 +2142,7 @@ func (x *CachedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CachedReply.ProtoReflect.Descriptor instead.
 func (*CachedReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CachedReply) GetSeq() uint64 {
@@ -1905,7 +2170,7 @@ type FileLocks struct {
 
 func (x *FileLocks) Reset() {
 	*x = FileLocks{}
-	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	mi := &file_dfs_v1_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1917,7 +2182,7 @@ func (x *FileLocks) String() string {
 func (*FileLocks) ProtoMessage() {}
 
 func (x *FileLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	mi := &file_dfs_v1_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1930,7 +2195,7 @@ func (x *FileLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLocks.ProtoReflect.Descriptor instead.
 func (*FileLocks) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FileLocks) GetFlock() []*HeldLock {
@@ -1963,7 +2228,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_dfs_v1_state_proto_msgTypes[20]
+	mi := &file_dfs_v1_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1975,7 +2240,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[20]
+	mi := &file_dfs_v1_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1988,7 +2253,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *HeldLock) GetSession() uint64 {
@@ -2056,7 +2321,7 @@ type LockMark struct {
 
 func (x *LockMark) Reset() {
 	*x = LockMark{}
-	mi := &file_dfs_v1_state_proto_msgTypes[21]
+	mi := &file_dfs_v1_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2068,7 +2333,7 @@ func (x *LockMark) String() string {
 func (*LockMark) ProtoMessage() {}
 
 func (x *LockMark) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[21]
+	mi := &file_dfs_v1_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2081,7 +2346,7 @@ func (x *LockMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockMark.ProtoReflect.Descriptor instead.
 func (*LockMark) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{24}
 }
 
 // ClockRecord is the value under z/clock, from apply level 1: the timestamp of a command. No later command has a
@@ -2099,7 +2364,7 @@ type ClockRecord struct {
 
 func (x *ClockRecord) Reset() {
 	*x = ClockRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[22]
+	mi := &file_dfs_v1_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2111,7 +2376,7 @@ func (x *ClockRecord) String() string {
 func (*ClockRecord) ProtoMessage() {}
 
 func (x *ClockRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[22]
+	mi := &file_dfs_v1_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2124,7 +2389,7 @@ func (x *ClockRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRecord.ProtoReflect.Descriptor instead.
 func (*ClockRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ClockRecord) GetTimeNs() int64 {
@@ -2166,7 +2431,7 @@ type ServerIndexRecord struct {
 
 func (x *ServerIndexRecord) Reset() {
 	*x = ServerIndexRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[23]
+	mi := &file_dfs_v1_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2178,7 +2443,7 @@ func (x *ServerIndexRecord) String() string {
 func (*ServerIndexRecord) ProtoMessage() {}
 
 func (x *ServerIndexRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[23]
+	mi := &file_dfs_v1_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2191,7 +2456,7 @@ func (x *ServerIndexRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerIndexRecord.ProtoReflect.Descriptor instead.
 func (*ServerIndexRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{23}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ServerIndexRecord) GetComplete() bool {
@@ -2228,7 +2493,7 @@ type DirectorySums struct {
 
 func (x *DirectorySums) Reset() {
 	*x = DirectorySums{}
-	mi := &file_dfs_v1_state_proto_msgTypes[24]
+	mi := &file_dfs_v1_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2240,7 +2505,7 @@ func (x *DirectorySums) String() string {
 func (*DirectorySums) ProtoMessage() {}
 
 func (x *DirectorySums) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[24]
+	mi := &file_dfs_v1_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2253,7 +2518,7 @@ func (x *DirectorySums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectorySums.ProtoReflect.Descriptor instead.
 func (*DirectorySums) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{24}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DirectorySums) GetParent() uint64 {
@@ -2343,7 +2608,7 @@ type DirectoryName struct {
 
 func (x *DirectoryName) Reset() {
 	*x = DirectoryName{}
-	mi := &file_dfs_v1_state_proto_msgTypes[25]
+	mi := &file_dfs_v1_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2355,7 +2620,7 @@ func (x *DirectoryName) String() string {
 func (*DirectoryName) ProtoMessage() {}
 
 func (x *DirectoryName) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[25]
+	mi := &file_dfs_v1_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2368,7 +2633,7 @@ func (x *DirectoryName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryName.ProtoReflect.Descriptor instead.
 func (*DirectoryName) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DirectoryName) GetName() []byte {
@@ -2388,7 +2653,7 @@ type FurtherNames struct {
 
 func (x *FurtherNames) Reset() {
 	*x = FurtherNames{}
-	mi := &file_dfs_v1_state_proto_msgTypes[26]
+	mi := &file_dfs_v1_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2665,7 @@ func (x *FurtherNames) String() string {
 func (*FurtherNames) ProtoMessage() {}
 
 func (x *FurtherNames) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[26]
+	mi := &file_dfs_v1_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2678,7 @@ func (x *FurtherNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FurtherNames.ProtoReflect.Descriptor instead.
 func (*FurtherNames) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FurtherNames) GetCount() int64 {
@@ -2433,7 +2698,7 @@ type QuotaMark struct {
 
 func (x *QuotaMark) Reset() {
 	*x = QuotaMark{}
-	mi := &file_dfs_v1_state_proto_msgTypes[27]
+	mi := &file_dfs_v1_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2445,7 +2710,7 @@ func (x *QuotaMark) String() string {
 func (*QuotaMark) ProtoMessage() {}
 
 func (x *QuotaMark) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[27]
+	mi := &file_dfs_v1_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2458,7 +2723,7 @@ func (x *QuotaMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaMark.ProtoReflect.Descriptor instead.
 func (*QuotaMark) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *QuotaMark) GetPath() []byte {
@@ -2479,7 +2744,7 @@ type CountRecord struct {
 
 func (x *CountRecord) Reset() {
 	*x = CountRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[28]
+	mi := &file_dfs_v1_state_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2491,7 +2756,7 @@ func (x *CountRecord) String() string {
 func (*CountRecord) ProtoMessage() {}
 
 func (x *CountRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[28]
+	mi := &file_dfs_v1_state_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2504,7 +2769,7 @@ func (x *CountRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRecord.ProtoReflect.Descriptor instead.
 func (*CountRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{28}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CountRecord) GetComplete() bool {
@@ -2531,7 +2796,7 @@ type UsedRecord struct {
 
 func (x *UsedRecord) Reset() {
 	*x = UsedRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[29]
+	mi := &file_dfs_v1_state_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2543,7 +2808,7 @@ func (x *UsedRecord) String() string {
 func (*UsedRecord) ProtoMessage() {}
 
 func (x *UsedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[29]
+	mi := &file_dfs_v1_state_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2556,7 +2821,7 @@ func (x *UsedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedRecord.ProtoReflect.Descriptor instead.
 func (*UsedRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{29}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *UsedRecord) GetDays() []*DayUsed {
@@ -2580,7 +2845,7 @@ type Orphan struct {
 
 func (x *Orphan) Reset() {
 	*x = Orphan{}
-	mi := &file_dfs_v1_state_proto_msgTypes[30]
+	mi := &file_dfs_v1_state_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2592,7 +2857,7 @@ func (x *Orphan) String() string {
 func (*Orphan) ProtoMessage() {}
 
 func (x *Orphan) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[30]
+	mi := &file_dfs_v1_state_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2605,7 +2870,7 @@ func (x *Orphan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Orphan.ProtoReflect.Descriptor instead.
 func (*Orphan) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{30}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Orphan) GetUnlinkedAtNs() int64 {
@@ -2652,15 +2917,19 @@ type ServerRecord struct {
 	Draining    bool                   `protobuf:"varint,4,opt,name=draining,proto3" json:"draining,omitempty"` // the server is being drained and receives no new replicas
 	// The index that all of the server's disks are known to have recorded. A disk that returns with a lower one is
 	// stale.
-	Noted         uint64 `protobuf:"varint,5,opt,name=noted,proto3" json:"noted,omitempty"`
-	Class         string `protobuf:"bytes,6,opt,name=class,proto3" json:"class,omitempty"` // from apply level 20; empty for the default class
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Noted uint64 `protobuf:"varint,5,opt,name=noted,proto3" json:"noted,omitempty"`
+	Class string `protobuf:"bytes,6,opt,name=class,proto3" json:"class,omitempty"` // from apply level 20; empty for the default class
+	// The next three fields are from apply level 24.
+	PowerFailedAt  uint64 `protobuf:"varint,7,opt,name=power_failed_at,json=powerFailedAt,proto3" json:"power_failed_at,omitempty"`    // the index at which it last returned from a power failure
+	DisksChangedAt uint64 `protobuf:"varint,8,opt,name=disks_changed_at,json=disksChangedAt,proto3" json:"disks_changed_at,omitempty"` // the index at which a disk was last found failed, absent, new or stale
+	WorkingDisks   uint32 `protobuf:"varint,9,opt,name=working_disks,json=workingDisks,proto3" json:"working_disks,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ServerRecord) Reset() {
 	*x = ServerRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[31]
+	mi := &file_dfs_v1_state_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2672,7 +2941,7 @@ func (x *ServerRecord) String() string {
 func (*ServerRecord) ProtoMessage() {}
 
 func (x *ServerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[31]
+	mi := &file_dfs_v1_state_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2685,7 +2954,7 @@ func (x *ServerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerRecord.ProtoReflect.Descriptor instead.
 func (*ServerRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{31}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ServerRecord) GetAddr() string {
@@ -2730,6 +2999,27 @@ func (x *ServerRecord) GetClass() string {
 	return ""
 }
 
+func (x *ServerRecord) GetPowerFailedAt() uint64 {
+	if x != nil {
+		return x.PowerFailedAt
+	}
+	return 0
+}
+
+func (x *ServerRecord) GetDisksChangedAt() uint64 {
+	if x != nil {
+		return x.DisksChangedAt
+	}
+	return 0
+}
+
+func (x *ServerRecord) GetWorkingDisks() uint32 {
+	if x != nil {
+		return x.WorkingDisks
+	}
+	return 0
+}
+
 // MasterRecord is the value under z/master/<id>: a current or former master of the cluster.
 type MasterRecord struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -2755,7 +3045,7 @@ type MasterRecord struct {
 
 func (x *MasterRecord) Reset() {
 	*x = MasterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[32]
+	mi := &file_dfs_v1_state_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2767,7 +3057,7 @@ func (x *MasterRecord) String() string {
 func (*MasterRecord) ProtoMessage() {}
 
 func (x *MasterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[32]
+	mi := &file_dfs_v1_state_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2780,7 +3070,7 @@ func (x *MasterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterRecord.ProtoReflect.Descriptor instead.
 func (*MasterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{32}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *MasterRecord) GetName() string {
@@ -2905,7 +3195,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_dfs_v1_state_proto_msgTypes[33]
+	mi := &file_dfs_v1_state_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2917,7 +3207,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[33]
+	mi := &file_dfs_v1_state_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2930,7 +3220,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{33}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Counters) GetNextInode() uint64 {
@@ -3050,7 +3340,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[34]
+	mi := &file_dfs_v1_state_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3062,7 +3352,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[34]
+	mi := &file_dfs_v1_state_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3075,7 +3365,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{34}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ClusterRecord) GetClusterId() uint64 {
@@ -3126,7 +3416,7 @@ type TokenRecord struct {
 
 func (x *TokenRecord) Reset() {
 	*x = TokenRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[35]
+	mi := &file_dfs_v1_state_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3138,7 +3428,7 @@ func (x *TokenRecord) String() string {
 func (*TokenRecord) ProtoMessage() {}
 
 func (x *TokenRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[35]
+	mi := &file_dfs_v1_state_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3151,7 +3441,7 @@ func (x *TokenRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord.ProtoReflect.Descriptor instead.
 func (*TokenRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{35}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TokenRecord) GetRole() string {
@@ -3264,7 +3554,7 @@ type MemberRecord struct {
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[36]
+	mi := &file_dfs_v1_state_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3276,7 +3566,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[36]
+	mi := &file_dfs_v1_state_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3289,7 +3579,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{36}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *MemberRecord) GetAdmission() uint64 {
@@ -3372,7 +3662,7 @@ type SettingRecord struct {
 
 func (x *SettingRecord) Reset() {
 	*x = SettingRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[37]
+	mi := &file_dfs_v1_state_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3384,7 +3674,7 @@ func (x *SettingRecord) String() string {
 func (*SettingRecord) ProtoMessage() {}
 
 func (x *SettingRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[37]
+	mi := &file_dfs_v1_state_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3397,7 +3687,7 @@ func (x *SettingRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingRecord.ProtoReflect.Descriptor instead.
 func (*SettingRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{37}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SettingRecord) GetValue() string {
@@ -3446,7 +3736,7 @@ type TokenRecord_Joined struct {
 
 func (x *TokenRecord_Joined) Reset() {
 	*x = TokenRecord_Joined{}
-	mi := &file_dfs_v1_state_proto_msgTypes[38]
+	mi := &file_dfs_v1_state_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3458,7 +3748,7 @@ func (x *TokenRecord_Joined) String() string {
 func (*TokenRecord_Joined) ProtoMessage() {}
 
 func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[38]
+	mi := &file_dfs_v1_state_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3471,7 +3761,7 @@ func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord_Joined.ProtoReflect.Descriptor instead.
 func (*TokenRecord_Joined) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{35, 0}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{38, 0}
 }
 
 func (x *TokenRecord_Joined) GetName() string {
@@ -3560,7 +3850,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x05since\x18\x02 \x01(\x04R\x05since\"6\n" +
 	"\bChunkRef\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x14\n" +
-	"\x05since\x18\x02 \x01(\x04R\x05since\"\xd1\x06\n" +
+	"\x05since\x18\x02 \x01(\x04R\x05since\"\xfa\x06\n" +
 	"\vChunkRecord\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x03R\x05index\x12\x18\n" +
@@ -3595,7 +3885,35 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x06stripe\x18\x1b \x01(\v2\x0e.dfs.v1.StripeR\x06stripe\x12)\n" +
 	"\x10fragment_servers\x18\x1c \x03(\x04R\x0ffragmentServers\x122\n" +
 	"\tfragments\x18\x1d \x01(\v2\x14.dfs.v1.StripeRecordR\tfragments\x12!\n" +
-	"\frequired_seq\x18\x1e \x01(\x04R\vrequiredSeq\"z\n" +
+	"\frequired_seq\x18\x1e \x01(\x04R\vrequiredSeq\x12'\n" +
+	"\x0frequired_length\x18\x1f \x01(\x03R\x0erequiredLength\"\xac\x01\n" +
+	"\fUnsyncedFile\x12\x14\n" +
+	"\x05since\x18\x01 \x01(\x04R\x05since\x12\x1d\n" +
+	"\n" +
+	"min_length\x18\x02 \x01(\x03R\tminLength\x12-\n" +
+	"\x06chunks\x18\x03 \x03(\v2\x15.dfs.v1.UnsyncedChunkR\x06chunks\x12\x1a\n" +
+	"\bappender\x18\x04 \x01(\x04R\bappender\x12\x1c\n" +
+	"\trewritten\x18\x05 \x01(\bR\trewritten\"\xcf\x01\n" +
+	"\rUnsyncedChunk\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1d\n" +
+	"\n" +
+	"log_synced\x18\x03 \x01(\bR\tlogSynced\x12\x1d\n" +
+	"\n" +
+	"synced_seq\x18\x04 \x01(\x04R\tsyncedSeq\x12\x1a\n" +
+	"\bappended\x18\x05 \x01(\x03R\bappended\x12\x1a\n" +
+	"\baccepted\x18\x06 \x01(\bR\baccepted\x12\x18\n" +
+	"\adamaged\x18\a \x01(\bR\adamaged\"\xa9\x01\n" +
+	"\n" +
+	"LossRecord\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x17\n" +
+	"\atime_ns\x18\x02 \x01(\x03R\x06timeNs\x12\x1d\n" +
+	"\n" +
+	"old_length\x18\x03 \x01(\x03R\toldLength\x12\x16\n" +
+	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x16\n" +
+	"\x06inside\x18\x05 \x01(\bR\x06inside\x12\x1d\n" +
+	"\n" +
+	"written_at\x18\x06 \x01(\x04R\twrittenAt\"z\n" +
 	"\fStripeRecord\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\rR\x04data\x12%\n" +
@@ -3728,14 +4046,17 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"names_gone\x18\x03 \x01(\fR\tnamesGone\x12\x1f\n" +
 	"\vchunks_gone\x18\x04 \x01(\x03R\n" +
 	"chunksGone\x12\x1a\n" +
-	"\blinkable\x18\x05 \x01(\x04R\blinkable\"\xa2\x01\n" +
+	"\blinkable\x18\x05 \x01(\x04R\blinkable\"\x99\x02\n" +
 	"\fServerRecord\x12\x12\n" +
 	"\x04addr\x18\x01 \x01(\tR\x04addr\x12\x12\n" +
 	"\x04rack\x18\x02 \x01(\tR\x04rack\x12\"\n" +
 	"\rfirst_seen_ns\x18\x03 \x01(\x03R\vfirstSeenNs\x12\x1a\n" +
 	"\bdraining\x18\x04 \x01(\bR\bdraining\x12\x14\n" +
 	"\x05noted\x18\x05 \x01(\x04R\x05noted\x12\x14\n" +
-	"\x05class\x18\x06 \x01(\tR\x05class\"\xde\x02\n" +
+	"\x05class\x18\x06 \x01(\tR\x05class\x12&\n" +
+	"\x0fpower_failed_at\x18\a \x01(\x04R\rpowerFailedAt\x12(\n" +
+	"\x10disks_changed_at\x18\b \x01(\x04R\x0edisksChangedAt\x12#\n" +
+	"\rworking_disks\x18\t \x01(\rR\fworkingDisks\"\xde\x02\n" +
 	"\fMasterRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1b\n" +
@@ -3832,7 +4153,7 @@ func file_dfs_v1_state_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_dfs_v1_state_proto_goTypes = []any{
 	(DirectorySums_Link)(0),    // 0: dfs.v1.DirectorySums.Link
 	(*Inode)(nil),              // 1: dfs.v1.Inode
@@ -3841,63 +4162,67 @@ var file_dfs_v1_state_proto_goTypes = []any{
 	(*Xattr)(nil),              // 4: dfs.v1.Xattr
 	(*ChunkRef)(nil),           // 5: dfs.v1.ChunkRef
 	(*ChunkRecord)(nil),        // 6: dfs.v1.ChunkRecord
-	(*StripeRecord)(nil),       // 7: dfs.v1.StripeRecord
-	(*Garbage)(nil),            // 8: dfs.v1.Garbage
-	(*Truncation)(nil),         // 9: dfs.v1.Truncation
-	(*SnapshotRecord)(nil),     // 10: dfs.v1.SnapshotRecord
-	(*DirectorySnapshots)(nil), // 11: dfs.v1.DirectorySnapshots
-	(*Schedule)(nil),           // 12: dfs.v1.Schedule
-	(*SnapshotTotals)(nil),     // 13: dfs.v1.SnapshotTotals
-	(*OldValue)(nil),           // 14: dfs.v1.OldValue
-	(*GivenUpChunk)(nil),       // 15: dfs.v1.GivenUpChunk
-	(*OldValueReference)(nil),  // 16: dfs.v1.OldValueReference
-	(*SessionRecord)(nil),      // 17: dfs.v1.SessionRecord
-	(*NonceRecord)(nil),        // 18: dfs.v1.NonceRecord
-	(*CachedReply)(nil),        // 19: dfs.v1.CachedReply
-	(*FileLocks)(nil),          // 20: dfs.v1.FileLocks
-	(*HeldLock)(nil),           // 21: dfs.v1.HeldLock
-	(*LockMark)(nil),           // 22: dfs.v1.LockMark
-	(*ClockRecord)(nil),        // 23: dfs.v1.ClockRecord
-	(*ServerIndexRecord)(nil),  // 24: dfs.v1.ServerIndexRecord
-	(*DirectorySums)(nil),      // 25: dfs.v1.DirectorySums
-	(*DirectoryName)(nil),      // 26: dfs.v1.DirectoryName
-	(*FurtherNames)(nil),       // 27: dfs.v1.FurtherNames
-	(*QuotaMark)(nil),          // 28: dfs.v1.QuotaMark
-	(*CountRecord)(nil),        // 29: dfs.v1.CountRecord
-	(*UsedRecord)(nil),         // 30: dfs.v1.UsedRecord
-	(*Orphan)(nil),             // 31: dfs.v1.Orphan
-	(*ServerRecord)(nil),       // 32: dfs.v1.ServerRecord
-	(*MasterRecord)(nil),       // 33: dfs.v1.MasterRecord
-	(*Counters)(nil),           // 34: dfs.v1.Counters
-	(*ClusterRecord)(nil),      // 35: dfs.v1.ClusterRecord
-	(*TokenRecord)(nil),        // 36: dfs.v1.TokenRecord
-	(*MemberRecord)(nil),       // 37: dfs.v1.MemberRecord
-	(*SettingRecord)(nil),      // 38: dfs.v1.SettingRecord
-	(*TokenRecord_Joined)(nil), // 39: dfs.v1.TokenRecord.Joined
-	(*Stripe)(nil),             // 40: dfs.v1.Stripe
-	(*MirrorRecord)(nil),       // 41: dfs.v1.MirrorRecord
-	(*QuotaLimits)(nil),        // 42: dfs.v1.QuotaLimits
-	(*StoragePolicy)(nil),      // 43: dfs.v1.StoragePolicy
-	(*DayUsed)(nil),            // 44: dfs.v1.DayUsed
+	(*UnsyncedFile)(nil),       // 7: dfs.v1.UnsyncedFile
+	(*UnsyncedChunk)(nil),      // 8: dfs.v1.UnsyncedChunk
+	(*LossRecord)(nil),         // 9: dfs.v1.LossRecord
+	(*StripeRecord)(nil),       // 10: dfs.v1.StripeRecord
+	(*Garbage)(nil),            // 11: dfs.v1.Garbage
+	(*Truncation)(nil),         // 12: dfs.v1.Truncation
+	(*SnapshotRecord)(nil),     // 13: dfs.v1.SnapshotRecord
+	(*DirectorySnapshots)(nil), // 14: dfs.v1.DirectorySnapshots
+	(*Schedule)(nil),           // 15: dfs.v1.Schedule
+	(*SnapshotTotals)(nil),     // 16: dfs.v1.SnapshotTotals
+	(*OldValue)(nil),           // 17: dfs.v1.OldValue
+	(*GivenUpChunk)(nil),       // 18: dfs.v1.GivenUpChunk
+	(*OldValueReference)(nil),  // 19: dfs.v1.OldValueReference
+	(*SessionRecord)(nil),      // 20: dfs.v1.SessionRecord
+	(*NonceRecord)(nil),        // 21: dfs.v1.NonceRecord
+	(*CachedReply)(nil),        // 22: dfs.v1.CachedReply
+	(*FileLocks)(nil),          // 23: dfs.v1.FileLocks
+	(*HeldLock)(nil),           // 24: dfs.v1.HeldLock
+	(*LockMark)(nil),           // 25: dfs.v1.LockMark
+	(*ClockRecord)(nil),        // 26: dfs.v1.ClockRecord
+	(*ServerIndexRecord)(nil),  // 27: dfs.v1.ServerIndexRecord
+	(*DirectorySums)(nil),      // 28: dfs.v1.DirectorySums
+	(*DirectoryName)(nil),      // 29: dfs.v1.DirectoryName
+	(*FurtherNames)(nil),       // 30: dfs.v1.FurtherNames
+	(*QuotaMark)(nil),          // 31: dfs.v1.QuotaMark
+	(*CountRecord)(nil),        // 32: dfs.v1.CountRecord
+	(*UsedRecord)(nil),         // 33: dfs.v1.UsedRecord
+	(*Orphan)(nil),             // 34: dfs.v1.Orphan
+	(*ServerRecord)(nil),       // 35: dfs.v1.ServerRecord
+	(*MasterRecord)(nil),       // 36: dfs.v1.MasterRecord
+	(*Counters)(nil),           // 37: dfs.v1.Counters
+	(*ClusterRecord)(nil),      // 38: dfs.v1.ClusterRecord
+	(*TokenRecord)(nil),        // 39: dfs.v1.TokenRecord
+	(*MemberRecord)(nil),       // 40: dfs.v1.MemberRecord
+	(*SettingRecord)(nil),      // 41: dfs.v1.SettingRecord
+	(*TokenRecord_Joined)(nil), // 42: dfs.v1.TokenRecord.Joined
+	(*Stripe)(nil),             // 43: dfs.v1.Stripe
+	(*MirrorRecord)(nil),       // 44: dfs.v1.MirrorRecord
+	(*QuotaLimits)(nil),        // 45: dfs.v1.QuotaLimits
+	(*StoragePolicy)(nil),      // 46: dfs.v1.StoragePolicy
+	(*DayUsed)(nil),            // 47: dfs.v1.DayUsed
 }
 var file_dfs_v1_state_proto_depIdxs = []int32{
 	2,  // 0: dfs.v1.Inode.left:type_name -> dfs.v1.SnapshotRange
-	40, // 1: dfs.v1.ChunkRecord.stripe:type_name -> dfs.v1.Stripe
-	7,  // 2: dfs.v1.ChunkRecord.fragments:type_name -> dfs.v1.StripeRecord
-	12, // 3: dfs.v1.DirectorySnapshots.schedules:type_name -> dfs.v1.Schedule
-	41, // 4: dfs.v1.DirectorySnapshots.mirror:type_name -> dfs.v1.MirrorRecord
-	21, // 5: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
-	21, // 6: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
-	0,  // 7: dfs.v1.DirectorySums.link:type_name -> dfs.v1.DirectorySums.Link
-	42, // 8: dfs.v1.DirectorySums.limits:type_name -> dfs.v1.QuotaLimits
-	43, // 9: dfs.v1.DirectorySums.policy:type_name -> dfs.v1.StoragePolicy
-	44, // 10: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
-	39, // 11: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	43, // 1: dfs.v1.ChunkRecord.stripe:type_name -> dfs.v1.Stripe
+	10, // 2: dfs.v1.ChunkRecord.fragments:type_name -> dfs.v1.StripeRecord
+	8,  // 3: dfs.v1.UnsyncedFile.chunks:type_name -> dfs.v1.UnsyncedChunk
+	15, // 4: dfs.v1.DirectorySnapshots.schedules:type_name -> dfs.v1.Schedule
+	44, // 5: dfs.v1.DirectorySnapshots.mirror:type_name -> dfs.v1.MirrorRecord
+	24, // 6: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
+	24, // 7: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
+	0,  // 8: dfs.v1.DirectorySums.link:type_name -> dfs.v1.DirectorySums.Link
+	45, // 9: dfs.v1.DirectorySums.limits:type_name -> dfs.v1.QuotaLimits
+	46, // 10: dfs.v1.DirectorySums.policy:type_name -> dfs.v1.StoragePolicy
+	47, // 11: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
+	42, // 12: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_state_proto_init() }
@@ -3916,7 +4241,7 @@ func file_dfs_v1_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_state_proto_rawDesc), len(file_dfs_v1_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

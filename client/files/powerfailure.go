@@ -1,0 +1,90 @@
+package files
+
+import (
+	"cmp"
+	"context"
+	"sync"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// This file has the client's part in the recovery from a power failure of the chunkservers
+// (docs/design/power-failures.md).
+
+// atRisk has the files that the client has written and not synced. A mount keeps closed files too,
+// because a database may write a file in one process, and sync it later in another.
+type atRisk struct {
+	mu    sync.Mutex
+	since map[dfs.InodeID]uint64 // guarded by mu: an index before the first of those writes
+}
+
+// add records a write after an index, unless that is 0.
+func (a *atRisk) add(id dfs.InodeID, index uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.since == nil {
+		a.since = map[dfs.InodeID]uint64{}
+	}
+	if index != 0 {
+		a.since[id] = min(cmp.Or(a.since[id], index), index)
+	}
+}
+
+// take removes a file, and returns its index or 0.
+func (a *atRisk) take(id dfs.InodeID) uint64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	defer delete(a.since, id)
+	return a.since[id]
+}
+
+func errLostWrites(id dfs.InodeID) error {
+	return dfserr.Errorf(dfserr.ErrUnsyncedLost, "inode %d", id)
+}
+
+// lossSince returns ErrUnsyncedLost if a file has lost writes after an index that is not 0.
+func lossSince(reply *dfsv1.GetChunksReply, since uint64) error {
+	if since != 0 && reply.GetLostAt() > since {
+		return errLostWrites(dfs.InodeID(reply.GetAttr().GetInode()))
+	}
+	return nil
+}
+
+// checkLoss asks the leader for lossSince. With withdraw, it takes back what announceAppended has
+// returned.
+func (t *Table) checkLoss(ctx context.Context, id dfs.InodeID, since uint64, withdraw bool) error {
+	reply, err := t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(id), Unsynced: true, EndsAppends: withdraw})
+	return cmp.Or(unlessGone(err), lossSince(reply, since))
+}
+
+// lostUnsynced makes every open handle report a loss, and drops the cached state, which reflects
+// bytes that the replicas have lost.
+func (in *inode) lostUnsynced(err error) {
+	in.t.Tree.Drop(in.id)
+	in.Lost(err)
+}
+
+// sent records that a frame is on its way.
+func (in *inode) sent(fr *frame) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if k := in.chunks[fr.index]; k != nil && k.writer == fr.w {
+		k.sentTo = max(k.sentTo, fr.m.Off+fr.m.Len)
+	}
+}
+
+// announceAppended returns how far the client has written a chunk to which it is about to add a
+// successor, or 0 if all that is synced. If a power failure leaves less, the leader cuts off the
+// later chunks, so that the file has no gap.
+func (in *inode) announceAppended(index int64) int64 {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	k := in.chunks[index]
+	if k == nil || !k.unsynced && k.sentTo <= k.ackedTo {
+		return 0
+	}
+	k.appended = max(k.sentTo, k.ackedTo)
+	return k.appended
+}

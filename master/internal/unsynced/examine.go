@@ -1,0 +1,135 @@
+package unsynced
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/chunks"
+	"dfs/master/fsm"
+	"dfs/master/internal/chunkcalls"
+	"dfs/master/internal/records"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// An outcome says what has become of the writes of a marked chunk.
+type outcome int
+
+const (
+	intact      outcome = iota // a log has them
+	awaited                    // a server that is away or does not answer may have them
+	absent                     // a dead server may have them
+	lostToPower                // a power failure has taken them
+	damaged                    // something else may have taken them
+)
+
+// A member is what the leader knows of one replica of a marked chunk.
+type member struct {
+	server                    dfs.ServerID
+	joining                   bool // it may never have had the writes
+	alive, dead               bool
+	powerFailed, disksChanged bool // since the file was marked
+
+	answered bool
+	log      *dfsv1.ReplicaState // nil if it has none
+}
+
+// keptPower reports whether the member shows that no power failure has taken the writes.
+func (m member) keptPower() bool { return m.alive && !m.joining && !m.powerFailed }
+
+// explained reports whether a power failure explains all that the member lacks.
+func (m member) explained(c *dfsv1.UnsyncedChunk) bool {
+	switch {
+	case m.joining:
+		return true
+	case !m.powerFailed || c.GetDamaged():
+		return false
+	case m.log == nil:
+		return !m.disksChanged
+	}
+	return !m.log.GetOld() && !m.log.GetUnusable() && !m.log.GetDiskFailed()
+}
+
+// membersOf returns the members of a marked chunk, without their logs.
+func (t *Tracker) membersOf(mark fsm.Mark, r *chunks.Record) ([]member, error) {
+	members := make([]member, len(r.Replicas))
+	for i, s := range r.Replicas { // before the view: a server registers after its power failure is committed
+		members[i] = member{server: s, joining: !records.UpToDate(s, r), alive: t.Fleet.Alive(s), dead: t.Fleet.Dead(s)}
+	}
+	v, err := t.Meta.View()
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	for i, s := range r.Replicas {
+		known, err := v.Server(s)
+		if err != nil {
+			return nil, err
+		}
+		members[i].powerFailed, members[i].disksChanged = known.GetPowerFailedAt() > mark.GetSince(), known.GetDisksChangedAt() > mark.GetSince()
+	}
+	return members, nil
+}
+
+// askLogs asks the members about their logs, until one has all writes.
+func (t *Tracker) askLogs(ctx context.Context, c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) {
+	for i := range members {
+		m := &members[i]
+		if !m.alive {
+			continue
+		}
+		log, err := t.Calls.Stat(ctx, m.server, dfs.ChunkID(c.GetChunk()))
+		if s := dfserr.Sentinel(err); s == dfserr.ErrCorrupt || s == dfserr.ErrDiskFailed {
+			log, err = &dfsv1.ReplicaState{Unusable: true}, nil
+		}
+		if m.log, m.answered = log, err == nil || records.IsGone(err); m.has(r, c.GetAppended()) {
+			return
+		}
+	}
+}
+
+// has reports whether a member has all that a record requires, and at least a length.
+func (m member) has(r *chunks.Record, length int64) bool {
+	return m.answered && (m.log != nil || !r.Born) && !m.log.GetUnusable() && !chunkcalls.IsShort(m.log, r) && m.log.GetLength() >= length
+}
+
+// judge returns the outcome of a marked chunk, and the member with the longest log.
+func judge(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) (outcome, member) {
+	some := func(is func(member) bool) bool { return slices.ContainsFunc(members, is) }
+	best := slices.MaxFunc(members, func(a, b member) int {
+		return cmp.Or(cmp.Compare(a.log.GetLastVersion(), b.log.GetLastVersion()), cmp.Compare(a.log.GetSeq(), b.log.GetSeq()),
+			cmp.Compare(a.log.GetVersion(), b.log.GetVersion()))
+	})
+	switch {
+	case some(func(m member) bool { return m.has(r, c.GetAppended()) }):
+		return intact, best
+	case some(func(m member) bool { return !m.answered && !m.dead }):
+		return awaited, best
+	case some(func(m member) bool { return !m.answered }):
+		return absent, best
+	case hasSynced(c, best.log) && !some(func(m member) bool { return !m.explained(c) }):
+		return lostToPower, best
+	case some(func(m member) bool { return m.has(r, 0) }): // the appended bytes may still be on their way
+		return intact, best
+	}
+	return damaged, best
+}
+
+// hasSynced reports whether a log, which may be nil, has all that is known to have been synced.
+func hasSynced(c *dfsv1.UnsyncedChunk, log *dfsv1.ReplicaState) bool {
+	return (log != nil || !c.GetLogSynced()) && log.GetSeq() >= c.GetSyncedSeq()
+}
+
+// LacksOnlyUnsynced reports whether a power failure explains all that a member's log lacks. The log
+// is nil if the member has none.
+func (t *Tracker) LacksOnlyUnsynced(id dfs.ChunkID, r *chunks.Record, server dfs.ServerID, log *dfsv1.ReplicaState) bool {
+	mark := t.MarkOf(r.Inode)
+	members, _ := t.membersOf(mark, r) // none after an error
+	c := mark.Chunk(id)
+	return c != nil && hasSynced(c, log) && slices.ContainsFunc(members, func(m member) bool {
+		m.log = log
+		return m.server == server && !m.joining && m.explained(c)
+	})
+}

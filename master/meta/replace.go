@@ -1,0 +1,150 @@
+package meta
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// A rename is durable at once, so a power failure could take the data of a file that has just
+// replaced another. The leader therefore syncs such a file first, like ext4 with auto_da_alloc. It
+// does so for every kind of client (docs/design/power-failures.md).
+
+// lossRefusal is how long a file that has lost writes cannot replace another one, if the caller has
+// outlived the power failure. Its program may believe that the file is whole.
+const lossRefusal = 10 * time.Minute
+
+// syncReplacement prepares a command that has one rename.
+func (s *Service) syncReplacement(ctx context.Context, cmd *dfsv1.Command, r *dfsv1.RenameRequest) error {
+	if r.GetNoReplace() || s.Level < fsm.LevelPowerFailures {
+		return nil
+	}
+	from, to := entryOf(r.GetOldParent(), r.GetOldName()), entryOf(r.GetNewParent(), r.GetNewName())
+	source, n := s.peek(cmd, from)
+	if !n.IsRegular() {
+		return nil
+	}
+	target, _ := s.peek(cmd, to)
+	if target == 0 {
+		cmd.NameWasFree = !r.GetExchange() && s.replicas.Unsynced.MarkOf(source).UnsyncedFile != nil
+		return nil
+	}
+	err := s.syncFile(ctx, cmd, source)
+	if err == nil && r.GetExchange() {
+		err = s.syncFile(ctx, cmd, target)
+	}
+	return err
+}
+
+// syncBatch prepares a batch. One of its changes may free the name that another uses, so it syncs
+// each file that gets a name, unless the batch can take no name from any file.
+func (s *Service) syncBatch(ctx context.Context, cmd *dfsv1.Command) error {
+	var named []*dfsv1.Ref
+	replaces := false
+	for _, c := range cmd.GetBatch().GetChanges() {
+		if r := c.GetRename(); r != nil {
+			if named = append(named, entryOf(r.GetOldParent(), r.GetOldName())); r.GetExchange() {
+				named = append(named, entryOf(r.GetNewParent(), r.GetNewName()))
+			}
+		} else if link := c.GetLink(); link != nil {
+			named = append(named, link.GetTarget())
+		}
+		replaces = replaces || c.GetRemove() != nil || c.GetRename() != nil && !c.GetRename().GetNoReplace()
+	}
+	if !replaces {
+		return nil
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(tailParallel)
+	for _, ref := range named {
+		if id, n := s.peek(cmd, ref); n.IsRegular() {
+			g.Go(func() error { return s.syncFile(ctx, cmd, id) })
+		}
+	}
+	return g.Wait()
+}
+
+// peek resolves a reference for the caller of a command. It returns 0 after an error, which the
+// command will report.
+func (s *Service) peek(cmd *dfsv1.Command, ref *dfsv1.Ref) (dfs.InodeID, namespace.Inode) {
+	v, err := s.View()
+	if err != nil {
+		return 0, namespace.Inode{}
+	}
+	defer v.Close()
+	id, n, err := v.Resolve(fsm.CallerOf(cmd.GetHeader().GetCaller()), fsm.RefOf(ref))
+	if err != nil {
+		return 0, namespace.Inode{}
+	}
+	return id, n
+}
+
+// syncFile puts a file's data on stable storage. It returns ErrUnsyncedLost if some is lost.
+func (s *Service) syncFile(ctx context.Context, cmd *dfsv1.Command, id dfs.InodeID) error {
+	if s.replicas.Unsynced.MarkOf(id).UnsyncedFile != nil {
+		if err := s.syncChunks(ctx, id, cmd.GetCommitLength()); err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
+			return err
+		}
+	}
+	loss, err := s.lossOf(id)
+	if session := cmd.GetHeader().GetSession(); loss != nil && session < loss.GetWrittenAt() && s.Now().Sub(time.Unix(0, loss.GetTimeNs())) < lossRefusal {
+		return dfserr.Errorf(dfserr.ErrUnsyncedLost, "inode %d has just lost writes, and would replace another file", id)
+	}
+	return err
+}
+
+// syncChunks is the part of syncFile for a marked file. closing is the request that closes it, or
+// nil.
+func (s *Service) syncChunks(ctx context.Context, id dfs.InodeID, closing *dfsv1.CommitLengthRequest) error {
+	if err := s.replicas.Unsynced.Await(ctx, id); err != nil {
+		return err
+	}
+	n, err := s.Inode(id)
+	if err == nil && closing == nil { // the caller's own write-back may still be on its way
+		err = s.recallAllWrites(ctx, id, &n)
+	}
+	if err != nil {
+		return err
+	}
+	list, err := s.unsyncedChunks(id)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(closing.GetCounts(), (*dfsv1.HoleCount).GetLost) {
+		return dfserr.Errorf(dfserr.ErrUnsyncedLost, "inode %d", id)
+	}
+	acked := map[uint64]dfs.Seq{}
+	for _, c := range closing.GetCounts() {
+		acked[c.GetChunk()] = dfs.Seq(c.GetSeq())
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(tailParallel)
+	for _, c := range list {
+		g.Go(func() error { return s.replicas.Configs.Sync(ctx, dfs.ChunkID(c.GetChunk()), acked[c.GetChunk()]) })
+	}
+	return g.Wait()
+}
+
+// unsyncedChunks returns the chunks that an fsync of a file would sync.
+func (s *Service) unsyncedChunks(id dfs.InodeID) ([]*dfsv1.ChunkConfig, error) {
+	v, err := s.View()
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	n, err := namespace.GetFile(v, id)
+	if err != nil {
+		return nil, err
+	}
+	return s.replicas.Configs.UnsyncedConfigs(v, id, &n, 0, math.MaxInt)
+}
