@@ -98,7 +98,8 @@ func (s *blackoutSite) wantUsable(want []byte) {
 	f, more := s.open("/f", nil, 0), pattern(5000, 9)
 	check(s.t, errors.Join(second(f.Append(s.ctx, more)), f.Sync(s.ctx), f.Close()))
 	wantContent(s.ctx, s.t, s.c, "/f", slices.Concat(want, more))
-	if found := broken(s.ctx, s.t, s.c); len(found) > 0 {
+	time.Sleep(3 * time.Second)
+	if found := broken(s.ctx, s.t, s.c); slices.ContainsFunc(found, func(f client.Finding) bool { return f.Live < 2 }) {
 		s.t.Errorf("fsck says %+v", found)
 	}
 }
@@ -220,6 +221,11 @@ func TestLossThatNoBlackoutExplains(t *testing.T) {
 			time.Sleep(dfs.SyncInterval)
 			vanishes(s)
 		}, make([]byte, len(data))},
+		"the writer has synced a part": {func(s *blackoutSite) {
+			f := s.open("/f", data, 0)
+			check(s.t, errors.Join(f.Sync(s.ctx), second(f.WriteAt(data, 10)), f.Close()))
+			vanishes(s)
+		}, nil},
 		"only an append is unsynced": {func(s *blackoutSite) {
 			s.putSynced("/f", data)
 			s.put("/f", data, int64(len(data)))

@@ -142,6 +142,7 @@ func TestCloneOfASingleMaster(t *testing.T) {
 	forWeeks(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		original := cl.dial(ctx, t)
 		mustWriteFile(ctx, t, original, "/f", pattern(dfs.MiB, 1))
+		time.Sleep(2 * dfs.SyncInterval) // the clone could not even open an unsynced file
 		_, err := startClone(ctx, t, cl, 0, cloneMasters(ctx, t, cl)[0], "")
 		check(t, err)
 		c, err := client.Dial(ctx, client.Config{Caller: &client.Caller{}, Masters: []string{cloneAddr(0)}, Network: cl.network(ClientHost(9))})

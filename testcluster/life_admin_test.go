@@ -157,7 +157,7 @@ func (l *life) replace(ctx context.Context) {
 		d.data, d.below, d.out = vfstest.NewCrashable(), nil, false
 	}
 	l.machines[i].image = nil
-	l.bytesGone(i)
+	l.diskGone(i)
 	l.switchOn(ctx, i)
 }
 
@@ -298,7 +298,7 @@ func (l *life) restored(ctx context.Context, f *lifeFile, then, now []dfs.ChunkI
 // recordRestored takes a file's contents from a read after a restore. A restore syncs nothing, so a
 // later power failure can still take the unsynced writes that lie within the file.
 func (f *lifeFile) recordRestored(l *losses, got []byte) {
-	f.now = got
+	f.now, f.synced = got, min(f.synced, len(got))
 	f.loose = slices.DeleteFunc(f.loose, func(b looseBytes) bool { return b.at >= len(got) || l.mayBeGone(b.since) })
 	for i, b := range f.loose {
 		f.loose[i].before = b.before[:min(len(b.before), len(got)-b.at)]

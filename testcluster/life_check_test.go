@@ -65,7 +65,7 @@ func (l *life) waitClean(ctx context.Context) {
 // replicas and may have lost unsynced data.
 func (l *life) removeUnderReplicated(ctx context.Context) {
 	for _, f := range l.files() {
-		if f.mayLack(&l.losses) && len(l.underReplicated(ctx, f)) > 0 {
+		if f.mayStayBroken(&l.losses) && len(l.underReplicated(ctx, f)) > 0 {
 			f.giveUp(ctx, errors.New("it lacks replicas"))
 		}
 	}
@@ -266,8 +266,8 @@ func (l *life) readAll(ctx context.Context, when string, where map[*lifeFile][]p
 			continue
 		}
 		what := f.wrong(&l.losses, got, 0)
-		if what == "" && len(got) < len(f.now) && !f.mayLack(&l.losses) {
-			what = fmt.Sprintf("%s has %d bytes, want %d", f.path, len(got), len(f.now))
+		if what == "" {
+			what = f.wrongLength(&l.losses, got)
 		}
 		if what != "" {
 			l.fail("%s: %s; %s", when, what, l.replicas(ctx, f))

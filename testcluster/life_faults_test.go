@@ -31,7 +31,7 @@ func (l *life) change(ctx context.Context, i int, how func()) {
 	l.switchOff(ctx, i, false)
 	how()
 	l.machines[i].boots++
-	l.bytesGone(i)
+	l.diskGone(i)
 	time.Sleep([]time.Duration{0, 30 * time.Second, 5 * time.Minute}[l.rng.IntN(3)])
 	l.switchOn(ctx, i)
 	if l.rng.IntN(3) == 0 { // while its disks are being compared

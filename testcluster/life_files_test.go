@@ -16,6 +16,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 )
 
 // lifeFile is a writer's file and its model. The writer may use it inside the gate, and the
@@ -28,6 +29,7 @@ type lifeFile struct {
 	lost  []looseBytes   // what may have gone before a read settled the outcome, since the backup
 	open  []*client.File // handles that are kept open
 
+	synced  int // the end of the highest write that was synced
 	givenUp atomic.Bool
 }
 
@@ -45,6 +47,8 @@ type looseBytes struct {
 type losses struct {
 	mu   sync.Mutex
 	list []loss // guarded by mu
+	// diskAt is when a disk last lost more than its unsynced data.
+	diskAt time.Time // guarded by mu
 }
 
 type loss struct {
@@ -57,6 +61,41 @@ func (l *life) bytesGone(machine int) {
 	l.losses.mu.Lock()
 	defer l.losses.mu.Unlock()
 	l.losses.list = append(l.losses.list, loss{time.Now(), machine})
+}
+
+// diskGone is bytesGone for a loss that no power failure explains.
+func (l *life) diskGone(machine int) {
+	l.bytesGone(machine)
+	l.losses.mu.Lock()
+	defer l.losses.mu.Unlock()
+	l.losses.diskAt = time.Now()
+}
+
+// mayStayBroken reports whether a file may need an operator. After power failures alone it never
+// does.
+func (f *lifeFile) mayStayBroken(l *losses) bool {
+	gone := f.atRisk(l)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(gone, func(b looseBytes) bool { return !l.diskAt.Before(b.since) })
+}
+
+// wrongLength describes what is wrong with the length of a whole file's contents, or returns "".
+// Only unsynced appends may be cut off, and zeros must not stand in for them at the end.
+func (f *lifeFile) wrongLength(l *losses, got []byte) string {
+	least := len(f.now)
+	for _, b := range f.atRisk(l) {
+		least = min(least, max(b.oldLen, f.synced))
+	}
+	const probe = 16 // so many random bytes are never all zero
+	end, zeros := max(0, len(got)-probe), make([]byte, probe)
+	switch {
+	case len(got) < least:
+		return fmt.Sprintf("%s has %d bytes, want at least %d of %d", f.path, len(got), least, len(f.now))
+	case end >= least && len(got) == len(f.now) && bytes.Equal(got[end:], zeros) && !bytes.Equal(f.now[end:], zeros):
+		return fmt.Sprintf("%s has its %d bytes, but ends with zeros in place of a lost append", f.path, len(got))
+	}
+	return ""
 }
 
 // mayBeGone reports whether at least two machines have lost bytes since.
@@ -190,11 +229,12 @@ func (w *writer) step(ctx context.Context) {
 	}
 }
 
-// giveUp removes a file that has become unusable, because it lost unsynced bytes or ran out of
-// space.
+// giveUp removes a file whose writer was told of a loss, that has lost a disk too, or that ran out
+// of space.
 func (f *lifeFile) giveUp(ctx context.Context, err error) {
 	w := f.w
-	if !f.mayLack(&w.l.losses) && !(w.l.full.Load() && errors.Is(err, client.ErrNoSpace)) {
+	told := errors.Is(err, dfserr.ErrUnsyncedLost) && f.mayLack(&w.l.losses)
+	if !told && !f.mayStayBroken(&w.l.losses) && !(w.l.full.Load() && errors.Is(err, client.ErrNoSpace)) {
 		w.l.fail("%s: %v; %s", f.path, err, w.l.replicas(ctx, f))
 		panic(simFailed{})
 	}
@@ -317,6 +357,11 @@ func (w *writer) end(ctx context.Context, f *lifeFile, h *client.File, err error
 		err = h.Sync(ctx)
 		w.l.trace.note("synced %s: %v", f.path, err)
 		if err == nil {
+			for _, b := range f.loose {
+				if b.by == h {
+					f.synced = max(f.synced, b.at+len(b.before))
+				}
+			}
 			f.loose = slices.DeleteFunc(f.loose, func(b looseBytes) bool { return b.by == h })
 		}
 	}

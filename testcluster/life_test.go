@@ -36,6 +36,7 @@ import (
 //   - Any k fragments of a stripe give the right bytes, and in the end the disks hold nothing that
 //     no file needs (audit).
 //   - Whichever servers are away, a read returns the right bytes or an error.
+//   - After power failures every file is usable without an operator, and its size shows a lost end.
 //   - A snapshot reads the same after any of the events as when it was taken.
 //   - Faults that need no operator heal in bounded time, and the report shows that.
 //

@@ -90,6 +90,7 @@ func TestRestoreDropsUnstoredEnd(t *testing.T) {
 		padding := length - len(synced)
 		check(t, c.Truncate(ctx, "/grown", length))
 		write(ctx, t, c, "/unsynced", slices.Concat(synced, pattern(padding, 2)), false)
+		check(t, c.Truncate(ctx, "/unsynced", length)) // the loss then leaves a hole
 		cl.kills(ctx, t, 0, 1, 2)
 		for i := range disks {
 			disks[i] = disks[i].CrashKeepNothing()

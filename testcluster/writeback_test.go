@@ -499,6 +499,7 @@ func TestWriteBackRenamedIntoCreate(t *testing.T) {
 				var wg sync.WaitGroup
 				wg.Go(func() { made = anew(w) }) // finds the old file, and waits for client c
 				time.Sleep(time.Second)
+				w.must(w.clientB.Remove(w.ctx, "/d/f"))                             // a rename that replaced it would first wait for the writes
 				wg.Go(func() { renamed = w.clientB.Rename(w.ctx, "/d/g", "/d/f") }) // done at once, and answered when client a has finished
 				time.Sleep(time.Second)
 				w.links(func(cs string) { w.cl.Net.Heal(cs, ClientHost(2)) })

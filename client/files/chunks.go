@@ -13,12 +13,13 @@ import (
 
 // openChunk is the state of a chunk that this client writes or has written. inode.mu guards it.
 type openChunk struct {
-	writer   *chunkio.Writer // never replaced, because it tracks unsynced writes
-	usable   bool            // if false, the client must ask the leader before it writes again
-	paused   bool            // usable again after the pause (tail.go), unless the tail is finalized
-	written  bool            // since the last sync
-	unsynced bool            // written, and not acknowledged as being on stable storage
-	count    holeCount       // to report to the leader; zero if there is nothing to report
+	writer    *chunkio.Writer // never replaced, because it tracks unsynced writes
+	usable    bool            // if false, the client must ask the leader before it writes again
+	paused    bool            // usable again after the pause (tail.go), unless the tail is finalized
+	written   bool            // since the last sync
+	unsynced  bool            // written, and not acknowledged as being on stable storage
+	count     holeCount       // to report to the leader; zero if there is nothing to report
+	syncedSeq dfs.Seq         // every replica has synced the mutations up to this one
 
 	// These are the ends of the highest writes, in the chunk.
 	sentTo, ackedTo int64
@@ -68,13 +69,15 @@ func (in *inode) ackedLocked(index int64, w *chunkio.Writer, res chunkio.Result)
 	}
 	k := in.chunks[index]
 	k.written, k.unsynced = true, k.unsynced || !res.Synced
-	if !res.Synced {
+	if res.Synced && k.writer == w {
+		k.syncedSeq = max(k.syncedSeq, res.Seq)
+	} else if !res.Synced {
 		in.t.atRisk.add(in.id, max(in.t.Masters.Seen(), uint64(res.Version)))
 	}
 	if !res.Synced && in.t.Caches {
 		in.markUnflushedLocked()
 	}
-	if c := (holeCount{res.Version, res.Seq, res.ChunkLength, res.Holes, res.Synced, false}); res.Counted && k.writer == w && k.count.before(c) {
+	if c := (holeCount{res.Version, res.Seq, res.ChunkLength, res.Holes, false}); res.Counted && k.writer == w && k.count.before(c) {
 		k.count = c
 	}
 	if k.count == (holeCount{}) && k.writer.Location().Chunk == w.Location().Chunk {

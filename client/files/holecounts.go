@@ -19,7 +19,6 @@ type holeCount struct {
 	version       dfs.Version
 	seq           dfs.Seq
 	length, holes int64
-	synced        bool // every replica has the mutation on stable storage
 	doubted       bool // a sync has failed since, so the next one proves nothing about the mutation
 }
 
@@ -31,7 +30,7 @@ func (a holeCount) before(b holeCount) bool {
 func (k *openChunk) wireCount() *dfsv1.HoleCount {
 	return &dfsv1.HoleCount{
 		Chunk: uint64(k.writer.Location().Chunk), Version: uint64(k.count.version), Seq: uint64(k.count.seq), ChunkLength: k.count.length, Holes: k.count.holes,
-		Synced: k.count.synced, Lost: k.writer.UnsyncedSeq() == math.MaxUint64,
+		SyncedSeq: uint64(k.syncedSeq), Lost: k.writer.UnsyncedSeq() == math.MaxUint64,
 	}
 }
 

@@ -153,8 +153,8 @@ func (f *File) endRound(written map[int64]openChunk, err error) {
 	for i, was := range written {
 		k := f.chunks[i]
 		if err == nil {
-			if k != nil && k.count == was.count && k.count.seq != 0 {
-				k.count.synced = !k.count.doubted
+			if k != nil && k.writer == was.writer && !was.count.doubted {
+				k.syncedSeq = max(k.syncedSeq, was.count.seq)
 			}
 			continue
 		}

@@ -55,7 +55,7 @@ func Stamp(cmd *dfsv1.Command, level uint32, term uint64) {
 // fitCounts is the part of Stamp for the counts of a writer, below LevelPowerFailures.
 func fitCounts(r *dfsv1.CommitLengthRequest, level uint32) {
 	for _, c := range r.GetCounts() {
-		if c.Synced, c.Lost = false, false; level < LevelLosses {
+		if c.SyncedSeq, c.Lost = 0, false; level < LevelLosses {
 			c.RequiredSeq = 0
 		}
 	}

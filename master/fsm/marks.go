@@ -233,9 +233,9 @@ func (m markEdit) counted(c *dfsv1.HoleCount) {
 		m.require(id, 0, 0)
 		return
 	}
-	if m.require(id, at.Seq, c.GetChunkLength()); c.GetSynced() {
-		m.synced(id, &r, at.Seq, c.GetChunkLength())
-	}
+	m.require(id, at.Seq, c.GetChunkLength())
+	r, _, _ = m.t.Chunk(id)
+	m.synced(id, &r, min(dfs.Seq(c.GetSyncedSeq()), at.Seq), c.GetChunkLength())
 }
 
 // markActivated marks a chunk that an activation has made born, because that syncs no written log.

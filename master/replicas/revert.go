@@ -130,8 +130,8 @@ func (rs *Replicas) revertToEmpty(ctx context.Context, id dfs.ChunkID, r chunks.
 	servers := withoutLog(&r, all)
 	if len(servers) == 0 {
 		placed, err := rs.Place(ctx, r.Class, r.Replication, 0, 1<<r.ChunkSizeLog2)
-		if err != nil {
-			return nil, "", err
+		if err != nil { // too few servers are left for even an empty chunk
+			return nil, nothingLeft(id, &r, all), nil
 		}
 		servers = dfs.Recast[dfs.ServerID](placed)
 	}

@@ -94,6 +94,11 @@ func TestFormatOnDisk(t *testing.T) {
 		}},
 		{AppendPolicyKey(nil, 5), &dfsv1.PolicyMark{}},
 		{AppendServerKey(nil, servers[1]), &dfsv1.ServerRecord{Addr: "a", Class: "c"}},
+		{AppendUnsyncedKey(nil, 6), &dfsv1.UnsyncedFile{Since: 1, MinLength: 2, Appender: 3, Rewritten: true, Chunks: []*dfsv1.UnsyncedChunk{
+			{Chunk: 4, Version: 5, LogSynced: true, SyncedSeq: 6, Appended: 7, Accepted: true, Damaged: true},
+		}}},
+		{AppendLossKey(nil, 6), &dfsv1.LossRecord{Index: 1, TimeNs: 2, OldLength: 3, Length: 4, Inside: true, WrittenAt: 5}},
+		{AppendServerKey(nil, servers[0]), &dfsv1.ServerRecord{PowerFailedAt: 1, DisksChangedAt: 2, WorkingDisks: 3}},
 		{KeyCount, &dfsv1.CountRecord{After: []byte("d/")}},
 		{KeyUsed, &dfsv1.UsedRecord{Days: []*dfsv1.DayUsed{{AtNs: 1, UsedBytes: 2}}}},
 		{
@@ -141,7 +146,7 @@ func TestFormatOnDisk(t *testing.T) {
 	if string(want) != got.String() {
 		t.Errorf("the format has changed; now it is\n%s", got.String())
 	}
-	for _, key := range []string{"", "i", "m/12345678", "z/other", "z/server/"} {
+	for _, key := range []string{"", "i", "a/12345678", "z/other", "z/server/"} {
 		if v, err := Decode([]byte(key), nil); err == nil {
 			t.Errorf("key %q decodes to %v", key, v)
 		}

@@ -95,26 +95,40 @@ func (m member) has(r *chunks.Record, length int64) bool {
 	return m.answered && (m.log != nil || !r.Born) && !m.log.GetUnusable() && !chunkcalls.IsShort(m.log, r) && m.log.GetLength() >= length
 }
 
-// judge returns the outcome of a marked chunk, and the member with the longest log.
-func judge(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) (outcome, member) {
+// judge returns the outcome of a marked chunk.
+func judge(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) outcome {
 	some := func(is func(member) bool) bool { return slices.ContainsFunc(members, is) }
-	best := slices.MaxFunc(members, func(a, b member) int {
-		return cmp.Or(cmp.Compare(a.log.GetLastVersion(), b.log.GetLastVersion()), cmp.Compare(a.log.GetSeq(), b.log.GetSeq()),
-			cmp.Compare(a.log.GetVersion(), b.log.GetVersion()))
-	})
 	switch {
 	case some(func(m member) bool { return m.has(r, c.GetAppended()) }):
-		return intact, best
+		return intact
 	case some(func(m member) bool { return !m.answered && !m.dead }):
-		return awaited, best
+		return awaited
 	case some(func(m member) bool { return !m.answered }):
-		return absent, best
-	case hasSynced(c, best.log) && !some(func(m member) bool { return !m.explained(c) }):
-		return lostToPower, best
+		return absent
+	case hasSynced(c, slices.MinFunc(members, longestFirst).log) && !some(func(m member) bool { return !m.explained(c) }):
+		return lostToPower
 	case some(func(m member) bool { return m.has(r, 0) }): // the appended bytes may still be on their way
-		return intact, best
+		return intact
 	}
-	return damaged, best
+	return damaged
+}
+
+// withoutAbsent returns the members that are back, if a chunk with a loss may continue without the
+// others. Two power failures end the guarantee for unsynced writes, and a machine that does not
+// boot again must not lock a database out of its synced bytes.
+func withoutAbsent(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) []member {
+	back := slices.DeleteFunc(slices.Clone(members), func(m member) bool { return !m.alive || m.joining })
+	away := slices.ContainsFunc(members, func(m member) bool { return !m.alive })
+	if !away || c.GetSyncedSeq() == 0 || len(back) < 2 || judge(c, r, back) != lostToPower {
+		return nil
+	}
+	return back
+}
+
+// longestFirst orders members by their logs.
+func longestFirst(a, b member) int {
+	return cmp.Or(cmp.Compare(b.log.GetLastVersion(), a.log.GetLastVersion()), cmp.Compare(b.log.GetSeq(), a.log.GetSeq()),
+		cmp.Compare(b.log.GetVersion(), a.log.GetVersion()))
 }
 
 // hasSynced reports whether a log, which may be nil, has all that is known to have been synced.

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
 	"dfs/master/chunks"
 	"dfs/master/fsm"
 	"dfs/master/internal/configs"
@@ -25,6 +25,9 @@ const (
 	// awaitTimeout is how long a call waits for a recovery before its caller must ask again. A
 	// primary that waited longer for its lease would be taken for failed.
 	awaitTimeout = time.Second
+	// bootSpread is how long a chunk with synced bytes waits for its last server after another has
+	// returned.
+	bootSpread = 20 * time.Second
 	// recoveryInterval is how often the leader looks for files to examine.
 	recoveryInterval = time.Second
 	// recoverParallel is how many files it examines at a time. Their commands share commits.
@@ -40,18 +43,16 @@ type recovery struct {
 // Await returns once a file agrees with what a power failure has left of it, or once it is clear
 // that a loss stays an error. It returns ErrBusy while servers of the file are still expected.
 func (t *Tracker) Await(ctx context.Context, id dfs.InodeID) error {
-	if !t.Doubts(id) || t.keptPower(id) {
+	if !t.Doubts(id) {
 		return nil
 	}
-	r := t.startRecovery(id)
-	over, err := async.WaitFor(ctx, r.done, awaitTimeout)
-	switch {
-	case err != nil:
-		return err
-	case !over:
-		return dfserr.Errorf(dfserr.ErrBusy, "the master is checking whether inode %d has lost writes in a power failure", id)
-	case r.err != nil:
-		return dfserr.Errorf(dfserr.ErrBusy, "inode %d may have lost writes in a power failure: %s", id, dfserr.Words(r.err))
+	ctx, cancel := context.WithTimeout(ctx, awaitTimeout)
+	defer cancel()
+	pause := rpc.Backoff{First: awaitTimeout / 50, Last: awaitTimeout / 2}
+	for !t.keptPower(id) && t.recoverNow(ctx, id) != nil {
+		if pause.Wait(ctx) != nil {
+			return dfserr.Errorf(dfserr.ErrBusy, "the master waits for the chunkservers of inode %d, to check whether they have lost its last writes", id)
+		}
 	}
 	return nil
 }
@@ -98,7 +99,9 @@ func (t *Tracker) startRecovery(id dfs.InodeID) *recovery {
 	t.mu.Unlock()
 	if !running {
 		t.Go(func(ctx context.Context) {
-			r.err = t.recoverFile(ctx, id)
+			if r.err = t.recoverFile(ctx, id); r.err != nil {
+				t.Log.Debug("cannot recover a file yet", "inode", uint64(id), "error", r.err)
+			}
 			t.mu.Lock()
 			defer t.mu.Unlock()
 			delete(t.recoveries, id)
@@ -124,7 +127,7 @@ func (t *Tracker) recoveryLoop(ctx context.Context) {
 				continue
 			}
 			g.Go(func() error {
-				if now == examined[id] || t.recoverNow(ctx, id) {
+				if now == examined[id] || t.recoverNow(ctx, id) == nil {
 					mu.Lock()
 					defer mu.Unlock()
 					next[id] = now
@@ -137,17 +140,14 @@ func (t *Tracker) recoveryLoop(ctx context.Context) {
 	}
 }
 
-// recoverNow runs a recovery to its end, and reports whether it has succeeded.
-func (t *Tracker) recoverNow(ctx context.Context, id dfs.InodeID) bool {
+// recoverNow waits for a recovery of a file, which goes on if ctx ends.
+func (t *Tracker) recoverNow(ctx context.Context, id dfs.InodeID) error {
 	r := t.startRecovery(id)
 	select {
 	case <-r.done:
-		if r.err != nil {
-			t.Log.Debug("cannot recover a file yet", "inode", uint64(id), "error", r.err)
-		}
-		return r.err == nil
+		return r.err
 	case <-ctx.Done():
-		return false
+		return ctx.Err()
 	}
 }
 
@@ -209,10 +209,10 @@ func (t *Tracker) recoverChunk(ctx context.Context, file dfs.InodeID, id dfs.Chu
 		return awaited, err
 	}
 	defer unlock()
-	found, best, r, err := t.examine(ctx, file, id)
-	if err == nil && found == lostToPower && (best.log != nil || !r.Born) { // a writer that has survived may be adding to the logs
+	found, members, r, err := t.examine(ctx, file, id)
+	if err == nil && found == lostToPower && (members[0].log != nil || !r.Born) { // a writer that has survived may be adding to the logs
 		if _, err = t.configs.Freeze(ctx, id, r); err == nil {
-			found, best, r, err = t.examine(ctx, file, id)
+			found, members, r, err = t.examine(ctx, file, id)
 		}
 	}
 	switch {
@@ -224,35 +224,53 @@ func (t *Tracker) recoverChunk(ctx context.Context, file dfs.InodeID, id dfs.Chu
 			Inode: uint64(file), Chunks: []*dfsv1.SyncedCommand_Chunk{{Chunk: uint64(id), Version: uint64(r.Version), Damaged: true}},
 		})
 	case found == lostToPower:
-		replicas := records.Preferring(r.Replicas, func(s dfs.ServerID) bool { return s == best.server })
-		err = t.Accept(ctx, id, r, Acceptance{Replicas: replicas, Log: best.log, Why: configs.PowerFailure})
+		a := Acceptance{Log: members[0].log, Why: configs.PowerFailure}
+		for _, m := range members {
+			a.Replicas = append(a.Replicas, m.server)
+		}
+		err = t.Accept(ctx, id, r, a)
 	}
 	return found, err
 }
 
-// examine judges a chunk by its logs, and returns its record. The caller holds the chunk's lock.
-func (t *Tracker) examine(ctx context.Context, file dfs.InodeID, id dfs.ChunkID) (found outcome, best member, r chunks.Record, err error) {
+// examine judges a chunk by its logs. It returns the members with which the chunk would continue,
+// longest log first, and its record. The caller holds the chunk's lock.
+func (t *Tracker) examine(ctx context.Context, file dfs.InodeID, id dfs.ChunkID) (found outcome, members []member, r chunks.Record, err error) {
 	v, err := t.Meta.View()
 	if err != nil {
-		return awaited, best, r, err
+		return awaited, nil, r, err
 	}
 	mark, markErr := v.MarkOf(file)
 	r, _, err = v.Chunk(id)
 	v.Close()
 	c := mark.Chunk(id)
 	if err = cmp.Or(err, markErr); err != nil || c == nil || !mark.Covers(&r) {
-		return intact, best, r, err
+		return intact, nil, r, err
 	}
-	members, err := t.membersOf(mark, &r)
-	if err != nil {
-		return awaited, best, r, err
+	if members, err = t.membersOf(mark, &r); err != nil {
+		return awaited, nil, r, err
 	}
 	t.askLogs(ctx, c, &r, members)
-	found, best = judge(c, &r, members)
-	if now, err := t.membersOf(mark, &r); found != intact && (err != nil || !slices.EqualFunc(members, now, sameHistory)) {
-		return awaited, best, r, err // a log may be from a process that has registered meanwhile
+	if found = judge(c, &r, members); found == intact {
+		return intact, nil, r, nil
 	}
-	return found, best, r, nil
+	if now, err := t.membersOf(mark, &r); err != nil || !slices.EqualFunc(members, now, sameHistory) {
+		return awaited, nil, r, err // a log may be from a process that has registered meanwhile
+	}
+	if left := withoutAbsent(c, &r, members); left != nil && t.stillBooting() {
+		found = awaited
+	} else if left != nil {
+		found, members = lostToPower, left
+	}
+	slices.SortStableFunc(members, longestFirst)
+	return found, members, r, nil
+}
+
+// stillBooting reports whether further machines are likely to return from a power failure.
+func (t *Tracker) stillBooting() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return time.Since(t.doubtedAt) < bootSpread
 }
 
 func sameHistory(a, b member) bool {

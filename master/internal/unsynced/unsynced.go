@@ -7,7 +7,8 @@
 //   - A chunk loses its mark only after its primary has said that every replica has synced all that
 //     the record requires.
 //   - A loss is accepted without an administrator only in a marked chunk, and only if every server
-//     that had the writes has lost power since the file was marked, and has the same disks.
+//     that had the writes has lost power since the file was marked, and has the same disks. A chunk
+//     with synced bytes needs only two such servers, if the others stay away.
 //   - While a file is being recovered, none of its chunks gets a lease.
 //
 // # Locks
@@ -25,6 +26,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"dfs/internal/async"
 	"dfs/internal/dfs"
@@ -58,6 +60,7 @@ type Tracker struct {
 	// doubtedUpTo is the start of the term, or the latest return from a power failure. A file that
 	// was marked later has lost nothing to one.
 	doubtedUpTo dfs.Index                 // guarded by mu
+	doubtedAt   time.Time                 // guarded by mu: when that was
 	rewritten   []dfs.InodeID             // guarded by mu: the files that are synced before the next round
 	recoveries  map[dfs.InodeID]*recovery // guarded by mu: those in progress
 }
@@ -71,7 +74,7 @@ func New(e *replicaenv.Env, co *configs.Coordinator, r *repairer.Repairer) (*Tra
 	defer v.Close()
 	t := &Tracker{
 		Env: e, configs: co, repairer: r, wake: make(chan struct{}, 1),
-		marks: map[dfs.InodeID]fsm.Mark{}, doubtedUpTo: v.Index(), recoveries: map[dfs.InodeID]*recovery{},
+		marks: map[dfs.InodeID]fsm.Mark{}, doubtedUpTo: v.Index(), doubtedAt: time.Now(), recoveries: map[dfs.InodeID]*recovery{},
 	}
 	return t, v.UnsyncedFiles(func(m fsm.Mark) { t.marks[m.Inode] = m })
 }
@@ -94,7 +97,7 @@ func (t *Tracker) Changed(c fsm.Change) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if c.PowerFailed {
-		t.doubtedUpTo = c.Index
+		t.doubtedUpTo, t.doubtedAt = c.Index, time.Now()
 	}
 	for _, m := range c.Marks {
 		if m.UnsyncedFile == nil {

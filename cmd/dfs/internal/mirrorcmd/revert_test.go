@@ -47,7 +47,9 @@ func TestSourceReturnsToAnOldImage(t *testing.T) {
 		primary.do(primary.write("/p/f", 0, 9000))
 		standby.round("")
 		reset, snapshots := primary.takeImage(), len(standby.snapshots())
-		primary.do(primary.write("/p/f", 0, 100))
+		f := must(primary.OpenFile(primary.ctx, "/p/f", os.O_RDWR, 0)) // a close would record the write, which is a trace
+		must(f.WriteAt(noise(100), 0))
+		primary.do(f.Sync(primary.ctx))
 		if standby.ok("run --checksum /p", "wrote 1 file"); len(standby.snapshots()) != snapshots {
 			t.Error("an ordinary change has left a snapshot")
 		}
