@@ -61,8 +61,6 @@ type Env struct {
 	PinFactors bool
 	// Supersedes makes the garbage of a complete stripe NotKept. It is set for FinishDecode.
 	Supersedes bool
-	// RequiresAll means that records also require the writes that follow a snapshot.
-	RequiresAll bool
 }
 
 // File is the part of a regular file's inode that says where its bytes are. Inline is shared and
@@ -262,8 +260,6 @@ func discard(tx Txn, env Env, inode dfs.InodeID, index int64, id dfs.ChunkID) (R
 	r.Disown()
 	if len(r.Pins) > len(before.Pins) {
 		r.Adoptable = r.Pins[len(r.Pins)-1]
-	} else if env.RequiresAll {
-		r.RequireNothing() // no snapshot has its last writes, so their loss must not block one
 	}
 	tx.SetChunk(id, r)
 	return before, nil

@@ -453,7 +453,7 @@ type op struct {
 }
 
 func (o op) chunkEnv() chunks.Env {
-	env := chunks.Env{Now: o.env.Now, Index: o.env.Index, PinFactors: o.t.rules.pinFactors, RequiresAll: o.t.rules.marks}
+	env := chunks.Env{Now: o.env.Now, Index: o.env.Index, PinFactors: o.t.rules.pinFactors}
 	if o.t.rules.serverIndex {
 		env.MaxDeleted = maxDeletedChunks
 	}

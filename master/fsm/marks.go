@@ -247,6 +247,18 @@ func (o op) markActivated(id dfs.ChunkID, r *chunks.Record) {
 	o.t.editMark(r.Inode, n.Length, n.TailOpen, func(m markEdit) { m.require(id, 0, 0) })
 }
 
+// forgetUnsynced makes a chunk that leaves its file require no writes that are newer than its pins
+// and may be unsynced. Their loss would otherwise block the snapshots.
+func (t *txn) forgetUnsynced(id dfs.ChunkID, r *chunks.Record) {
+	if !t.rules.marks || len(r.Pins) == 0 {
+		return
+	}
+	m, _ := t.MarkOf(t.storedChunk(id).Inode)
+	if c := m.Chunk(id); c.GetVersion() > uint64(slices.Max(r.Pins)) {
+		r.RequiredSeq, r.RequiredLength = dfs.Seq(c.GetSyncedSeq()), 0
+	}
+}
+
 // synced applies a SyncedCommand.
 func (o op) synced(r *dfsv1.SyncedCommand) error {
 	size := 0

@@ -214,6 +214,7 @@ func (t *txn) SetTotals(n namespace.Totals) {
 func (t *txn) SetChunk(id dfs.ChunkID, r chunks.Record) {
 	if r.Inode == 0 && !id.IsStripe() {
 		t.noteOwnerless(id, &r)
+		t.forgetUnsynced(id, &r)
 	}
 	t.updateServerIndex(id, r.Replicas)
 	t.buf = schema.AppendChunkKey(t.buf[:0], id)

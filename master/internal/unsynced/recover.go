@@ -49,7 +49,7 @@ func (t *Tracker) Await(ctx context.Context, id dfs.InodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, awaitTimeout)
 	defer cancel()
 	pause := rpc.Backoff{First: awaitTimeout / 50, Last: awaitTimeout / 2}
-	for !t.keptPower(id) && t.recoverNow(ctx, id) != nil {
+	for len(t.InDoubt(id)) > 0 && t.recoverNow(ctx, id) != nil {
 		if pause.Wait(ctx) != nil {
 			return dfserr.Errorf(dfserr.ErrBusy, "the master waits for the chunkservers of inode %d, to check whether they have lost its last writes", id)
 		}
@@ -78,14 +78,20 @@ func (t *Tracker) AwaitBelow(ctx context.Context, dir dfs.InodeID) error {
 	return nil
 }
 
-// keptPower reports whether each marked chunk of a file has a server that has kept its power.
-func (t *Tracker) keptPower(id dfs.InodeID) bool {
+// InDoubt returns the marked chunks of a file of which no server is known to have kept its power.
+func (t *Tracker) InDoubt(id dfs.InodeID) (ids []dfs.ChunkID) {
+	if !t.Doubts(id) {
+		return nil
+	}
 	mark := t.MarkOf(id)
-	return !slices.ContainsFunc(mark.GetChunks(), func(c *dfsv1.UnsyncedChunk) bool {
+	for _, c := range mark.GetChunks() {
 		r, _ := t.Records.Chunk(dfs.ChunkID(c.GetChunk()))
 		members, _ := t.membersOf(mark, &r) // after an error there are none, and the recovery reports it
-		return !slices.ContainsFunc(members, member.keptPower)
-	})
+		if !slices.ContainsFunc(members, member.keptPower) {
+			ids = append(ids, dfs.ChunkID(c.GetChunk()))
+		}
+	}
+	return ids
 }
 
 // startRecovery returns the recovery of a file that is in progress, or starts one.

@@ -135,16 +135,6 @@ func (t *Tracker) Doubts(id dfs.InodeID) bool {
 	return len(m.GetChunks()) > 0 && m.GetSince() <= uint64(t.doubtedUpTo)
 }
 
-// InDoubt returns the marked chunks of a file for which Doubts holds.
-func (t *Tracker) InDoubt(id dfs.InodeID) (ids []dfs.ChunkID) {
-	if t.Doubts(id) {
-		for _, c := range t.MarkOf(id).GetChunks() {
-			ids = append(ids, dfs.ChunkID(c.GetChunk()))
-		}
-	}
-	return ids
-}
-
 // marked returns the files that have a mark, in ascending order.
 func (t *Tracker) marked() []dfs.InodeID {
 	t.mu.Lock()

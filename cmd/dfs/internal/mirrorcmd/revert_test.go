@@ -55,7 +55,7 @@ func TestSourceReturnsToAnOldImage(t *testing.T) {
 		}
 		synced := primary.tree("/p")
 		reset()
-		standby.ok("run /p", "wrote 0 files")
+		standby.ok("run /p", "(0 B)")
 		standby.has("/p", synced)
 		standby.ok("run --checksum /p", "before-checksum-")
 		standby.has("/p", primary.tree("/p"))
