@@ -269,7 +269,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 		req.Budgets = uint32(st.Budgets())
 		req.ReportOutdated = h.losses.due(st.LostLogs(), number == 1)
 		req.SameRun = number == 1 && (s.bootPersisted.Load() || !s.rebooted)
-		req.NewDisks = number == 1 && s.newDisks && len(req.Members) == 0
+		req.NewDisks = number == 1 && s.newDisks
 		low := false
 		for _, d := range st.Usage() {
 			low = low || (d.Failed == nil && d.Free < lowSpace)

@@ -1124,6 +1124,7 @@ func TestUnsyncedAfterRestart(t *testing.T) {
 					}
 					return list
 				}
+				time.Sleep(dfs.SyncInterval + time.Second) // with marks, the next master would wait for the servers
 				if got := unsynced(); len(got) != 8 {
 					t.Fatalf("before the restart: %v", got)
 				}

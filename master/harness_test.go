@@ -586,6 +586,22 @@ func (w *world) server(id uint64) *fakeServer {
 	return nil
 }
 
+func (s *fakeServer) SyncChunks(_ context.Context, r *dfsv1.SyncChunksRequest) (*dfsv1.SyncChunksReply, error) {
+	if err := s.broken(); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	reply := &dfsv1.SyncChunksReply{}
+	for _, c := range r.GetChunks() {
+		if rep := s.replicas[c.GetChunk()]; rep != nil {
+			c.Length = rep.length
+			reply.Chunks = append(reply.Chunks, c)
+		}
+	}
+	return reply, nil
+}
+
 func (s *fakeServer) Stat(_ context.Context, r *dfsv1.ChunkStatRequest) (*dfsv1.ChunkStatReply, error) {
 	if err := s.broken(); err != nil {
 		return nil, err

@@ -352,3 +352,19 @@ func TestWriterOutlivesABlackout(t *testing.T) {
 		})
 	}
 }
+
+// A file that stays open keeps its mark. Bytes on their way to a later chunk's predecessor used to
+// count as lost in the earlier power failure.
+func TestAppendsAfterABlackout(t *testing.T) {
+	withBlackoutSite(t, func(s *blackoutSite) {
+		data := pattern(2*dfs.MiB, 1)
+		f := s.open("/f", data[:20_000], 0)
+		check(s.t, f.Sync(s.ctx))
+		s.blackout()
+		for i := range s.disks {
+			s.Net.SetRate(ChunkserverHost(i), dfs.MiB/2)
+		}
+		check(s.t, errors.Join(second(f.WriteAt(data, 0)), f.Sync(s.ctx), f.Close()))
+		s.wantUsable(data)
+	})
+}

@@ -86,14 +86,16 @@ func (o op) acceptLoss(id dfs.ChunkID, log *dfsv1.SurvivingLog) (chunks.Record, 
 	if err != nil {
 		return r, err
 	}
-	f := fileOf(r.Inode, &n)
+	f, was := fileOf(r.Inode, &n), o.t.storedChunk(id)
+	lacksSeq, lacksLength := log.GetSeq() < uint64(was.RequiredSeq), log.GetLength() < was.RequiredLength
 	o.t.editMark(r.Inode, n.Length, n.TailOpen, func(m markEdit) {
 		c := m.Chunk(id)
 		if c == nil {
 			return
 		}
-		// A snapshot syncs its chunks, unless their servers are out of reach.
-		if written := dfs.Index(c.GetVersion()); len(o.t.holdersSince(r.Inode, written)) > 0 {
+		// A later snapshot would have synced the recorded writes, so their servers were out of its
+		// reach.
+		if written := dfs.Index(c.GetVersion()); (lacksSeq || lacksLength) && len(o.t.holdersSince(r.Inode, written)) > 0 {
 			r.Lose(written, o.t.index)
 			o.t.SetChunk(id, r)
 		}
@@ -105,9 +107,7 @@ func (o op) acceptLoss(id dfs.ChunkID, log *dfsv1.SurvivingLog) (chunks.Record, 
 	if err := chunks.CountLost(o.t, &f, id); err != nil {
 		return r, err
 	}
-	was := o.t.storedChunk(id)
-	overwrites := log.GetLength() >= was.RequiredLength && log.GetSeq() < uint64(was.RequiredSeq)
-	if err := o.recordLoss(n, f, overwrites || f.Length > r.Start()+log.GetLength()); err != nil {
+	if err := o.recordLoss(n, f, lacksSeq && !lacksLength || f.Length > r.Start()+log.GetLength()); err != nil {
 		return r, err
 	}
 	r, _, err = o.t.Chunk(id)

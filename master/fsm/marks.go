@@ -202,7 +202,8 @@ func (o op) markAdded(n *namespace.Inode, f *chunks.File, r *dfsv1.AddChunkReque
 			return
 		}
 		if before, ok, _ := o.t.FileChunk(f.Inode, n.Chunks-1); ok {
-			m.Appender, m.add(before).Appended = uint64(o.env.Session), min(r.GetAppended(), f.ChunkSize())
+			c := m.add(before)
+			m.Appender, c.Appended, c.AppendedAt = uint64(o.env.Session), min(r.GetAppended(), f.ChunkSize()), uint64(o.t.index)
 		}
 	})
 }

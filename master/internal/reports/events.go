@@ -17,7 +17,8 @@ import (
 func (rc *Receiver) recordReturn(ctx context.Context, known *dfsv1.ServerRecord, first *dfsv1.HeartbeatRequest) error {
 	event := &dfsv1.ServerEventCommand{Server: first.GetServer(), WorkingDisks: workingDisks(first)}
 	if known.GetAddr() != "" {
-		event.PowerFailed, event.DisksChanged = !first.GetSameRun(), first.GetNewDisks() || first.GetNoted() < known.GetNoted()
+		isNew := len(first.GetMembers()) == 0 // otherwise a leader has recorded this process's start, and answered it
+		event.PowerFailed, event.DisksChanged = isNew && !first.GetSameRun(), isNew && first.GetNewDisks() || first.GetNoted() < known.GetNoted()
 	}
 	if !event.GetPowerFailed() && !event.GetDisksChanged() && event.GetWorkingDisks() == known.GetWorkingDisks() {
 		return nil

@@ -30,7 +30,8 @@ type member struct {
 	server                    dfs.ServerID
 	joining                   bool // it may never have had the writes
 	alive, dead               bool
-	powerFailed, disksChanged bool // since the file was marked
+	powerFailed, disksChanged bool   // since the file was marked
+	returnedAt                uint64 // the index of its latest return from a power failure
 
 	answered bool
 	log      *dfsv1.ReplicaState // nil if it has none
@@ -68,6 +69,7 @@ func (t *Tracker) membersOf(mark fsm.Mark, r *chunks.Record) ([]member, error) {
 		if err != nil {
 			return nil, err
 		}
+		members[i].returnedAt = known.GetPowerFailedAt()
 		members[i].powerFailed, members[i].disksChanged = known.GetPowerFailedAt() > mark.GetSince(), known.GetDisksChangedAt() > mark.GetSince()
 	}
 	return members, nil
@@ -84,10 +86,19 @@ func (t *Tracker) askLogs(ctx context.Context, c *dfsv1.UnsyncedChunk, r *chunks
 		if s := dfserr.Sentinel(err); s == dfserr.ErrCorrupt || s == dfserr.ErrDiskFailed {
 			log, err = &dfsv1.ReplicaState{Unusable: true}, nil
 		}
-		if m.log, m.answered = log, err == nil || records.IsGone(err); m.has(r, c.GetAppended()) {
+		if m.log, m.answered = log, err == nil || records.IsGone(err); m.has(r, dueLength(c, members)) {
 			return
 		}
 	}
+}
+
+// dueLength returns the length that a writer has announced for a chunk, or 0 if a server has kept
+// its power since, so that those bytes may still be on their way.
+func dueLength(c *dfsv1.UnsyncedChunk, members []member) int64 {
+	if slices.ContainsFunc(members, func(m member) bool { return m.alive && !m.joining && m.returnedAt < c.GetAppendedAt() }) {
+		return 0
+	}
+	return c.GetAppended()
 }
 
 // has reports whether a member has all that a record requires, and at least a length.
@@ -99,7 +110,7 @@ func (m member) has(r *chunks.Record, length int64) bool {
 func judge(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) outcome {
 	some := func(is func(member) bool) bool { return slices.ContainsFunc(members, is) }
 	switch {
-	case some(func(m member) bool { return m.has(r, c.GetAppended()) }):
+	case some(func(m member) bool { return m.has(r, dueLength(c, members)) }):
 		return intact
 	case some(func(m member) bool { return !m.answered && !m.dead }):
 		return awaited
@@ -107,7 +118,7 @@ func judge(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) outcome {
 		return absent
 	case hasSynced(c, slices.MinFunc(members, longestFirst).log) && !some(func(m member) bool { return !m.explained(c) }):
 		return lostToPower
-	case some(func(m member) bool { return m.has(r, 0) }): // the appended bytes may still be on their way
+	case some(func(m member) bool { return m.has(r, 0) }): // the appended bytes may never have been acknowledged
 		return intact
 	}
 	return damaged

@@ -280,7 +280,7 @@ func (t *Tracker) stillBooting() bool {
 }
 
 func sameHistory(a, b member) bool {
-	return a.alive == b.alive && a.powerFailed == b.powerFailed && a.disksChanged == b.disksChanged
+	return a.alive == b.alive && a.returnedAt == b.returnedAt && a.disksChanged == b.disksChanged
 }
 
 // An Acceptance says how a chunk continues after a loss.

@@ -767,7 +767,7 @@ type HeartbeatRequest struct {
 	DisksPresent   bool       `protobuf:"varint,38,opt,name=disks_present,json=disksPresent,proto3" json:"disks_present,omitempty"`       // no data directory can be the bare mount point of a disk that the server has used
 	Budgets        uint32     `protobuf:"varint,39,opt,name=budgets,proto3" json:"budgets,omitempty"`                                     // working devices, each with a budget of background work; 0 from release 0.5.0
 	Link           *LinkUsage `protobuf:"bytes,40,opt,name=link,proto3" json:"link,omitempty"`
-	NewDisks       bool       `protobuf:"varint,45,opt,name=new_disks,json=newDisks,proto3" json:"new_disks,omitempty"` // in the first request: the process has formatted a disk, and no master has answered it yet
+	NewDisks       bool       `protobuf:"varint,45,opt,name=new_disks,json=newDisks,proto3" json:"new_disks,omitempty"` // in the first request: the process has formatted a disk
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }

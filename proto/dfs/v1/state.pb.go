@@ -1040,9 +1040,10 @@ type UnsyncedChunk struct {
 	LogSynced bool                   `protobuf:"varint,3,opt,name=log_synced,json=logSynced,proto3" json:"log_synced,omitempty"` // a log is on stable storage
 	SyncedSeq uint64                 `protobuf:"varint,4,opt,name=synced_seq,json=syncedSeq,proto3" json:"synced_seq,omitempty"` // so are the mutations up to this one
 	// No program can have synced a later chunk of the file before this chunk was synced with this length.
-	Appended      int64 `protobuf:"varint,5,opt,name=appended,proto3" json:"appended,omitempty"`
-	Accepted      bool  `protobuf:"varint,6,opt,name=accepted,proto3" json:"accepted,omitempty"` // a loss was accepted, and the chunk's data ends at its required length
-	Damaged       bool  `protobuf:"varint,7,opt,name=damaged,proto3" json:"damaged,omitempty"`   // the chunk has a loss that no power failure explains
+	Appended      int64  `protobuf:"varint,5,opt,name=appended,proto3" json:"appended,omitempty"`
+	Accepted      bool   `protobuf:"varint,6,opt,name=accepted,proto3" json:"accepted,omitempty"`                       // a loss was accepted, and the chunk's data ends at its required length
+	Damaged       bool   `protobuf:"varint,7,opt,name=damaged,proto3" json:"damaged,omitempty"`                         // the chunk has a loss that no power failure explains
+	AppendedAt    uint64 `protobuf:"varint,8,opt,name=appended_at,json=appendedAt,proto3" json:"appended_at,omitempty"` // the index at which appended was set; those bytes may still have been on their way
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1124,6 +1125,13 @@ func (x *UnsyncedChunk) GetDamaged() bool {
 		return x.Damaged
 	}
 	return false
+}
+
+func (x *UnsyncedChunk) GetAppendedAt() uint64 {
+	if x != nil {
+		return x.AppendedAt
+	}
+	return 0
 }
 
 // LossRecord is the value under z/loss/<inode>, from apply level 24. It says that a file has lost writes.
@@ -3893,7 +3901,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"min_length\x18\x02 \x01(\x03R\tminLength\x12-\n" +
 	"\x06chunks\x18\x03 \x03(\v2\x15.dfs.v1.UnsyncedChunkR\x06chunks\x12\x1a\n" +
 	"\bappender\x18\x04 \x01(\x04R\bappender\x12\x1c\n" +
-	"\trewritten\x18\x05 \x01(\bR\trewritten\"\xcf\x01\n" +
+	"\trewritten\x18\x05 \x01(\bR\trewritten\"\xf0\x01\n" +
 	"\rUnsyncedChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1d\n" +
@@ -3903,7 +3911,9 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"synced_seq\x18\x04 \x01(\x04R\tsyncedSeq\x12\x1a\n" +
 	"\bappended\x18\x05 \x01(\x03R\bappended\x12\x1a\n" +
 	"\baccepted\x18\x06 \x01(\bR\baccepted\x12\x18\n" +
-	"\adamaged\x18\a \x01(\bR\adamaged\"\xa9\x01\n" +
+	"\adamaged\x18\a \x01(\bR\adamaged\x12\x1f\n" +
+	"\vappended_at\x18\b \x01(\x04R\n" +
+	"appendedAt\"\xa9\x01\n" +
 	"\n" +
 	"LossRecord\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x17\n" +
