@@ -164,16 +164,32 @@ func (r *Repairer) dropMissing(ctx context.Context) (failed int64) {
 			} else if !records.IsGone(err) {
 				return err
 			}
-			if err := r.markBornUnlessUnwritten(ctx, id, &rec); err != nil {
-				return err
-			}
-			if _, err := r.releaseChunk(ctx, id, s, Begin, "its server has lost its replica"); err != nil {
+			if err := r.dropIfMissing(ctx, id, s); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
 	return failed
+}
+
+// dropIfMissing removes a server that has no log of a chunk. The chunk's loss may just have been
+// accepted, which leaves it without logs and without defects until its next activation.
+func (r *Repairer) dropIfMissing(ctx context.Context, id dfs.ChunkID, server dfs.ServerID) error {
+	unlock, err := r.Locks.Lock(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	rec, err := r.Records.Chunk(id)
+	if err != nil || r.Defects.Of(id, server)&DefectMissing == 0 {
+		return err
+	}
+	if err := r.markBornUnlessUnwritten(ctx, id, &rec); err != nil {
+		return err
+	}
+	_, err = r.releaseLocked(ctx, id, server, Begin, "its server has lost its replica")
+	return err
 }
 
 // markBornUnlessUnwritten marks a chunk with a missing replica as born, so that a loss never reads
@@ -228,6 +244,11 @@ func (r *Repairer) releaseChunk(ctx context.Context, id dfs.ChunkID, server dfs.
 		return false, err
 	}
 	defer unlock()
+	return r.releaseLocked(ctx, id, server, change, why)
+}
+
+// releaseLocked is releaseChunk for a caller that holds the chunk's lock.
+func (r *Repairer) releaseLocked(ctx context.Context, id dfs.ChunkID, server dfs.ServerID, change Change, why string) (gone bool, err error) {
 	rec, err := r.Records.Chunk(id)
 	if records.IsGone(err) {
 		return true, nil

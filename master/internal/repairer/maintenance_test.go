@@ -88,6 +88,19 @@ func TestDropMissing(t *testing.T) {
 	}, func(f *fixture) string { return f.outcome(f.r.dropMissing(f.ctx) > 0) })
 }
 
+// An accepted loss makes a chunk start again without logs. Repair used to drop one of its servers
+// then, or to mark it born, so that it could not be read.
+func TestLossIsAcceptedDuringDropMissing(t *testing.T) {
+	with(t, "unborn: missing missing", func(f *fixture) {
+		f.Hook("Stat", replicatest.Before(func() {
+			f.r.Defects.Update(f.id, 1, 0, DefectMissing)
+			f.r.Defects.Update(f.id, 2, 0, DefectMissing)
+		}))
+		expect(f, "the members", f.outcome(f.r.dropMissing(f.ctx) > 0), "1 2")
+		expect(f, "born", f.record().Born, false)
+	})
+}
+
 func TestLossOfAnUnbornReplicaNeverReadsAsAHole(t *testing.T) {
 	born := func(f *fixture) bool {
 		f.r.dropMissing(f.ctx)
