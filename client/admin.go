@@ -22,7 +22,8 @@ package client
 //   - Mirrors: [Admin.Mirrors], [Admin.Mirror], [Admin.AddMirror], [Admin.OpenMirrorRound],
 //     [Admin.FinishMirrorRound], [Admin.FailMirrorRound], [Admin.StopMirror],
 //     [Admin.PromoteMirror], [Admin.DemoteMirror], [Admin.RemoveMirror].
-//   - Accepting data loss: [Admin.RevertFile], [Admin.GiveUpChunk].
+//   - Data loss: [Admin.Losses], [Admin.ClearLosses], [Admin.RevertFile], [Admin.RevertTree],
+//     [Admin.GiveUpChunk].
 //
 // # Permissions
 //

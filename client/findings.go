@@ -35,7 +35,7 @@ type Finding struct {
 type Remains struct {
 	Replicas []Remnant // best first; includes those that the leader is waiting for
 	// Revertible says that no better replica will return, so Admin.RevertFile can continue with the
-	// best of these.
+	// best of these, or without the chunk's data if none can be read.
 	Revertible bool
 }
 

@@ -70,6 +70,8 @@ type ClusterReport struct {
 	// MetadataBytes is the approximate size of the leader's metadata, and MetadataFree is the free
 	// space on its disk. Both are 0 if the leader's release does not report them.
 	MetadataBytes, MetadataFree int64
+	// FilesWithLosses is the number of files that Admin.Losses lists.
+	FilesWithLosses int64
 	// QuotasNearlyFull is the number of directories that have used 90 % of a limit. FullestQuotas
 	// has the fullest of them, in that order, if the client is an administrator or a monitor.
 	QuotasNearlyFull int64
@@ -141,6 +143,7 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 	}
 	out.MetadataBytes, out.MetadataFree = r.GetMetadataBytes(), r.GetMetadataFreeBytes()
 	out.QuotasNearlyFull, out.FullestQuotas = r.GetQuotasNearlyFull(), quotasOf(r.GetFullestQuotas())
+	out.FilesWithLosses = r.GetFilesWithLosses()
 	out.WrongClocks, out.TimeDoubt = map[string]time.Duration{}, r.GetClocks().GetDoubt()
 	for _, c := range r.GetClocks().GetWrong() {
 		out.WrongClocks[c.GetMachine()] = time.Duration(c.GetAheadNs())

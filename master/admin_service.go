@@ -10,6 +10,7 @@ import (
 	"dfs/master/admin"
 	"dfs/master/backup"
 	"dfs/master/group"
+	"dfs/master/internal/losses"
 	"dfs/master/keys"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -30,6 +31,14 @@ func (s masterService) Rebalance(ctx context.Context, r *dfsv1.RebalanceRequest)
 
 func (s masterService) Revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.RevertReply, error) {
 	return forward(ctx, s.Master, r, adminOf, (*admin.Service).Revert)
+}
+
+func (s masterService) ListLosses(ctx context.Context, r *dfsv1.ListLossesRequest) (*dfsv1.ListLossesReply, error) {
+	return forward(ctx, s.Master, r, lossesOf, (*losses.Service).ListLosses)
+}
+
+func (s masterService) ClearLosses(ctx context.Context, r *dfsv1.ClearLossesRequest) (*dfsv1.ClearLossesReply, error) {
+	return forward(ctx, s.Master, r, lossesOf, (*losses.Service).ClearLosses)
 }
 
 func (s masterService) ListSettings(ctx context.Context, r *dfsv1.ListSettingsRequest) (*dfsv1.ListSettingsReply, error) {

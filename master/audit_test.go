@@ -240,6 +240,7 @@ func TestEveryCallDecided(t *testing.T) {
 		"DiffSnapshots":    "diffsnapshots", "AdoptChunks": "adopt", "AllowSnapshots": "disallowsnapshot", "ScheduleSnapshots": "schedule",
 		"SetExpiry": "setexpiry", "PlanExpiry": "planexpiry", "ListExpiry": "",
 		"ChangeMirror": "mirror", "ListMirrors": "",
+		"ClearLosses": "clearlosses", "ListLosses": "",
 		"SetPolicy": "setpolicy", "GetPolicy": "getpolicy", "ListPolicies": "", "PolicyStatus": "",
 		"ChangeNames": "", "Batch": "", // a line for each change
 	}
@@ -397,6 +398,7 @@ func requests() map[string]proto.Message {
 		"Summary": &dfsv1.SummaryRequest{}, "SetQuota": &dfsv1.SetQuotaRequest{}, "ListQuotas": &dfsv1.ListQuotasRequest{},
 		"SetExpiry": &dfsv1.SetExpiryRequest{Ref: ref}, "PlanExpiry": &dfsv1.PlanExpiryRequest{Ref: ref}, "ListExpiry": &dfsv1.ListExpiryRequest{},
 		"ChangeMirror": &dfsv1.ChangeMirrorRequest{Ref: ref}, "ListMirrors": &dfsv1.ListMirrorsRequest{},
+		"ClearLosses": &dfsv1.ClearLossesRequest{Ref: ref}, "ListLosses": &dfsv1.ListLossesRequest{Ref: ref},
 		"SetPolicy": &dfsv1.SetPolicyRequest{Ref: ref, Policy: &dfsv1.StoragePolicy{}}, "GetPolicy": &dfsv1.GetPolicyRequest{Ref: ref},
 		"ListPolicies": &dfsv1.ListPoliciesRequest{}, "PolicyStatus": &dfsv1.PolicyStatusRequest{},
 		"ListSettings": &dfsv1.ListSettingsRequest{},

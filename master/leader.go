@@ -15,6 +15,7 @@ import (
 	"dfs/master/fsm"
 	"dfs/master/group"
 	"dfs/master/internal/chunkcalls"
+	"dfs/master/internal/losses"
 	"dfs/master/internal/policy"
 	"dfs/master/internal/replicaenv"
 	"dfs/master/keys"
@@ -45,6 +46,7 @@ type leader struct {
 	emptier   *emptier.Emptier
 	expiry    *expiry.Service
 	policies  *policy.Service
+	losses    *losses.Service
 }
 
 // These functions select the service whose handler forward calls.
@@ -56,6 +58,7 @@ func membersOf(l *leader) *members.Service     { return l.members }
 func keysOf(l *leader) *keys.Service           { return l.keys }
 func expiryOf(l *leader) *expiry.Service       { return l.expiry }
 func policiesOf(l *leader) *policy.Service     { return l.policies }
+func lossesOf(l *leader) *losses.Service       { return l.losses }
 
 // newLeader builds the services of a term, with the soft state that it starts with.
 func newLeader(ctx context.Context, m *Master) (*leader, error) {
@@ -127,12 +130,16 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		Sessions: l.sessions, Keys: l.keys, Secure: m.authority != nil && !m.cfg.Insecure, SearchEvery: m.cfg.uploadSearchEvery,
 	})
 	l.policies = policy.New(l.Term, l.replicas, l.meta.FinalizeSoon)
+	if l.losses, err = losses.New(l.Term, l.Log); err != nil {
+		return nil, err
+	}
 	l.admin = admin.New(l.Term, admin.Config{
 		Replicas: l.replicas, DataDir: m.dir, Meter: m.meter, Defaults: m.cfg.Values, Software: m.cfg.Software,
 		IsOpen:  l.sessions.IsOpen,
 		Writers: l.sessions.Writers, Snapshots: l.snapshots.Report, Expiry: l.expiry.Report, Policies: l.policies.Report,
 		Mirrors: l.snapshots.MirrorReport,
 		Clocks:  l.group.ClockReport,
+		Losses:  l.losses.Count,
 	})
 	l.emptier = emptier.New(&jobCalls{leader: l, master: m, job: "trash"}, l.Log)
 	l.FSM.Watch(func(c fsm.Change) {
@@ -141,6 +148,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		l.replicas.Unsynced.Changed(c)
 		l.meta.Changed(c)
 		l.policies.Changed(c)
+		l.losses.Changed(c)
 	})
 	l.Log.Info("leading", "cluster", l.Cluster.String(), "index", uint64(v.Index()), "sessions", len(owners),
 		"safe_mode", l.replicas.Fleet.SafeMode().String())
@@ -156,6 +164,7 @@ func (l *leader) run() {
 	l.Go(l.group.Run)
 	l.Go(l.group.RunClocks)
 	l.Go(l.admin.Run)
+	l.Go(l.losses.Run)
 	l.Go(l.keys.Run)
 	l.Go(l.emptier.Run)
 	if l.Level >= fsm.LevelExpiry {

@@ -216,6 +216,13 @@ groups:
         annotations:
           summary: "{{ $value }} chunks have a corrupt replica."
           description: "Run 'dfs admin fsck /'. Replace a disk that corrupts data a second time."
+      - alert: DfsWritesLost
+        expr: max(dfs_master_health_finding{finding="lost-writes"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} files have lost writes in a power failure or a revert."
+          description: "Run 'dfs admin losses' to list them. Write them again or check them, and then run 'dfs admin losses --clear'."
       - alert: DfsManualSafeMode
         expr: max(dfs_master_health_finding{finding="manual-safe-mode"}) > 0
         for: 15m

@@ -143,7 +143,8 @@ func TestHealth(t *testing.T) {
 	r.staged.report = healthy(r.now, 3)
 	r.staged.report.Missing = 1
 	want := `{"chunkservers":3,"full_percent":41,"live":3,"missing":1,"problems":[{"status":"CRITICAL","finding":"unreadable","text":"1 chunk cannot be read ('dfs admin fsck /' lists the files)",` +
-		`"advice":[{"text":"List the affected files, and the chunkservers to restart.","command":"dfs admin fsck /"}]}],"short":0,"status":"CRITICAL"}` + "\n"
+		`"advice":[{"text":"List the affected files, and the chunkservers to restart.","command":"dfs admin fsck /"},` +
+		`{"text":"If their data will never return, see what accepting the loss would do.","command":"dfs admin revert --plan /"}]}],"short":0,"status":"CRITICAL"}` + "\n"
 	if code, out, _ := r.run("admin", "health", "--json"); code != 2 || out != want {
 		t.Errorf("in JSON: exit %d\n%s", code, out)
 	}

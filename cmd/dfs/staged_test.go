@@ -7,11 +7,14 @@ import (
 	"slices"
 
 	"dfs/client"
+	"dfs/cmd/dfs/internal/cli"
 )
 
 // stagedAdmin answers the administrative calls from a state that the test sets: dead servers,
 // missing chunks, several masters. The files are those of the rig's real cluster.
 type stagedAdmin struct {
+	cli.ClusterAdmin // nil: the tests of the other calls use a real cluster
+
 	report   client.ClusterReport
 	noReport error // returned in place of the report
 	totals   client.FSStats

@@ -188,6 +188,7 @@ dfs.v1.Master  ChangeMirror   admin
 dfs.v1.Master  ChangeNames    admin client
 dfs.v1.Master  CheckKey       admin client
 dfs.v1.Master  CheckSignature admin client
+dfs.v1.Master  ClearLosses    admin
 dfs.v1.Master  Close          admin client
 dfs.v1.Master  CloseSession   admin client
 dfs.v1.Master  ClusterReport  admin client monitor
@@ -211,6 +212,7 @@ dfs.v1.Master  KeepKeys       admin client
 dfs.v1.Master  Link           admin client
 dfs.v1.Master  ListExpiry     admin client
 dfs.v1.Master  ListKeys       admin client
+dfs.v1.Master  ListLosses     admin
 dfs.v1.Master  ListMasters    admin client monitor
 dfs.v1.Master  ListMembers    admin
 dfs.v1.Master  ListMirrors    admin client

@@ -107,13 +107,13 @@ func auditGetXattr(e *event.Event, r *dfsv1.GetXattrRequest, _ any) {
 }
 
 func auditRevert(e *event.Event, r *dfsv1.RevertRequest, reply any) {
-	if !r.GetPlan() && r.GetFirst() == 0 { // one line for all calls about a file
+	if !r.GetPlan() && r.GetFirst() == 0 && len(r.GetCursor()) == 0 { // one line for all calls about a path
 		e.Op, e.Src = "revert", PathOf(r.GetRef(), nil)
 		if id := r.GetGiveUp(); id != 0 {
 			e.Op, e.Src = "giveup", event.Text(dfs.ChunkID(id).String())
 		}
 		done, _ := reply.(*dfsv1.RevertReply)
-		if slices.ContainsFunc(done.GetChunks(), func(c *dfsv1.RevertReply_Chunk) bool { return c.GetRefusal() != "" }) {
+		if done.GetRefusal() != "" || slices.ContainsFunc(done.GetChunks(), func(c *dfsv1.RevertReply_Chunk) bool { return c.GetRefusal() != "" }) {
 			e.Error = notDone
 		}
 	}

@@ -21,9 +21,9 @@ const maxFsckPage = 1 << 16
 // totals and the cursor of the next page. For a client of an earlier release it checks all pages in
 // one call. It changes nothing, and holds no read view while it waits for the client.
 func (a *Service) Fsck(r *dfsv1.FsckRequest, stream grpc.ServerStreamingServer[dfsv1.FsckReply]) error {
-	at := &dfsv1.FsckCursor{}
-	if err := proto.Unmarshal(r.GetCursor(), at); err != nil || at.GetIndex() < 0 || len(r.GetCursor()) > 0 && at.GetStart() == 0 {
-		return dfserr.Errorf(dfserr.ErrInvalid, "the cursor is not one that fsck has returned")
+	at, err := parseCursor(r.GetCursor())
+	if err != nil {
+		return err
 	}
 	paged := r.GetPageSize() > 0
 	for {
@@ -43,6 +43,14 @@ func (a *Service) Fsck(r *dfsv1.FsckRequest, stream grpc.ServerStreamingServer[d
 		}
 		return stream.Send(end)
 	}
+}
+
+func parseCursor(cursor []byte) (*dfsv1.FsckCursor, error) {
+	at := &dfsv1.FsckCursor{}
+	if err := proto.Unmarshal(cursor, at); err != nil || at.GetIndex() < 0 || len(cursor) > 0 && at.GetStart() == 0 {
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "the cursor is not one that fsck has returned")
+	}
+	return at, nil
 }
 
 // checkPage checks the page that begins at a cursor, in a read view of its own.

@@ -38,6 +38,7 @@ type fsckPage struct {
 
 	listGivenUp, listStorage, listMisplaced bool
 
+	start   dfs.InodeID
 	entries []listing.WalkEntry
 	files   []checkedFile  // in the order of the walk
 	chunks  []checkedChunk // in the order of the walk
@@ -70,6 +71,7 @@ type checkedChunk struct {
 	lost                bool      // the snapshot has lost its state of the chunk, whatever the replicas have
 	snapshot            dfs.Index // the one in which the file is, or 0
 	ownerless, givenUp  bool
+	needsActivation     bool
 	lostBySome          *chunks.Record // its record, if some snapshots have lost their states
 
 	code      dfs.Code // zero unless it is coded
@@ -103,7 +105,7 @@ func (p *fsckPage) check(r *dfsv1.FsckRequest) error {
 	if was := dfs.InodeID(p.at.GetStart()); was != 0 && was != start {
 		return errOtherCursor()
 	}
-	p.entries = entries
+	p.start, p.entries = start, entries
 	for _, step := range []func() error{p.readFiles, p.readFewChunks, p.selectChunks, p.countReplicas} {
 		if err := step(); err != nil {
 			return err
@@ -267,6 +269,7 @@ func (p *fsckPage) countReplicas() error {
 // describe sets what a chunk's record says by itself.
 func (p *fsckPage) describe(c *checkedChunk, r *chunks.Record) {
 	c.want, c.ownerless, c.class = repairer.Wanted(r, p.states), r.Inode == 0, r.Class
+	c.needsActivation = r.NeedsActivation
 	if r.Coded != nil {
 		c.code, c.want = r.Coded.Code, r.Coded.Code.Parity+1
 	}

@@ -70,6 +70,9 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 	if reply.QuotasNearlyFull, reply.FullestQuotas, err = fullestQuotas(v); err != nil {
 		return nil, err
 	}
+	if reply.FilesWithLosses, err = a.cfg.Losses(); err != nil {
+		return nil, err
+	}
 	if reply.Snapshots, err = a.cfg.Snapshots(v); err != nil {
 		return nil, err
 	}

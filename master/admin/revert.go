@@ -20,6 +20,9 @@ func (a *Service) Revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.Re
 	if r.GetGiveUp() != 0 {
 		return a.giveUp(ctx, r)
 	}
+	if r.GetTree() {
+		return a.revertTree(ctx, r)
+	}
 	type place struct {
 		index int64
 		chunk dfs.ChunkID
@@ -55,7 +58,7 @@ func (a *Service) Revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.Re
 			reply.Next = p.index
 			break
 		}
-		taken, refusal, err := a.cfg.Replicas.Revert(ctx, p.chunk, r.GetPlan())
+		c, err := a.revertChunk(ctx, p.chunk, p.index, r.GetPlan())
 		if err != nil && len(reply.GetChunks()) > 0 { // report the finished chunks first
 			reply.Next = p.index
 			break
@@ -63,16 +66,24 @@ func (a *Service) Revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.Re
 		if err != nil {
 			return nil, err
 		}
-		if taken == nil && refusal == "" {
-			continue
+		if c != nil {
+			reply.Chunks = append(reply.Chunks, c)
 		}
-		c := &dfsv1.RevertReply_Chunk{Index: p.index, Chunk: uint64(p.chunk), Refusal: refusal}
-		if taken != nil {
-			c.Taken = remnant(*taken)
-		}
-		reply.Chunks = append(reply.Chunks, c)
 	}
 	return reply, nil
+}
+
+// revertChunk returns nil if a chunk needs no revert.
+func (a *Service) revertChunk(ctx context.Context, id dfs.ChunkID, index int64, plan bool) (*dfsv1.RevertReply_Chunk, error) {
+	taken, refusal, err := a.cfg.Replicas.Revert(ctx, id, plan)
+	if err != nil || taken == nil && refusal == "" {
+		return nil, err
+	}
+	c := &dfsv1.RevertReply_Chunk{Index: index, Chunk: uint64(id), Refusal: refusal}
+	if taken != nil {
+		c.Taken = remnant(*taken)
+	}
+	return c, nil
 }
 
 func (a *Service) giveUp(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.RevertReply, error) {

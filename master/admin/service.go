@@ -26,8 +26,9 @@ type Config struct {
 	Mirrors   func(*fsm.View) (*dfsv1.MirrorReport, error)
 	Expiry    func(*fsm.View) (*dfsv1.ExpiryReport, error)
 	Policies  func(*fsm.View) (*dfsv1.PolicyReport, error)
-	Defaults  settings.Values // of the settings that have not been set
-	Software  string          // the version that backups name
+	Losses    func() (int64, error) // counts the files that have lost writes
+	Defaults  settings.Values       // of the settings that have not been set
+	Software  string                // the version that backups name
 	// Clocks reports on the time, for deletions at an age.
 	Clocks func(age time.Duration) *dfsv1.ClockReport
 }

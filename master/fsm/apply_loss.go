@@ -1,7 +1,11 @@
 package fsm
 
 import (
+	"encoding/binary"
 	"math"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -20,10 +24,22 @@ func (r *reader) LossOf(id dfs.InodeID) (*dfsv1.LossRecord, error) {
 	return loss, r.err
 }
 
-// Losses calls fn with the records of lost writes from an inode on, until it returns false. Some of
-// their files may have been deleted.
-func (v *View) Losses(from dfs.InodeID, fn func(dfs.InodeID, *dfsv1.LossRecord) bool) error {
-	return v.scanIDs(schema.KeyLosses, uint64(from), func(id uint64, value any) bool { return fn(dfs.InodeID(id), value.(*dfsv1.LossRecord)) })
+// Losses calls fn with each file that has such a record. Some may have been deleted.
+func (v *View) Losses(fn func(dfs.InodeID)) error {
+	return v.scanIDs(schema.KeyLosses, 0, func(id uint64, _ any) bool {
+		fn(dfs.InodeID(id))
+		return true
+	})
+}
+
+// losses returns the files whose records of lost writes have changed.
+func (c *changes) losses() (list []dfs.InodeID) {
+	for _, change := range c.list {
+		if id, ok := strings.CutPrefix(change.key, string(schema.KeyLosses)); ok {
+			list = append(list, dfs.InodeID(binary.BigEndian.Uint64([]byte(id))))
+		}
+	}
+	return list
 }
 
 // ChunksAfterLoss returns how many chunks a file keeps if one of them has only length bytes left.
@@ -152,9 +168,12 @@ func (o op) recordWritersLoss(m markEdit, f *chunks.File, id dfs.ChunkID) {
 	}
 }
 
-// listLoss adds a loss to a file's record.
+// listLoss adds a loss to a file's record. It replaces one that was acknowledged.
 func (o op) listLoss(f *chunks.File, oldLength int64, inside bool) {
 	known, _ := o.t.LossOf(f.Inode)
+	if known.GetAcknowledged() {
+		known = nil
+	}
 	mark, _ := o.t.MarkOf(f.Inode)
 	o.t.dirty.set(schema.AppendLossKey(nil, f.Inode), &dfsv1.LossRecord{
 		Index: uint64(o.t.index), TimeNs: o.env.Now, OldLength: max(oldLength, known.GetOldLength()), Length: f.Length,
@@ -168,9 +187,21 @@ func (o op) forgetLosses(r *dfsv1.ForgetLossesCommand) error {
 		return dfserr.Errorf(dfserr.ErrTooBig, "forget the losses of %d files, the limit is %d", n, maxItems)
 	}
 	for _, id := range r.GetInodes() {
-		o.t.forgetLoss(dfs.InodeID(id), dfs.Index(r.GetUpTo()))
+		if r.GetAcknowledge() {
+			o.t.acknowledgeLoss(dfs.InodeID(id), dfs.Index(r.GetUpTo()))
+		} else {
+			o.t.forgetLoss(dfs.InodeID(id), dfs.Index(r.GetUpTo()))
+		}
 	}
 	return nil
+}
+
+func (t *txn) acknowledgeLoss(id dfs.InodeID, upTo dfs.Index) {
+	if loss, _ := t.LossOf(id); loss != nil && loss.GetIndex() <= uint64(upTo) {
+		loss = proto.CloneOf(loss)
+		loss.Acknowledged = true
+		t.dirty.set(schema.AppendLossKey(nil, id), loss)
+	}
 }
 
 func (t *txn) forgetLoss(id dfs.InodeID, upTo dfs.Index) {

@@ -133,8 +133,9 @@ type Change struct {
 	Grants    []uint64      // subset of Touched: directories whose only change is a new delegation
 	Own       bool          // the session in Header already knows all the changes
 
-	Marks       []Mark // the marks of unsynced files that it changed
-	PowerFailed bool   // it recorded that a chunkserver is back from a power failure
+	Marks       []Mark        // the marks of unsynced files that it changed
+	PowerFailed bool          // it recorded that a chunkserver is back from a power failure
+	Losses      []dfs.InodeID // files whose records of lost writes it changed
 }
 
 // Watch registers fn to be called for each command, on Raft's goroutine, after the outcome is known
@@ -154,7 +155,7 @@ func (f *FSM) notifyWatcher(t *txn, cmd *dfsv1.Command, res *dfsv1.Result) {
 		c := Change{
 			Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Truncated: t.truncated, Tail: cmp.Or(t.dated, tailOf(cmd)),
 			NewChunks: t.newChunks, Lowered: t.lowered, Grants: res.GetGranted(), Own: cmd.GetChangeNames() != nil, Recorded: t.recorded,
-			Marks: t.dirty.marks(), PowerFailed: cmd.GetServerEvent().GetPowerFailed(),
+			Marks: t.dirty.marks(), PowerFailed: cmd.GetServerEvent().GetPowerFailed(), Losses: t.dirty.losses(),
 		}
 		if a := cmd.GetAccessed(); a != nil {
 			c.Touched, c.Read, c.Accesses, c.By = nil, nil, a.GetAccesses(), dfs.SessionID(a.GetSession())

@@ -19,7 +19,7 @@ import (
 // that has been given up already is no error.
 func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awaited []Remnant, refusal string, err error) {
 	if rs.Fleet.SafeMode().On {
-		return nil, justStarted, nil
+		return nil, JustStarted, nil
 	}
 	irreparable := rs.irreparable(ctx, id)
 	unlock, err := rs.Locks.Lock(ctx, id)

@@ -25,7 +25,8 @@ import (
 // the available ones (MayReduceTo), because only an administrator knows which disks will not
 // return.
 
-const justStarted = "the master has just started and does not know yet which replicas the chunkservers have. Try again in a minute"
+// JustStarted is the refusal of a leader that is in safe mode.
+const JustStarted = "the master has just started and does not know yet which replicas the chunkservers have. Try again in a minute"
 
 // Revert makes a chunk continue with its best available replica and drops all others, including
 // those on dead chunkservers. With plan it changes no configuration. It returns the chosen replica,
@@ -34,7 +35,7 @@ const justStarted = "the master has just started and does not know yet which rep
 // and considered.
 func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (taken *Remnant, refusal string, err error) {
 	if rs.Fleet.SafeMode().On {
-		return nil, justStarted, nil
+		return nil, JustStarted, nil
 	}
 	if err := rs.Repairer.Defects.FindShortLogs(ctx, id); err != nil && !records.IsGone(err) {
 		return nil, "", err

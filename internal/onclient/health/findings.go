@@ -44,6 +44,7 @@ const (
 	inOneRack
 	onOneMachine
 	chunksCorrupt
+	writesLost
 
 	manualSafeMode
 	safeMode
@@ -198,6 +199,11 @@ func Findings() []Finding {
 			"corrupt", Warning, "DfsChunksCorrupt", "5m",
 			"{{ $value }} chunks have a corrupt replica.",
 			"Run 'dfs admin fsck /'. Replace a disk that corrupts data a second time.",
+		},
+		writesLost: {
+			"lost-writes", Warning, "DfsWritesLost", "1m",
+			"{{ $value }} files have lost writes in a power failure or a revert.",
+			"Run 'dfs admin losses' to list them. Write them again or check them, and then run 'dfs admin losses --clear'.",
 		},
 
 		manualSafeMode: {

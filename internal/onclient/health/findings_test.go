@@ -75,6 +75,7 @@ func TestEveryFinding(t *testing.T) {
 		evenMasters:         func(c *staged) { c.masters = c.masters[:2] },
 		oldPrograms:         func(c *staged) { c.masters[0].Only = []string{"client ws"} },
 		quotasNearlyFull:    func(c *staged) { c.QuotasNearlyFull = 1 },
+		writesLost:          func(c *staged) { c.FilesWithLosses = 1 },
 		schedulesFailing:    func(c *staged) { c.Snapshots = &client.SnapshotReport{FailingRules: 1} },
 		mirrorsLagging:      func(c *staged) { c.Mirrors.Lagging = 1 },
 		mirrorsStopped:      func(c *staged) { c.Mirrors.Stopped = 1 },

@@ -138,8 +138,10 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	v.partitions(r)
 	if v.Missing > 0 {
 		v.addDamage(r, chunksUnreadable, v.Missing, wording.Count(v.Missing, "chunk")+" cannot be read", " ('dfs admin fsck /' lists the files)",
-			Step{"List the affected files, and the chunkservers to restart.", "dfs admin fsck /"})
+			Step{"List the affected files, and the chunkservers to restart.", "dfs admin fsck /"},
+			Step{"If their data will never return, see what accepting the loss would do.", "dfs admin revert --plan /"})
 	}
+	v.losses(r.FilesWithLosses)
 	v.servers(r, now)
 	v.capacity(r)
 	v.classes(r)
@@ -187,6 +189,15 @@ func Full(usedBytes, freeBytes int64) int64 {
 		return usedBytes * 100 / usable
 	}
 	return 0
+}
+
+// losses warns of files that are usable, but have lost writes.
+func (v *Verdict) losses(files int64) {
+	if files > 0 {
+		v.add(writesLost, files, wording.Count(files, "file")+" lost writes in a power failure or a revert", " ('dfs admin losses' lists the files)",
+			Step{"Such a file is shorter, or has holes or earlier bytes. List the files, and write them again or check them.", "dfs admin losses"},
+			Step{"A file leaves the list when it is replaced or deleted. Acknowledge the others.", "dfs admin losses --clear"})
+	}
 }
 
 // capacity checks how full the cluster is.

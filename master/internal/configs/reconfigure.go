@@ -70,7 +70,7 @@ func (co *Coordinator) ReconfigureLosing(
 		return r, err
 	}
 	level := hclog.Info
-	if co.repairs.SumsUp(why) || why == PowerFailure {
+	if co.repairs.SumsUp(why) || why == PowerFailure || loss != nil {
 		level = hclog.Debug
 	}
 	co.Log.Log(level, "chunk reconfigured", "chunk", id.String(), "from", r.Version, "to", now.Version,

@@ -314,8 +314,7 @@ func (t *Tracker) Accept(ctx context.Context, id dfs.ChunkID, r chunks.Record, a
 		}
 	}
 	t.repairer.Changed(id)
-	t.Log.Warn("a file has lost writes; 'dfs admin losses' lists such files", "inode", uint64(r.Inode), "chunk", id.String(),
-		"bytes_left", a.Log.GetLength(), "reason", a.Why)
+	t.logLoss(id, r.Inode, a)
 	return nil
 }
 

@@ -26,6 +26,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"dfs/internal/async"
@@ -53,6 +54,8 @@ type Tracker struct {
 	files    Files
 
 	wake chan struct{} // holds at most one token: rewritten is not empty
+
+	accepted atomic.Int64 // the losses in the current lossLogInterval
 
 	mu sync.Mutex
 	// marks is a copy of the state's, because a scan would have to pass all the removed ones.

@@ -2305,6 +2305,7 @@ type ForgetLossesCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inodes        []uint64               `protobuf:"varint,1,rep,packed,name=inodes,proto3" json:"inodes,omitempty"`
 	UpTo          uint64                 `protobuf:"varint,2,opt,name=up_to,json=upTo,proto3" json:"up_to,omitempty"`
+	Acknowledge   bool                   `protobuf:"varint,3,opt,name=acknowledge,proto3" json:"acknowledge,omitempty"` // keep the records, and set LossRecord.acknowledged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2351,6 +2352,13 @@ func (x *ForgetLossesCommand) GetUpTo() uint64 {
 		return x.UpTo
 	}
 	return 0
+}
+
+func (x *ForgetLossesCommand) GetAcknowledge() bool {
+	if x != nil {
+		return x.Acknowledge
+	}
+	return false
 }
 
 // GiveUpCommand deletes an ownerless chunk although snapshots need it. Reading it there fails from then on.
@@ -5064,10 +5072,11 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x04File\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x123\n" +
 	"\x06chunks\x18\x02 \x03(\v2\x1b.dfs.v1.SyncedCommand.ChunkR\x06chunks\x12!\n" +
-	"\fends_appends\x18\x03 \x01(\bR\vendsAppends\"B\n" +
+	"\fends_appends\x18\x03 \x01(\bR\vendsAppends\"d\n" +
 	"\x13ForgetLossesCommand\x12\x16\n" +
 	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\x12\x13\n" +
-	"\x05up_to\x18\x02 \x01(\x04R\x04upTo\"L\n" +
+	"\x05up_to\x18\x02 \x01(\x04R\x04upTo\x12 \n" +
+	"\vacknowledge\x18\x03 \x01(\bR\vacknowledge\"L\n" +
 	"\rGiveUpCommand\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12%\n" +
 	"\x0eexpect_version\x18\x02 \x01(\x04R\rexpectVersion\"\xa4\x01\n" +

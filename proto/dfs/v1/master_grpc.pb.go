@@ -77,6 +77,8 @@ const (
 	Master_ForgetServer_FullMethodName      = "/dfs.v1.Master/ForgetServer"
 	Master_DrainServer_FullMethodName       = "/dfs.v1.Master/DrainServer"
 	Master_Revert_FullMethodName            = "/dfs.v1.Master/Revert"
+	Master_ListLosses_FullMethodName        = "/dfs.v1.Master/ListLosses"
+	Master_ClearLosses_FullMethodName       = "/dfs.v1.Master/ClearLosses"
 	Master_Rebalance_FullMethodName         = "/dfs.v1.Master/Rebalance"
 	Master_ListSettings_FullMethodName      = "/dfs.v1.Master/ListSettings"
 	Master_SetSettings_FullMethodName       = "/dfs.v1.Master/SetSettings"
@@ -184,6 +186,10 @@ type MasterClient interface {
 	// Revert accepts data loss: it rolls a file's chunks back to their best surviving replicas, where no better
 	// replica will return.
 	Revert(ctx context.Context, in *RevertRequest, opts ...grpc.CallOption) (*RevertReply, error)
+	// ListLosses returns a page of the files that have lost writes.
+	ListLosses(ctx context.Context, in *ListLossesRequest, opts ...grpc.CallOption) (*ListLossesReply, error)
+	// ClearLosses takes files off that list.
+	ClearLosses(ctx context.Context, in *ClearLossesRequest, opts ...grpc.CallOption) (*ClearLossesReply, error)
 	// Rebalance makes the leader move replicas until the chunkservers are about equally full.
 	Rebalance(ctx context.Context, in *RebalanceRequest, opts ...grpc.CallOption) (*RebalanceReply, error)
 	// ListSettings returns the settings of the cluster.
@@ -803,6 +809,26 @@ func (c *masterClient) Revert(ctx context.Context, in *RevertRequest, opts ...gr
 	return out, nil
 }
 
+func (c *masterClient) ListLosses(ctx context.Context, in *ListLossesRequest, opts ...grpc.CallOption) (*ListLossesReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListLossesReply)
+	err := c.cc.Invoke(ctx, Master_ListLosses_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) ClearLosses(ctx context.Context, in *ClearLossesRequest, opts ...grpc.CallOption) (*ClearLossesReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ClearLossesReply)
+	err := c.cc.Invoke(ctx, Master_ClearLosses_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *masterClient) Rebalance(ctx context.Context, in *RebalanceRequest, opts ...grpc.CallOption) (*RebalanceReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RebalanceReply)
@@ -1097,6 +1123,10 @@ type MasterServer interface {
 	// Revert accepts data loss: it rolls a file's chunks back to their best surviving replicas, where no better
 	// replica will return.
 	Revert(context.Context, *RevertRequest) (*RevertReply, error)
+	// ListLosses returns a page of the files that have lost writes.
+	ListLosses(context.Context, *ListLossesRequest) (*ListLossesReply, error)
+	// ClearLosses takes files off that list.
+	ClearLosses(context.Context, *ClearLossesRequest) (*ClearLossesReply, error)
 	// Rebalance makes the leader move replicas until the chunkservers are about equally full.
 	Rebalance(context.Context, *RebalanceRequest) (*RebalanceReply, error)
 	// ListSettings returns the settings of the cluster.
@@ -1309,6 +1339,12 @@ func (UnimplementedMasterServer) DrainServer(context.Context, *DrainServerReques
 }
 func (UnimplementedMasterServer) Revert(context.Context, *RevertRequest) (*RevertReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Revert not implemented")
+}
+func (UnimplementedMasterServer) ListLosses(context.Context, *ListLossesRequest) (*ListLossesReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListLosses not implemented")
+}
+func (UnimplementedMasterServer) ClearLosses(context.Context, *ClearLossesRequest) (*ClearLossesReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ClearLosses not implemented")
 }
 func (UnimplementedMasterServer) Rebalance(context.Context, *RebalanceRequest) (*RebalanceReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Rebalance not implemented")
@@ -2356,6 +2392,42 @@ func _Master_Revert_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Master_ListLosses_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListLossesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).ListLosses(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_ListLosses_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).ListLosses(ctx, req.(*ListLossesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_ClearLosses_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ClearLossesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).ClearLosses(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_ClearLosses_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).ClearLosses(ctx, req.(*ClearLossesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Master_Rebalance_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RebalanceRequest)
 	if err := dec(in); err != nil {
@@ -2923,6 +2995,14 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Revert",
 			Handler:    _Master_Revert_Handler,
+		},
+		{
+			MethodName: "ListLosses",
+			Handler:    _Master_ListLosses_Handler,
+		},
+		{
+			MethodName: "ClearLosses",
+			Handler:    _Master_ClearLosses_Handler,
 		},
 		{
 			MethodName: "Rebalance",

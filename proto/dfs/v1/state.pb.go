@@ -1143,6 +1143,7 @@ type LossRecord struct {
 	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`                        // the recorded length after it
 	Inside        bool                   `protobuf:"varint,5,opt,name=inside,proto3" json:"inside,omitempty"`                        // below that length, the file has holes or earlier bytes in place of lost writes
 	WrittenAt     uint64                 `protobuf:"varint,6,opt,name=written_at,json=writtenAt,proto3" json:"written_at,omitempty"` // the index at which the file was marked for those writes; 0 if it had no mark
+	Acknowledged  bool                   `protobuf:"varint,7,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`            // an administrator has taken the file off the list; its writers still learn of the loss
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1217,6 +1218,13 @@ func (x *LossRecord) GetWrittenAt() uint64 {
 		return x.WrittenAt
 	}
 	return 0
+}
+
+func (x *LossRecord) GetAcknowledged() bool {
+	if x != nil {
+		return x.Acknowledged
+	}
+	return false
 }
 
 // StripeRecord is the part of a ChunkRecord that only stripes have.
@@ -3913,7 +3921,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\baccepted\x18\x06 \x01(\bR\baccepted\x12\x18\n" +
 	"\adamaged\x18\a \x01(\bR\adamaged\x12\x1f\n" +
 	"\vappended_at\x18\b \x01(\x04R\n" +
-	"appendedAt\"\xa9\x01\n" +
+	"appendedAt\"\xcd\x01\n" +
 	"\n" +
 	"LossRecord\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x17\n" +
@@ -3923,7 +3931,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x16\n" +
 	"\x06inside\x18\x05 \x01(\bR\x06inside\x12\x1d\n" +
 	"\n" +
-	"written_at\x18\x06 \x01(\x04R\twrittenAt\"z\n" +
+	"written_at\x18\x06 \x01(\x04R\twrittenAt\x12\"\n" +
+	"\facknowledged\x18\a \x01(\bR\facknowledged\"z\n" +
 	"\fStripeRecord\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\rR\x04data\x12%\n" +

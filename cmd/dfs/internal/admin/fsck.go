@@ -129,6 +129,7 @@ func runFsck(ctx context.Context, sh *shell.Shell, defaults fsckOptions, args []
 			noteAbsentDisks(found, report)
 		}
 		fsckFindings(sh, found)
+		adviseForTree(sh, o.Path, found)
 		for _, dir := range slices.Sorted(maps.Keys(unnamed)) {
 			sh.Printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n",
 				dir, wording.Count(unnamed[dir], "file"))

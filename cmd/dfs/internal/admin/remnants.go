@@ -124,6 +124,7 @@ type survivors struct {
 	unclear, onFailedDisk        bool
 	owned, stateLost, revertible bool
 	stray                        bool // some coded chunk has too few fragments, but a replica
+	emptied                      bool // a revert would leave some chunk without data
 }
 
 // add takes in one finding. The remnants of a coded chunk help only if there are enough of them.
@@ -137,8 +138,8 @@ func (s *survivors) add(f finding) {
 	}
 	needed := max(1, f.code.Data)
 	s.remnants, s.owned = true, s.owned || !f.Ownerless
-	if f.isCoded() && f.Revertible && f.count(func(r remnant) bool { return r.State == "live" && r.Worth != "lost" }) < needed {
-		s.stray = true
+	if f.Revertible && f.count(func(r remnant) bool { return r.State == "live" && r.Worth != "lost" }) < needed {
+		s.stray, s.emptied = s.stray || f.isCoded(), s.emptied || !f.isCoded()
 	}
 	mayHeal := func(r remnant) bool { return r.mayBeRead() && (f.isCoded() || r.Worth != "damaged") }
 	if f.Ownerless && f.count(mayHeal) < needed {
@@ -222,9 +223,24 @@ func advise(sh *shell.Shell, found []finding) {
 	}
 	if s.stray {
 		sh.Printf("  A chunkserver has a replica. If a restore has missed it, repeat the restore. To use it as it is: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
+	} else if s.emptied {
+		sh.Printf("  If no replica can be recovered, accept the loss, which shortens the file or leaves zeros in it: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
 	} else if s.revertible && s.coded {
 		sh.Printf("  If no other fragment can be recovered, accept the loss of the bad blocks and keep the rest: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
 	} else if s.revertible {
 		sh.Printf("  If no newer replica can be recovered, accept the data loss and use the best surviving one: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
+	}
+}
+
+// adviseForTree prints the one command that reverts the files below dir, if several need it.
+func adviseForTree(sh *shell.Shell, dir string, found []finding) {
+	files := map[string]bool{}
+	for _, f := range found {
+		if f.Revertible && f.Snapshot == 0 && strings.HasPrefix(f.Path, "/") {
+			files[f.Path] = true
+		}
+	}
+	if len(files) > 1 {
+		sh.Printf("\nIf their data will never return, accept the losses of %d files at once: dfs admin revert %s\n", len(files), wording.QuoteOperand(dir))
 	}
 }

@@ -114,6 +114,7 @@ Example:
 		drainVerb(),
 		rebalanceVerb(),
 		revertVerb(),
+		lossesVerb(),
 		saveNamespaceVerb(),
 		printTopologyVerb(),
 		refreshNodesVerb(),

@@ -50,6 +50,9 @@ type ClusterAdmin interface {
 	Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error)
 	Fsck(ctx context.Context, path string, o client.FsckOptions, each func(client.Finding) error) (*client.FsckTotals, error)
 	RevertFile(ctx context.Context, path string, o client.RevertOptions) ([]client.Reverted, error)
+	RevertTree(ctx context.Context, dir string, o client.RevertOptions, each func(path string, k client.Reverted) error) error
+	Losses(ctx context.Context, path string, each func(client.Loss) error) error
+	ClearLosses(ctx context.Context, path string) (files int64, err error)
 	GiveUpChunk(ctx context.Context, chunk client.ChunkID, o client.GiveUpOptions) (awaited []client.Remnant, err error)
 	RemoveChunkserver(ctx context.Context, id client.ServerID, o client.RemoveChunkserverOptions) error
 	DrainChunkserver(ctx context.Context, id client.ServerID, o client.DrainOptions) (client.MovePlan, error)
