@@ -287,6 +287,7 @@ dfs.v1.Chunk   RenewReplica   master
 dfs.v1.Chunk   Stat           admin chunkserver client master
 dfs.v1.Chunk   StatReplicas   master
 dfs.v1.Chunk   Sync           admin client master
+dfs.v1.Chunk   SyncChunks     master
 dfs.v1.Chunk   Write          admin client
 `
 
