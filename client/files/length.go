@@ -134,10 +134,10 @@ func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
 	for _, k := range f.chunks {
 		switch {
 		case k.count == (holeCount{}):
-		case k.count.holes > 0, k.wireCount().GetLost(), len(r.GetCounts()) == countsPerCall:
+		case k.count.holes > 0, k.knowsLoss(), len(r.GetCounts()) == countsPerCall:
 			return nil
 		default:
-			r.Counts = append(r.Counts, k.wireCount())
+			r.Counts = append(r.Counts, f.countLocked(k))
 		}
 	}
 	return r
