@@ -15,7 +15,10 @@ func TestPauseIsNoHungAppend(t *testing.T) {
 		paused := func(d time.Duration, f func()) *time.Timer { // no timer fires during the pause
 			return time.AfterFunc(max(d, time.Until(began.Add(pause))), f)
 		}
-		afterRunning(appendTimeout, paused, func() { fired <- time.Since(began) })
+		everyRunning(appendTimeout, paused, func() bool {
+			fired <- time.Since(began)
+			return true
+		})
 		if ran := <-fired - pause; ran < appendTimeout/2 || ran > appendTimeout {
 			t.Errorf("the timeout came %v after the pause, want almost %v", ran, appendTimeout)
 		}

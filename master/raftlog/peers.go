@@ -194,23 +194,20 @@ func (t *peerTransport) awaitConfirm(requestSeq, term uint64, self raft.ServerID
 // appendTimeout is how long an append may take on a leader that the other masters can replace.
 const appendTimeout = 2 * time.Second
 
-// timeoutSteps is the number of parts in which afterRunning waits.
+// timeoutSteps is the number of parts in which everyRunning waits.
 const timeoutSteps = 8
 
-// afterRunning calls f once this process has run for d, unless stop is called first. It waits in
-// steps, so that a pause of the process counts as only one of them, however long it is.
-func afterRunning(d time.Duration, after func(time.Duration, func()) *time.Timer, f func()) (stop func()) {
+// everyRunning calls f each time this process has run for d, until f is done or stop is called. It
+// waits in steps, so that a pause of the process counts as only one of them, however long it is.
+func everyRunning(d time.Duration, after func(time.Duration, func()) *time.Timer, f func() (done bool)) (stop func()) {
 	var stopped atomic.Bool
-	left := timeoutSteps
+	steps := 0
 	var step func()
 	step = func() {
-		switch left--; {
-		case stopped.Load():
-		case left > 0:
-			after(d/timeoutSteps, step)
-		default:
-			f()
+		if steps++; stopped.Load() || steps%timeoutSteps == 0 && f() {
+			return
 		}
+		after(d/timeoutSteps, step)
 	}
 	first := after(d/timeoutSteps, step)
 	return func() {
@@ -220,17 +217,21 @@ func afterRunning(d time.Duration, after func(time.Duration, func()) *time.Timer
 }
 
 // watchAppend closes the latch if an append hangs and the other masters form a quorum without this
-// node. Heartbeats need no disk, so the node would otherwise stay the leader.
+// node. Heartbeats need no disk, so the node would otherwise stay the leader. A follower may come
+// or go during the append, so the check repeats, each time with new acknowledgements.
 func (t *peerTransport) watchAppend(l *latch) (end func()) {
 	r := t.raft.Load()
 	if r == nil {
 		return func() {}
 	}
-	began, term := t.next(), r.CurrentTerm()
-	return afterRunning(appendTimeout, time.AfterFunc, func() {
-		if t.confirm(began, term, "") {
-			_ = l.fail(dfserr.Errorf(dfserr.ErrDiskFailed,
-				"raft log: an append has taken %v, and the other masters can continue without this one", appendTimeout))
+	since, term := t.next(), r.CurrentTerm()
+	return everyRunning(appendTimeout, time.AfterFunc, func() bool {
+		if !t.confirm(since, term, "") {
+			since = t.next()
+			return t.ctx.Err() != nil
 		}
+		_ = l.fail(dfserr.Errorf(dfserr.ErrDiskFailed,
+			"raft log: an append has taken at least %v, and the other masters can continue without this one", appendTimeout))
+		return true
 	})
 }

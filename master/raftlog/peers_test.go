@@ -160,6 +160,37 @@ func TestHangingAppend(t *testing.T) {
 	})
 }
 
+// A leader whose append began to hang while a follower was away stayed the leader for good.
+func TestHangingAppendOutlastsAbsentFollowers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		slow := &slowDisk{FS: vfstest.NewMem()}
+		g := newGroup(t, func(c *Config) {
+			if c.ID == "a" {
+				c.FS = slow
+			}
+		})
+		defer g.close()
+		old := g.nodes["a"]
+		propose(t, old, "before")
+		g.stop("b")
+		defer slow.hang()()
+		go func() { _, _, _ = old.Propose(context.Background(), old.Term(), []byte("hangs")) }()
+		time.Sleep(3 * appendTimeout)
+		g.stop("c")
+		time.Sleep(2 * appendTimeout)
+		g.start("b")
+		time.Sleep(3 * appendTimeout)
+		if err := old.Err(); err != nil {
+			t.Fatalf("the leader has given up, although the others never formed a quorum: %v", err)
+		}
+		g.start("c")
+		time.Sleep(2 * appendTimeout)
+		wantErr(t, old.Err(), dfserr.ErrDiskFailed, "an append has taken")
+		_, next := g.leader("a")
+		propose(t, next, "after")
+	})
+}
+
 // TestSnapshotEndsWithMembershipChange uses a snapshot whose last entry is a membership change,
 // which the state never sees. A follower that receives it can restart.
 func TestSnapshotEndsWithMembershipChange(t *testing.T) {
