@@ -90,7 +90,9 @@ func (rs *Replicas) canContinue(id dfs.ChunkID, r *chunks.Record, all []Remnant)
 		if m.defect == 0 {
 			return true
 		}
-		members = append(members, m.ID)
+		if slices.Contains(r.Replicas, m.ID) {
+			members = append(members, m.ID)
+		}
 	}
 	return rs.Repairer.Defects.MayReduceTo(id, r, members)
 }

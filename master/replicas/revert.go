@@ -14,6 +14,7 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
+	"dfs/master/internal/configs"
 	"dfs/master/internal/records"
 	"dfs/master/internal/repairer"
 	"dfs/master/internal/unsynced"
@@ -177,7 +178,7 @@ const revertReason = "an administrator reverted it to the best surviving replica
 func (rs *Replicas) enroll(ctx context.Context, id dfs.ChunkID, r chunks.Record, server dfs.ServerID) (chunks.Record, error) {
 	members := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return !records.UpToDate(s, &r) })
 	members = append(members[:min(len(members), dfs.MaxReplication-1)], server)
-	r, err := rs.Configs.Reconfigure(ctx, id, r, members, revertReason)
+	r, err := rs.Configs.ReconfigureLosing(ctx, id, r, members, revertReason, &configs.Loss{})
 	if err == nil {
 		rs.Repairer.Defects.Update(id, server, repairer.DefectStale, 0) // if the revert stops after this step, the replica is compared first
 		err = rs.Records.CommitActivated(ctx, id, &r)

@@ -284,7 +284,8 @@ func (co *Coordinator) excludeReplica(ctx context.Context, c complaint, r chunks
 		return r, nil
 	}
 	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !co.Fleet.Alive(s) })
-	if !co.defects.MayReduceAsking(ctx, c.chunk, &r, left) {
+	now, err := co.settle(ctx, c, r, left)
+	if errors.Is(err, dfserr.ErrNoReplica) {
 		if co.keptLogThrottle.Allow(c.chunk, c.server) {
 			co.Log.Warn("keeping replica that was reported as failed: no other reachable replica is as complete",
 				"chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)
@@ -292,7 +293,7 @@ func (co *Coordinator) excludeReplica(ctx context.Context, c complaint, r chunks
 		co.repairs.Observe(c.chunk)
 		return r, nil
 	}
-	return co.settle(ctx, c, r, left)
+	return now, err
 }
 
 // settle ends a complaint with a new configuration. The caller holds the chunk's lock.

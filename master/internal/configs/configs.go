@@ -8,7 +8,7 @@
 //     configuration can serve reads (fleet.Exclusions).
 //   - A lease is read-only while a snapshot holds the chunk's present state or is being taken of
 //     it, and while the chunk is being coded. A coded chunk has no lease.
-//   - A complaint removes a replica only if Defects allows it.
+//   - A replica leaves a configuration only if Defects allows it, or with an accepted Loss.
 //   - The primary of a new configuration is up to date if any of its members is.
 //
 // # Locks

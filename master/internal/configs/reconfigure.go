@@ -22,7 +22,8 @@ import (
 // never races with a copy.
 
 // Reconfigure replaces the configuration in r with the given servers, primary first, and starts
-// fencing the dropped replicas. It returns the new record. The caller holds the chunk's lock.
+// fencing the dropped replicas. It returns the new record, or ErrNoReplica if the chunk cannot do
+// without a member that would leave. The caller holds the chunk's lock.
 func (co *Coordinator) Reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string) (chunks.Record, error) {
 	return co.ReconfigureLosing(ctx, id, r, replicas, why, nil)
 }
@@ -49,6 +50,9 @@ func (co *Coordinator) ReconfigureLosing(
 		if !slices.Contains(replicas, s) {
 			dropped = append(dropped, s)
 		}
+	}
+	if len(dropped) > 0 && loss == nil && !co.defects.MayReduceAsking(ctx, id, &r, replicas) {
+		return r, dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: the replicas that would stay may lack data that another has", id)
 	}
 	replicas = records.UpToDateFirst(replicas, &r)
 	excluded := co.Fleet.Exclusions.Add(id, dropped)

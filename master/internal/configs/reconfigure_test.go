@@ -2,6 +2,7 @@ package configs
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -31,6 +32,20 @@ func TestReconfigure(t *testing.T) {
 		r.wantTold("Dropped", servers{1})
 		r.wantTold("Changed", r.id)
 		r.wantTold("RecordStray", repair.Stray{Server: 1, Version: now.Version - 1})
+	})
+}
+
+func TestOnlyAnAcceptedLossRemovesANeededReplica(t *testing.T) {
+	run(t, func(r *rig) {
+		r.needed = 1
+		for _, replicas := range []servers{{2, 3}, {2, 3, 4}} {
+			_, err := r.co.Reconfigure(r.ctx, r.id, r.record(), replicas, "test")
+			r.want("refused", errors.Is(err, dfserr.ErrNoReplica), true)
+		}
+		r.want("replicas", r.record().Replicas, servers{1, 2, 3})
+		r.want("exclusions", r.exclusions(), 0)
+		r.Must(errorOf(r.co.ReconfigureLosing(r.ctx, r.id, r.record(), servers{2}, "test", &Loss{})))
+		r.Must(errorOf(r.co.Reconfigure(r.ctx, r.id, r.record(), servers{2, 3}, "no replica leaves")))
 	})
 }
 

@@ -284,6 +284,7 @@ func (ds *Defects) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.S
 	if best >= DefectStale {
 		return false
 	}
+	hasNewCopy := slices.ContainsFunc(left, func(s dfs.ServerID) bool { return !slices.Contains(r.Replicas, s) })
 	for i, s := range r.Replicas {
 		server, _ := ds.Fleet.Lookup(s)
 		// A failed disk may hold the only readable copy when the others are corrupt or on failed
@@ -299,6 +300,7 @@ func (ds *Defects) mayReduceGiven(id dfs.ChunkID, r *chunks.Record, left []dfs.S
 		case best == DefectUnsynced && unsyncedCount > 1: // several machines lost power, so unsynced data is no longer guaranteed
 		case best == DefectUnsynced && dead && time.Since(server.HeardAt) > unsyncedTimeout:
 		case best > DefectUnsynced && dead:
+		case states[i] == DefectCorrupt && hasNewCopy: // the copy shows that the read-only replica is intact
 		default:
 			return false
 		}

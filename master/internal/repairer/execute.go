@@ -257,9 +257,6 @@ func (r *Repairer) trim(ctx context.Context, c repair.Command) error {
 	if rec.Version != c.Version {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "reconfigure chunk %s", c.Chunk)
 	}
-	if len(c.Replicas) < len(rec.Replicas) && !r.Defects.MayReduceAsking(ctx, c.Chunk, &rec, c.Replicas) {
-		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: a surplus replica is now better than those that would stay", c.Chunk)
-	}
 	r.noteRejoins(c, &rec)
 	_, err = r.configs.Reconfigure(ctx, c.Chunk, rec, c.Replicas, reasonRepair+c.Reason)
 	return err
@@ -376,15 +373,6 @@ func (r *Repairer) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs.
 	// A dropped source may have had a mutation that the others have gone on without.
 	if replicas == nil || !slices.Contains(rec.Replicas, source) {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: the source of the copy is gone", id)
-	}
-	var left []dfs.ServerID // includes corrupt members, because the copy has their bytes
-	for _, m := range c.Members {
-		if m.Health != repair.Dead {
-			left = append(left, m.Server)
-		}
-	}
-	if len(left) < len(rec.Replicas) && !r.Defects.MayReduceAsking(ctx, id, &rec, left) {
-		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: an unreachable server may have newer data than the source of the copy", id)
 	}
 	reason := "replica copied"
 	if fast := r.withoutSlow(ctx, c, &rec, source, target); fast != nil {

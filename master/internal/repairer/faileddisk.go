@@ -33,9 +33,6 @@ func (r *Repairer) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
 		return err
 	}
 	if len(keep) < len(rec.Replicas) {
-		if !r.Defects.MayReduceTo(id, &rec, keep) {
-			return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: an unreachable server may have newer data than the failed disk", id)
-		}
 		if rec, err = r.configs.Reconfigure(ctx, id, rec, keep, "its last replica is on a failed disk"); err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
+	"dfs/master/internal/chunkcalls"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/records"
 )
@@ -220,10 +221,15 @@ func (r *Repairer) markBornUnlessUnwritten(ctx context.Context, id dfs.ChunkID, 
 // replica is as good.
 func (r *Repairer) Release(ctx context.Context, server dfs.ServerID, change Change) (only int64, err error) {
 	var kept atomic.Int64
+	why := "another machine replaces chunkserver " + server.String()
 	_, failed := r.Records.Maintain(ctx, records.OnServers(server), releaseParallelism, func(_ dfs.ChunkID, rec *chunks.Record, _ fleet.States) bool {
 		return slices.Contains(rec.Replicas, server)
 	}, func(ctx context.Context, id dfs.ChunkID) error {
-		gone, err := r.releaseChunk(ctx, id, server, change, "another machine replaces chunkserver "+server.String())
+		gone, err := r.releaseChunk(ctx, id, server, change, why)
+		if err == nil && !gone {
+			r.awaitLogs(ctx, id)
+			gone, err = r.releaseChunk(ctx, id, server, change, why)
+		}
 		if err == nil && !gone {
 			kept.Add(1)
 		}
@@ -233,6 +239,17 @@ func (r *Repairer) Release(ctx context.Context, server dfs.ServerID, change Chan
 		err = dfserr.Errorf(dfserr.ErrUnavailable, "some chunks of chunkserver %s could not be read or reconfigured", server)
 	}
 	return kept.Load(), errors.Join(err, ctx.Err())
+}
+
+// awaitLogs waits until the live members of a chunk have opened their logs. The check of a removal
+// holds the chunk's lock, and so cannot wait for a hard disk that opens many logs at once.
+func (r *Repairer) awaitLogs(ctx context.Context, id dfs.ChunkID) {
+	rec, _ := r.Records.Chunk(id) // the next check meets any error again
+	for _, s := range rec.Replicas {
+		if r.Fleet.Alive(s) {
+			_, _ = r.Calls.StatWithin(ctx, chunkcalls.MeasureTimeout, s, id)
+		}
+	}
 }
 
 // releaseChunk removes a server from a chunk's configuration, unless it may have data that no other
@@ -260,12 +277,11 @@ func (r *Repairer) releaseLocked(ctx context.Context, id dfs.ChunkID, server dfs
 		return r.readableWithout(ctx, id, &rec, server), nil
 	}
 	left := slices.DeleteFunc(slices.Clone(rec.Replicas), func(s dfs.ServerID) bool { return s == server })
-	if !r.Defects.MayReduceTo(id, &rec, left) {
+	if change == Plan {
+		return r.Defects.MayReduceAsking(ctx, id, &rec, left), nil
+	}
+	if _, err = r.configs.Reconfigure(ctx, id, rec, left, why); errors.Is(err, dfserr.ErrNoReplica) {
 		return false, nil
 	}
-	if change == Plan {
-		return true, nil
-	}
-	_, err = r.configs.Reconfigure(ctx, id, rec, left, why)
 	return err == nil, err
 }

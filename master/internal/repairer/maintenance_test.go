@@ -77,7 +77,8 @@ func TestFailedJobBacksOff(t *testing.T) {
 
 func TestDropMissing(t *testing.T) {
 	table(t, map[string]string{
-		"!Stat missing+gone":                "1",
+		"whole missing+gone":                "1",
+		"restarted+!Stat missing+gone":      "1 2",
 		"whole missing":                     "1 2",
 		"whole missing+!Stat":               "1 2, failed",
 		"away missing+gone":                 "1 2",
@@ -120,6 +121,8 @@ func TestRelease(t *testing.T) {
 	table(t, map[string]string{
 		"dead whole":                          "0 kept; 2",
 		"dead stale":                          "1 kept; 1 2",
+		"dead restarted+torn":                 "1 kept; 1 2",
+		"dead restarted+!Stat":                "1 kept; 1 2",
 		"!Reconfigure: dead whole":            "0 kept; 1 2, failed",
 		"stripe: dead whole whole":            "0 kept; 1 2 3",
 		"stripe: dead whole corrupt":          "0 kept; 1 2 3",
@@ -132,6 +135,17 @@ func TestRelease(t *testing.T) {
 		kept, err := f.r.Release(f.ctx, 1, Begin)
 		expect(f, "the result of the dry run", planned, kept)
 		return fmt.Sprintf("%d kept; %s", kept, f.outcome(err != nil))
+	})
+}
+
+func TestReleaseWaitsForABusyDisk(t *testing.T) {
+	with(t, "dead restarted", func(f *fixture) {
+		openAt := time.Now().Add(10 * time.Second)
+		f.Server(2).Hook("Stat", func(ctx context.Context, call *replicatest.Call) error {
+			return replicatest.Delay(time.Until(openAt))(ctx, call)
+		})
+		_, err := f.r.Release(f.ctx, 1, Begin)
+		expect(f, "members", f.outcome(err != nil), "2")
 	})
 }
 

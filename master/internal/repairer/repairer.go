@@ -6,7 +6,7 @@
 // # Invariants
 //
 //   - Replicas are not dropped in favour of worse ones while a better one may return
-//     (Defects.MayReduceTo), unless an administrator reverts the chunk.
+//     (Defects.MayReduceAsking), unless a loss is accepted.
 //   - A server's replicas count as good only after its chunk report has been processed, or it has
 //     answered for the one chunk in question (askUnreported).
 //   - Before the planner's command drops a replica that may be good, the chunk is activated. Before
@@ -46,8 +46,8 @@ import (
 
 // Configs changes chunk configurations for a Repairer.
 type Configs interface {
-	// Reconfigure replaces the configuration in r, and returns the new record. The caller holds the
-	// chunk's lock.
+	// Reconfigure replaces the configuration in r, and returns the new record, or ErrNoReplica if
+	// the chunk needs a member that would leave. The caller holds the chunk's lock.
 	Reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string) (chunks.Record, error)
 	// Activate makes a chunk's replicas equal. The caller must not hold the chunk's lock.
 	Activate(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error)

@@ -19,6 +19,9 @@ import (
 // that a server in left has not answered. The caller holds the chunk's lock.
 func (ds *Defects) examineLogs(ctx context.Context, id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) (short, unsure bool) {
 	stays := func(s dfs.ServerID) bool { return slices.Contains(left, s) }
+	staysAlone := func(s dfs.ServerID) bool {
+		return stays(s) && !slices.ContainsFunc(left, func(other dfs.ServerID) bool { return other != s && ds.StateOf(id, other, r) < DefectStale })
+	}
 	for _, s := range records.Preferring(r.Replicas, stays) {
 		if !ds.Fleet.Alive(s) || !r.RequiresData() && (!stays(s) || ds.Fleet.RegisteredBefore(s, r.Birth)) {
 			continue
@@ -31,7 +34,7 @@ func (ds *Defects) examineLogs(ctx context.Context, id dfs.ChunkID, r *chunks.Re
 		case chunkcalls.IsShort(log, r):
 			short = true
 			ds.Update(id, s, DefectStale|DefectUnsynced, 0) // the second outlasts a chunk report
-		case log.GetTorn() && len(left) == 1 && ds.Fleet.Complete(s): // no power failure explains it
+		case log.GetTorn() && staysAlone(s) && ds.Fleet.Complete(s): // no power failure explains it
 			ds.Update(id, s, DefectStale|DefectUnsynced, 0)
 		case log.GetTorn() && stays(s):
 			ds.Update(id, s, DefectUnsynced, 0)

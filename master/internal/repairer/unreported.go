@@ -18,8 +18,8 @@ type answer struct {
 	defects     Defect
 }
 
-// MayReduceAsking is MayReduceTo for a caller that cannot wait for chunk reports. It also looks at
-// the ends of the logs. The caller holds the chunk's lock.
+// MayReduceAsking is the check that every removal of a replica passes. It is MayReduceTo after a
+// look at the ends of the logs, and waits for no chunk report. The caller holds the chunk's lock.
 func (ds *Defects) MayReduceAsking(ctx context.Context, id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
 	if _, unsure := ds.examineLogs(ctx, id, r, left); unsure {
 		return false

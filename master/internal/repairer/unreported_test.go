@@ -23,6 +23,10 @@ func TestMayReduceAsking(t *testing.T) {
 		"unreported+rotten leaving":     false,
 		"unreported+corrupt leaving":    false,
 
+		"readonly corrupt+leaving":                false,
+		"restarted+torn joining unsynced+leaving": false,
+		"restarted+torn missing unsynced+leaving": false,
+
 		"unborn fresh: unreported leaving":       true,
 		"unborn fresh: unreported+!Stat leaving": false,
 	}, (*fixture).mayReduceAsking)
