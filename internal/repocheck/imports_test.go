@@ -62,7 +62,8 @@ func mayImport() map[string][]string {
 		"master/internal/retained":  {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/snapdiff":  {"master/internal/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/invariant": {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/internal/rebuild":   {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/internal/flaw":      {"proto/…"},
+		"master/internal/rebuild":   {"master/internal/flaw", "master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/fsm":                {"master/internal/schema", "master/internal/invariant", "internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/trash", "internal/wording"},
 		"master/cluster":            {"internal/dfs", "internal/dfserr", "internal/wording"},
 		"master/settings":           {"proto/…", "internal/agekey", "internal/conf", "internal/dfs", "internal/dfserr"},
@@ -85,7 +86,7 @@ func mayImport() map[string][]string {
 			"proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/meter",
 		},
 		"master/internal/records":    {"master/internal/fleet", "master/chunks", "master/fsm", "proto/…", "internal/async", "internal/dfs", "internal/dfserr"},
-		"master/internal/chunkcalls": {"master/internal/records", "master/internal/fleet", "master/chunks", "master/settings", "proto/…", "internal/…"},
+		"master/internal/chunkcalls": {"master/internal/flaw", "master/internal/records", "master/internal/fleet", "master/chunks", "master/settings", "proto/…", "internal/…"},
 		"master/internal/replicaenv": {
 			"master/internal/chunkcalls", "master/internal/records", "master/internal/fleet", "master/cluster", "master/settings",
 			"proto/…", "internal/…",
@@ -131,7 +132,7 @@ func mayImport() map[string][]string {
 			"master/snapdir", "master/term", "master/authz", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
 			"master/repair", "master/replicas", "master/internal/repairer", "master/settings", "proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "internal/…",
 		},
-		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/rebuild", "internal/…"},
+		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/rebuild", "master/internal/flaw", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
 		"chunkserver/store": {"internal/lru", "internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter"},
@@ -248,7 +249,7 @@ func mayImport() map[string][]string {
 func replicaPart(more ...string) []string {
 	return append(more,
 		"master/internal/replicaenv", "master/internal/chunkcalls", "master/internal/records", "master/internal/fleet",
-		"master/chunks", "master/cluster", "master/fsm", "proto/…",
+		"master/internal/flaw", "master/chunks", "master/cluster", "master/fsm", "proto/…",
 		"internal/async", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/rpc")
 }
 

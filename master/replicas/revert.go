@@ -15,6 +15,7 @@ import (
 	"dfs/master/cluster"
 	"dfs/master/fsm"
 	"dfs/master/internal/configs"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/records"
 	"dfs/master/internal/repairer"
 	"dfs/master/internal/unsynced"
@@ -228,7 +229,7 @@ func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (
 		}
 		state, err := rs.Calls.Stat(ctx, m.ID, id)
 		switch {
-		case records.IsGone(err), errors.Is(err, dfserr.ErrCorrupt), state.GetUnusable():
+		case records.IsGone(err), errors.Is(err, dfserr.ErrCorrupt), flaw.Any(state, flaw.Unusable):
 			continue
 		case err != nil:
 			return nil, nil, fmt.Sprintf("cannot query the replica on chunkserver %s at %s: %s. Try again", m.ID, m.Addr, dfserr.Words(err))

@@ -8,6 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -117,7 +118,7 @@ func (c *comparison) query(ctx context.Context) error {
 			if err := c.found.add(h.chunk, f); err != nil {
 				return err
 			}
-		case f.Stripe != nil || !slices.ContainsFunc(states[i], (*dfsv1.ReplicaState).GetDiscarded): // otherwise it was deleted after the backup
+		case f.Stripe != nil || !slices.ContainsFunc(states[i], isDiscarded): // otherwise it was deleted after the backup
 			c.unknown = append(c.unknown, rebuild.UnknownChunk{ID: h.chunk, Found: f})
 		}
 	}
@@ -128,3 +129,5 @@ func (c *comparison) query(ctx context.Context) error {
 	}
 	return nil
 }
+
+func isDiscarded(log *dfsv1.ReplicaState) bool { return flaw.Any(log, flaw.Discarded) }

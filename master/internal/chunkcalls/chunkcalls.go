@@ -21,6 +21,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/chunks"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/records"
 	"dfs/master/settings"
@@ -231,7 +232,7 @@ func (ca *Caller) HasLost(ctx context.Context, id dfs.ChunkID, r *chunks.Record,
 // truncation removes nothing from a snapshot.
 func IsShort(log *dfsv1.ReplicaState, r *chunks.Record) bool {
 	removed := r.TruncateVersion != 0 && len(r.Pins) == 0 && log.GetLength() >= r.TruncateLength
-	return !log.GetUnusable() && !removed && (dfs.Seq(log.GetSeq()) < r.RequiredSeq || log.GetLength() < r.RequiredLength)
+	return !flaw.Any(log, flaw.Unusable) && !removed && (dfs.Seq(log.GetSeq()) < r.RequiredSeq || log.GetLength() < r.RequiredLength)
 }
 
 // LostByAll reports whether an error from a chunk's primary means that all replicas are missing or

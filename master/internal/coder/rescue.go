@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/records"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -87,7 +88,7 @@ func (c *Coder) recordWrite(ctx context.Context, id dfs.ChunkID) error {
 // Covers reports whether a replica is usable, and has at least the mutations of the log from which
 // a stripe was made.
 func Covers(state *dfsv1.ReplicaState, s *chunks.Stripe) bool {
-	return state.GetState() == "valid" && !state.GetDiscarded() && !state.GetDiskFailed() && !lastOf(state).Before(s.Last)
+	return !flaw.Any(state, flaw.NotValid|flaw.Discarded|flaw.ReadOnly) && !lastOf(state).Before(s.Last)
 }
 
 func lastOf(state *dfsv1.ReplicaState) chunks.Mutation {
@@ -109,7 +110,7 @@ func (c *Coder) checkNewest(ctx context.Context, id dfs.ChunkID, s *chunks.Codin
 	fits := last == s.Last
 	if last.Version > encodedAt {
 		absent := func(sv cluster.Server) bool { return sv.State != cluster.Live || !sv.Reported }
-		fits = !slices.ContainsFunc(c.Fleet.Servers(), absent) && !state.GetOld() &&
+		fits = !slices.ContainsFunc(c.Fleet.Servers(), absent) && !flaw.Any(state, flaw.Stale) &&
 			len(state.GetPins()) == 0 && dfs.Version(state.GetCutVersion()) == s.TruncateVersion
 	}
 	fits = fits && state.GetLength() == s.Length

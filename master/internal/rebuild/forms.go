@@ -8,6 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -39,7 +40,7 @@ type Present func(dfs.ServerID) bool
 
 // intact reports whether a log has no known damage.
 func intact(s *dfsv1.ReplicaState) bool {
-	return !s.GetUnusable() && !s.GetDiskFailed() && s.GetState() != "corrupt"
+	return !flaw.Any(s, flaw.Corrupt|flaw.ReadOnly)
 }
 
 // NewFoundStripe describes a stripe by the header on which most of its fragments agree.
@@ -215,8 +216,8 @@ func replicasWin(rec *chunks.Record, replicas []*dfsv1.ReplicaState, c *candidat
 	}
 	good, stale, later, layered := 0, true, false, false
 	for _, s := range same {
-		stale, later = stale && s.GetOld(), later || dfs.Version(s.GetVersion()) > c.encodedAt
-		if intact(s) && !s.GetOld() {
+		stale, later = stale && flaw.Any(s, flaw.Stale), later || dfs.Version(s.GetVersion()) > c.encodedAt
+		if intact(s) && !flaw.Any(s, flaw.Stale) {
 			good++
 			layered = layered || len(s.GetPins()) > 0 && !c.HasState(dfs.Index(s.GetPins()[0]))
 		}

@@ -17,6 +17,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -634,7 +635,7 @@ func Newest(states []*dfsv1.ReplicaState) Found {
 		f.TruncatedAt = max(f.TruncatedAt, dfs.Version(s.GetCutVersion()))
 		f.Pinned = f.Pinned || len(s.GetPins()) > 0
 		same := last(s) == last(best)
-		f.Stale = f.Stale && (!same || s.GetOld())
+		f.Stale = f.Stale && (!same || flaw.Any(s, flaw.Stale))
 		if !same && s.GetVersion() != latest || len(f.Replicas) == dfs.MaxReplication {
 			continue // dropped from an earlier configuration; repair decides its fate
 		}

@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/records"
 	"dfs/master/repair"
@@ -42,11 +43,11 @@ func (r *Repairer) verifyBeforeTrim(ctx context.Context, c repair.Command) error
 			err = verifyErr
 		case state.GetHasAllIntact():
 			return nil
-		case state.GetState() == "valid" && (r.Defects.isCorrupt(c.Chunk, s) || !takesCorrupt()):
+		case flaw.Valid(state) && (r.Defects.isCorrupt(c.Chunk, s) || !takesCorrupt()):
 			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is being repaired", c.Chunk)
-		case state.GetState() == "valid":
+		case flaw.Valid(state):
 			return nil
-		case state.GetState() == "corrupt":
+		case flaw.Any(state, flaw.Corrupt):
 			r.Defects.Update(c.Chunk, s, DefectCorrupt, 0)
 		}
 	}
@@ -92,7 +93,7 @@ func (r *Repairer) repairInPlace(ctx context.Context, id dfs.ChunkID) error {
 		switch {
 		case verifyErr != nil:
 			err = verifyErr
-		case state.GetState() != "valid":
+		case flaw.Any(state, flaw.NotValid):
 			err = dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s on server %s", id, s)
 		default:
 			whole = append(whole, s)
@@ -127,7 +128,7 @@ func (r *Repairer) VerifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason 
 		}
 		r.Log.Warn("verified replica that was reported as corrupt",
 			"chunk", chunk.String(), "server", server.String(), "reason", reason, "outcome", state.GetState())
-		if state.GetState() == "corrupt" {
+		if flaw.Any(state, flaw.Corrupt) {
 			r.RecordCorrupt(chunk, server)
 		}
 	})

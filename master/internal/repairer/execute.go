@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/internal/chunkcalls"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/garbage"
 	"dfs/master/repair"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -124,7 +125,7 @@ func (r *Repairer) pollCopies() {
 		r.inFlight[id] = c
 		r.Go(func(ctx context.Context) {
 			state, err := r.Calls.Stat(ctx, c.target, id)
-			if err != nil || dfs.Version(state.GetVersion()) < c.version || state.GetState() != "valid" {
+			if err != nil || dfs.Version(state.GetVersion()) < c.version || flaw.Any(state, flaw.NotValid) {
 				return // in progress, or failed, in which case the planner's timeout ends it
 			}
 			if err := r.finishCopy(ctx, id, c.target); err != nil {

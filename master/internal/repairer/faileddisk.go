@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/records"
 )
 
@@ -58,14 +59,14 @@ func (r *Repairer) completeReplicas(ctx context.Context, id dfs.ChunkID, rec *ch
 		switch {
 		case records.UpToDate(s, rec):
 			complete = append(complete, s)
-			if err == nil && !state.GetUnusable() {
+			if err == nil && !flaw.Any(state, flaw.Unusable) {
 				ends = append(ends, end)
 			}
 		case len(ends) == 0:
 			return nil, dfserr.Errorf(dfserr.ErrDiskFailed, "chunk %s: no replica can be compared with the copy", id)
 		case err != nil && !records.IsGone(err):
 			return nil, err
-		case err == nil && !state.GetUnusable() && slices.Contains(ends, end):
+		case err == nil && !flaw.Any(state, flaw.Unusable) && slices.Contains(ends, end):
 			complete = append(complete, s)
 		}
 	}

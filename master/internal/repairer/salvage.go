@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/records"
 	"dfs/master/repair"
 )
@@ -23,7 +24,7 @@ func (r *Repairer) hasUsableLog(ctx context.Context, id dfs.ChunkID, server dfs.
 	if records.IsGone(err) || errors.Is(err, dfserr.ErrCorrupt) || errors.Is(err, dfserr.ErrDiskFailed) {
 		return false, nil
 	}
-	return err == nil && !state.GetUnusable() && !(writable && (state.GetDiskFailed() || state.GetDiscarded())), err
+	return err == nil && !flaw.Any(state, flaw.Unusable) && !(writable && flaw.Any(state, flaw.ReadOnly|flaw.Discarded)), err
 }
 
 // rejoinsForSalvage reports whether the target of a copy from a corrupt replica has a former

@@ -8,6 +8,7 @@ import (
 	"dfs/internal/rpc"
 	"dfs/master/chunks"
 	"dfs/master/internal/chunkcalls"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/records"
 )
 
@@ -29,14 +30,14 @@ func (ds *Defects) examineLogs(ctx context.Context, id dfs.ChunkID, r *chunks.Re
 		switch log, err := ds.Calls.Stat(ctx, s, id); {
 		case records.IsGone(err) && r.RequiresData(): // a chunk report may have listed an empty log
 			ds.Update(id, s, DefectMissing, 0)
-		case err != nil || log.GetUnusable():
+		case err != nil || flaw.Any(log, flaw.Unusable):
 			unsure = unsure || stays(s) && !rpc.Answers(err)
 		case chunkcalls.IsShort(log, r):
 			short = true
 			ds.Update(id, s, DefectStale|DefectUnsynced, 0) // the second outlasts a chunk report
-		case log.GetTorn() && staysAlone(s) && ds.Fleet.Complete(s): // no power failure explains it
+		case flaw.Any(log, flaw.Torn) && staysAlone(s) && ds.Fleet.Complete(s): // no power failure explains it
 			ds.Update(id, s, DefectStale|DefectUnsynced, 0)
-		case log.GetTorn() && stays(s):
+		case flaw.Any(log, flaw.Torn) && stays(s):
 			ds.Update(id, s, DefectUnsynced, 0)
 		case ds.StateOf(id, s, r) == 0:
 			return false, unsure && !stays(s)

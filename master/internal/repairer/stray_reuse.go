@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/fleet"
 	"dfs/master/repair"
 )
@@ -73,9 +74,9 @@ func (r *Repairer) strayIsCurrent(ctx context.Context, c repair.Command) bool {
 		return false
 	}
 	there, err := r.Calls.Stat(ctx, c.Target, c.Chunk)
-	if err != nil || there.GetState() == "corrupt" || there.GetDiscarded() || there.GetLastVersion() == 0 {
+	if err != nil || flaw.Any(there, flaw.Corrupt|flaw.Discarded) || there.GetLastVersion() == 0 {
 		return false
 	}
 	source, err := r.Calls.Stat(ctx, c.Source, c.Chunk)
-	return err == nil && source.GetState() != "corrupt" && source.GetLastVersion() == there.GetLastVersion() && source.GetSeq() == there.GetSeq()
+	return err == nil && !flaw.Any(source, flaw.Corrupt) && source.GetLastVersion() == there.GetLastVersion() && source.GetSeq() == there.GetSeq()
 }

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/internal/chunkcalls"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/records"
 	"dfs/master/placement"
@@ -152,10 +153,10 @@ func fragmentDefects(state *dfsv1.ReplicaState, err error, index int) (d Defect)
 		return DefectMissing
 	case err != nil:
 		return DefectStale
-	case header == nil || state.GetUnusable() || state.GetState() == "corrupt":
+	case header == nil || flaw.Any(state, flaw.Corrupt):
 		d = DefectCorrupt
 	}
-	if state.GetDiskFailed() {
+	if flaw.Any(state, flaw.ReadOnly) {
 		d |= DefectReadOnly
 	}
 	return d

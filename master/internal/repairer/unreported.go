@@ -5,6 +5,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/records"
 )
 
@@ -41,8 +42,10 @@ func (ds *Defects) askUnreported(ctx context.Context, id dfs.ChunkID, r *chunks.
 			continue
 		}
 		from := Reporter{Server: s, Complete: ds.Fleet.Complete(s)}
-		d := ds.Judge(from, id, r, ReplicaFacts{Held: err == nil && !state.GetDiscarded(), Stale: state.GetOld(), ReadOnly: state.GetDiskFailed()})
-		if state.GetUnusable() || state.GetState() == "corrupt" {
+		d := ds.Judge(from, id, r, ReplicaFacts{
+			Held: err == nil && !flaw.Any(state, flaw.Discarded), Stale: flaw.Any(state, flaw.Stale), ReadOnly: flaw.Any(state, flaw.ReadOnly),
+		})
+		if flaw.Any(state, flaw.Corrupt) {
 			d |= DefectCorrupt
 		}
 		answers[s] = answer{server.Incarnation, d}

@@ -10,6 +10,7 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/fsm"
 	"dfs/master/internal/chunkcalls"
+	"dfs/master/internal/flaw"
 	"dfs/master/internal/records"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -50,7 +51,7 @@ func (m member) explained(c *dfsv1.UnsyncedChunk) bool {
 	case m.log == nil:
 		return !m.disksChanged
 	}
-	return !m.log.GetOld() && !m.log.GetUnusable() && !m.log.GetDiskFailed()
+	return !flaw.Any(m.log, flaw.Stale|flaw.Unusable|flaw.ReadOnly)
 }
 
 // membersOf returns the members of a marked chunk, without their logs.
@@ -103,7 +104,7 @@ func dueLength(c *dfsv1.UnsyncedChunk, members []member) int64 {
 
 // has reports whether a member has all that a record requires, and at least a length.
 func (m member) has(r *chunks.Record, length int64) bool {
-	return m.answered && (m.log != nil || !r.Born) && !m.log.GetUnusable() && !chunkcalls.IsShort(m.log, r) && m.log.GetLength() >= length
+	return m.answered && (m.log != nil || !r.Born) && !flaw.Any(m.log, flaw.Unusable) && !chunkcalls.IsShort(m.log, r) && m.log.GetLength() >= length
 }
 
 // judge returns the outcome of a marked chunk.
