@@ -76,9 +76,10 @@ type disk struct {
 	syncs    meter.Histogram // latency of log syncs
 	errors   atomic.Int64    // failed operations, not counting lack of space
 
-	markerMu    async.Mutex   // held while writeMarkers writes
+	markerMu    async.Mutex   // held while a marker file is written
 	hadReplicas bool          // the disk had replicas when it was opened
 	masterIndex atomic.Uint64 // the index in its masterIndexFile
+	hasBootID   atomic.Bool   // its bootFile has the current boot id
 	stale       atomic.Bool   // it may lack acknowledged writes; see MarkStaleDisks
 	bare        atomic.Bool   // the last result of mayBeBare
 

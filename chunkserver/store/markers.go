@@ -12,14 +12,11 @@ import (
 
 // Two marker files on each disk reveal whether it may lack data. masterIndexFile holds the highest
 // index that a master has sent this chunkserver; it lags on a disk that was offline while the
-// others continued, or that is a copy. bootFile holds the machine's boot id from when the masters
-// last knew of all its unsynced data.
+// others continued, or that is a copy. The other is bootFile.
 
 const (
 	masterIndexFile   = "obeyed"
 	masterIndexLayout = "dfs-chunkserver-obeyed 1\nindex %d\n"
-	bootFile          = "boot"
-	bootLayout        = "dfs-chunkserver-boot 1\nrun %s\n"
 )
 
 // readMasterIndex returns the index stored on a disk, or 0 if the file is missing or corrupt.
@@ -79,21 +76,6 @@ func (s *Store) PersistMasterIndex(index dfs.Index) error {
 		}
 		return encodeMarker(masterIndexLayout, index)
 	}, func(d *disk) { d.masterIndex.Store(uint64(index)) })
-}
-
-// Rebooted reports whether the machine may have rebooted since PersistBootID. If so, any log may
-// have lost its unsynced end.
-func (s *Store) Rebooted() bool {
-	return slices.ContainsFunc(s.disks, func(d *disk) bool {
-		bootID := d.FS.Boot()
-		persisted, err := vfs.ReadFile(d.FS, bootFile, 4*dfs.KiB)
-		return d.failed() == nil && (bootID == "" || err != nil || string(persisted) != string(encodeMarker(bootLayout, bootID)))
-	})
-}
-
-// PersistBootID records that no data lost in a power failure is missing any more.
-func (s *Store) PersistBootID() error {
-	return s.writeMarkers(bootFile, func(d *disk) []byte { return encodeMarker(bootLayout, d.FS.Boot()) }, func(*disk) {})
 }
 
 // writeMarkers writes a marker file on each working disk for which marker does not return nil. It

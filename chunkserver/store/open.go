@@ -79,6 +79,9 @@ func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
 	if len(s.disks) == 0 {
 		return broken
 	}
+	for _, d := range s.disks {
+		d.loadBootID()
+	}
 	s.findFragments()
 	return nil
 }

@@ -732,8 +732,8 @@ type HeartbeatRequest struct {
 	KeepsDeleted bool          `protobuf:"varint,7,opt,name=keeps_deleted,json=keepsDeleted,proto3" json:"keeps_deleted,omitempty"` // the server supports DeleteReplicasRequest.keep_ms
 	Obeyed       uint64        `protobuf:"varint,8,opt,name=obeyed,proto3" json:"obeyed,omitempty"`                                 // the highest index that the server has received from a master
 	Members      []*ServerAddr `protobuf:"bytes,9,rep,name=members,proto3" json:"members,omitempty"`                                // the chunkserver list that the server last received from a master
-	// The machine has not rebooted since the masters last knew of all unsynced data on this server. If false, the end
-	// of any log may be missing.
+	// The machine has not rebooted since the masters last knew of all unsynced data on this server, except after a
+	// clean stop. If false, the end of any log may be missing.
 	SameRun bool `protobuf:"varint,17,opt,name=same_run,json=sameRun,proto3" json:"same_run,omitempty"`
 	// The remaining fields apply to every message.
 	Disks         []*DiskUsage `protobuf:"bytes,10,rep,name=disks,proto3" json:"disks,omitempty"`
