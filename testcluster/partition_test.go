@@ -88,6 +88,7 @@ func writeUntilPartitionIsKnown(ctx context.Context, t *testing.T, c *client.Cli
 			return
 		}
 		mustWriteFile(ctx, t, c, fmt.Sprint("/more", i), pattern(5000, 1))
+		time.Sleep(time.Second) // the report waits for a second probe
 	}
 	t.Fatal("after 200 new files the report names no partitioned pair")
 }

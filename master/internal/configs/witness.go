@@ -147,14 +147,13 @@ func (co *Coordinator) witnessReaches(ctx context.Context, witness, server dfs.S
 }
 
 // watchPartition asks the accuser whether it can reach the accused. If it cannot, the pair counts
-// as partitioned until both can reach each other or one of them is dead.
+// as partitioned until both can reach each other or one of them is dead. The operator hears of it
+// only if a later probe fails while both answer, because a server may just be stopping or starting.
 func (co *Coordinator) watchPartition(ctx context.Context, pair serverPair) {
 	if reached, err := co.Calls.Reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !co.Fleet.Partitions.Add(pair.accuser, pair.accused) {
 		return
 	}
 	co.Fleet.PartitionChanged(pair.accuser, pair.accused)
-	co.Log.Warn("two chunkservers cannot reach each other; they will not get replicas of the same chunks",
-		"server", pair.accuser.String(), "peer", pair.accused.String())
 	co.Go(func(ctx context.Context) {
 		for range replicaenv.Ticks(ctx, partitionProbeInterval) {
 			one, err := co.Calls.Reaches(ctx, pair.accuser, pair.accused)
@@ -164,6 +163,10 @@ func (co *Coordinator) watchPartition(ctx context.Context, pair serverPair) {
 				co.Fleet.PartitionChanged(pair.accuser, pair.accused)
 				co.repairs.Wake()
 				return
+			}
+			if err == nil && otherErr == nil && co.Fleet.Partitions.Confirm(pair.accuser, pair.accused) {
+				co.Log.Warn("two chunkservers cannot reach each other; they will not get replicas of the same chunks",
+					"server", pair.accuser.String(), "peer", pair.accused.String())
 			}
 		}
 	})

@@ -109,7 +109,7 @@ func TestPartitionLastsUntilBothDirectionsWork(t *testing.T) {
 		for _, failing := range []link{{}, {1, 2}} {
 			r.cut(failing)
 			r.accuse()
-			r.wantPartitioned("without evidence", false)
+			r.want("servers for a new chunk without evidence", placed(), 4)
 			r.Sleep(verdictTTL)
 		}
 		r.cut(link{}, link{1, 2})
@@ -130,11 +130,25 @@ func TestPartitionLastsUntilBothDirectionsWork(t *testing.T) {
 	})
 }
 
+// The leader used to report a partition if one probe met a server that was stopping or starting.
+func TestOneFailedProbeIsNotReported(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cut(link{2, 1}, link{1, 2})
+		r.accuse()
+		r.wantPartitioned("after one probe", false)
+		r.Sleep(partitionProbeInterval)
+		r.wantPartitioned("while the accused does not answer the leader either", false)
+		r.cut(link{})
+		r.Sleep(partitionProbeInterval)
+		r.wantPartitioned("after its return", false)
+	})
+}
+
 func TestPartitionEndsWithADeath(t *testing.T) {
 	each(t, map[string]dfs.ServerID{"accuser": 1, "accused": 2}, func(r *rig, id dfs.ServerID) {
 		r.cut(link{}, link{1, 2})
 		r.accuse()
-		r.do(stop(id), sleep(partitionProbeInterval))
+		r.do(sleep(partitionProbeInterval), stop(id), sleep(partitionProbeInterval))
 		r.wantPartitioned("while it is away", true)
 		r.Sleep(r.Settings().DeadAfter)
 		r.wantPartitioned("after its death", false)
@@ -146,11 +160,12 @@ func TestIsolatedServerGetsNoNewChunks(t *testing.T) {
 		r.AddServers(4)
 		r.do(isolate(id))
 		r.accuse()
-		r.want("pairs", len(r.Fleet.Partitions.Pairs()), 1+maxWitnesses)
 		for chunk := range dfs.ChunkID(50) {
 			placed := r.Fleet.Place(chunk, "", 3, id, dfs.MiB).Servers
 			r.want("replicas", len(placed), 3)
 			r.want("on the isolated server", slices.Contains(placed, id), false)
 		}
+		r.Sleep(partitionProbeInterval)
+		r.want("pairs", len(r.Fleet.Partitions.Pairs()), 1+maxWitnesses)
 	})
 }

@@ -17,9 +17,10 @@ import (
 // Partitions records the pairs of chunkservers that cannot reach each other. The zero value is
 // ready for use.
 type Partitions struct {
-	mu   sync.Mutex                      // leaf
-	from map[dfs.ServerID][]dfs.ServerID // guarded by mu; symmetric; the lists are sorted and immutable
-	n    int                             // guarded by mu; number of pairs, at most maxPartitions
+	mu        sync.Mutex                      // leaf
+	from      map[dfs.ServerID][]dfs.ServerID // guarded by mu; symmetric; the lists are sorted and immutable
+	confirmed map[[2]dfs.ServerID]bool        // guarded by mu; the lower id comes first
+	n         int                             // guarded by mu; number of pairs, at most maxPartitions
 }
 
 const maxPartitions = 1024
@@ -39,13 +40,13 @@ func (p *Partitions) isolated(id dfs.ServerID) bool {
 	return slices.ContainsFunc(p.from[id], func(peer dfs.ServerID) bool { return len(p.from[id]) > len(p.from[peer]) })
 }
 
-// Pairs returns all partitioned pairs, sorted.
+// Pairs returns the confirmed pairs, sorted.
 func (p *Partitions) Pairs() (list [][2]dfs.ServerID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, x := range slices.Sorted(maps.Keys(p.from)) {
 		for _, y := range p.from[x] {
-			if x < y {
+			if p.confirmed[[2]dfs.ServerID{x, y}] {
 				list = append(list, [2]dfs.ServerID{x, y})
 			}
 		}
@@ -61,7 +62,7 @@ func (p *Partitions) Add(x, y dfs.ServerID) bool {
 		return false
 	}
 	if p.from == nil {
-		p.from = map[dfs.ServerID][]dfs.ServerID{}
+		p.from, p.confirmed = map[dfs.ServerID][]dfs.ServerID{}, map[[2]dfs.ServerID]bool{}
 	}
 	p.n++
 	for _, pair := range [2][2]dfs.ServerID{{x, y}, {y, x}} {
@@ -72,11 +73,23 @@ func (p *Partitions) Add(x, y dfs.ServerID) bool {
 	return true
 }
 
+// Confirm records that a pair which Add has recorded is still partitioned. It returns true the
+// first time.
+func (p *Partitions) Confirm(x, y dfs.ServerID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	pair := [2]dfs.ServerID{min(x, y), max(x, y)}
+	first := !p.confirmed[pair]
+	p.confirmed[pair] = true
+	return first
+}
+
 // Remove deletes a pair that Add has recorded.
 func (p *Partitions) Remove(x, y dfs.ServerID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.n--
+	delete(p.confirmed, [2]dfs.ServerID{min(x, y), max(x, y)})
 	for _, pair := range [2][2]dfs.ServerID{{x, y}, {y, x}} {
 		p.from[pair[0]] = slices.DeleteFunc(slices.Clone(p.from[pair[0]]), func(s dfs.ServerID) bool { return s == pair[1] })
 		if len(p.from[pair[0]]) == 0 {
