@@ -715,6 +715,45 @@ func TestLengthWithDeadPrimary(t *testing.T) {
 	})
 }
 
+// These changes took effect, but reported an error, because their replies needed the length.
+func TestChangesOfAFileWithUnknownLength(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		w.addServers(3)
+		defer w.keepAlive(w.session)()
+		ino, c := w.newChunk("f", 99)
+		for _, id := range ids(c) {
+			w.server(id).kill()
+		}
+		time.Sleep(5 * time.Second)
+		wantBound := func(reply *dfsv1.AttrReply, err error) {
+			t.Helper()
+			if err != nil || !reply.GetAttr().GetLengthIsBound() {
+				t.Errorf("the reply is %v, %v", reply, err)
+			}
+		}
+		chmod := func(file *dfsv1.Ref, mode uint32) (*dfsv1.AttrReply, error) {
+			return w.client.SetAttr(w.ctx(), &dfsv1.SetAttrRequest{Header: w.header(), Ref: file, Mode: &mode})
+		}
+		link := func(file *dfsv1.Ref, name string) (*dfsv1.AttrReply, error) {
+			return w.client.Link(w.ctx(), &dfsv1.LinkRequest{Header: w.header(), Target: file, Parent: inode(1), Name: []byte(name)})
+		}
+		wantBound(chmod(path("/f"), 0o600))
+		wantBound(link(path("/f"), "g"))
+		wantBound(w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{Header: w.header(), Ref: inode(ino), Name: []byte("user.a")}))
+		wantBound(w.client.RemoveXattr(w.ctx(), &dfsv1.RemoveXattrRequest{Header: w.header(), Ref: inode(ino), Name: []byte("user.a")}))
+
+		// A mount cannot use a lower bound, so its calls wait, and have no effect meanwhile.
+		_, err := chmod(inode(ino), 0o400)
+		wantErr(t, "a mount's chmod", err, dfserr.ErrBusy)
+		_, err = link(inode(ino), "h")
+		wantErr(t, "a mount's link", err, dfserr.ErrBusy)
+		reply, err := w.client.GetAttr(w.ctx(), &dfsv1.GetAttrRequest{Caller: &dfsv1.Caller{}, Ref: path("/f"), BoundOk: true})
+		if a := reply.GetAttr(); a.GetMode()&0o777 != 0o600 || a.GetNlink() != 2 {
+			t.Errorf("the attributes are %v, %v", a, err)
+		}
+	})
+}
+
 func TestTruncate(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)

@@ -32,18 +32,6 @@ func (s *Service) proposeAll(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Re
 	}
 }
 
-// attrReply turns a mutation's result into a reply with the exact length.
-func (s *Service) attrReply(ctx context.Context, res *dfsv1.Result, err error) (*dfsv1.AttrReply, error) {
-	if err != nil {
-		return nil, err
-	}
-	a, err := s.completeResult(ctx, res.GetAttr())
-	if err != nil {
-		return nil, err
-	}
-	return &dfsv1.AttrReply{Attr: a, Index: res.GetIndex(), Changed: res.GetChanged()}, nil
-}
-
 // checkCreate checks what can be checked before a create goes into the log.
 func checkCreate(r *dfsv1.CreateRequest) error {
 	names := [][]byte{r.GetName()}
@@ -280,15 +268,7 @@ func (s *Service) Rename(ctx context.Context, r *dfsv1.RenameRequest) (*dfsv1.At
 		return nil, err
 	}
 	s.gc.Wake()
-	// The rename has taken effect, and its callers need no length, so unreachable chunkservers must
-	// not fail it.
-	a, err := s.completeOrBound(ctx, res.GetAttr())
-	if errors.Is(err, dfserr.ErrStaleInode) { // the file has been removed since
-		a = res.GetAttr()
-	} else if err != nil {
-		return nil, err
-	}
-	return &dfsv1.AttrReply{Attr: a, Index: res.GetIndex(), Changed: res.GetChanged()}, nil
+	return s.boundReply(ctx, res, nil)
 }
 
 // Link creates a hard link.
@@ -296,11 +276,15 @@ func (s *Service) Link(ctx context.Context, r *dfsv1.LinkRequest) (*dfsv1.AttrRe
 	if err := checkRequest(r.GetHeader(), []*dfsv1.Ref{r.GetTarget(), r.GetParent()}, r.GetName()); err != nil {
 		return nil, err
 	}
+	reply, err := s.prepareReply(ctx, r.GetTarget())
+	if err != nil {
+		return nil, err
+	}
 	if err := s.prepareEntering(ctx, r.GetHeader(), r.GetTarget(), r.GetParent()); err != nil {
 		return nil, err
 	}
 	res, err := s.Propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Link{Link: r}})
-	return s.attrReply(ctx, res, err)
+	return reply(ctx, res, err)
 }
 
 // SetAttr changes an inode's attributes.
@@ -310,6 +294,10 @@ func (s *Service) SetAttr(ctx context.Context, r *dfsv1.SetAttrRequest) (*dfsv1.
 	}
 	if r.GetReplication() > dfs.MaxReplication {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "replication %d, the limit is %d", r.GetReplication(), dfs.MaxReplication)
+	}
+	reply, err := s.prepareReply(ctx, r.GetRef())
+	if err != nil {
+		return nil, err
 	}
 	freezes := namespace.Flags(r.GetFlags())&namespace.Immutable != 0
 	if freezes {
@@ -336,7 +324,7 @@ func (s *Service) SetAttr(ctx context.Context, r *dfsv1.SetAttrRequest) (*dfsv1.
 		s.replicas.Repairer.ScanAll()
 		s.replicationChanged(dfs.InodeID(res.GetAttr().GetInode()))
 	}
-	return s.attrReply(ctx, res, err)
+	return reply(ctx, res, err)
 }
 
 func checkXattr(h *dfsv1.MutationHeader, ref *dfsv1.Ref, name []byte) error {
@@ -382,7 +370,7 @@ func (s *Service) SetXattr(ctx context.Context, r *dfsv1.SetXattrRequest) (*dfsv
 			"value of attribute %q is %d bytes long, the limit is %d", r.GetName(), len(r.GetValue()), dfs.XattrValueMax)
 	}
 	res, err := s.Propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_SetXattr{SetXattr: r}})
-	return s.attrReply(ctx, res, err)
+	return s.boundReply(ctx, res, err)
 }
 
 // RemoveXattr removes an extended attribute.
@@ -391,7 +379,7 @@ func (s *Service) RemoveXattr(ctx context.Context, r *dfsv1.RemoveXattrRequest) 
 		return nil, err
 	}
 	res, err := s.Propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_RemoveXattr{RemoveXattr: r}})
-	return s.attrReply(ctx, res, err)
+	return s.boundReply(ctx, res, err)
 }
 
 // Truncate sets a file's length. When it returns, the truncated bytes are gone permanently: no
