@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -450,6 +451,29 @@ func TestSyncOddEntries(t *testing.T) {
 	if out := r.ok("sync", "/g", "file://."); !strings.Contains(out, "skipped 1") {
 		t.Error(out)
 	}
+}
+
+// The copy used to keep a file for good once a FIFO had taken its name in the source.
+func TestSyncDeletesWhatASpecialFileHasReplaced(t *testing.T) {
+	r := newSyncRig(t)
+	for _, name := range []string{"src/f", "src/d/f", "src/kept"} {
+		r.local(name, "old")
+	}
+	r.ok("sync", "file://src", "/a")
+	for _, name := range []string{"src/f", "src/d"} {
+		r.succeed(os.RemoveAll(name))
+		r.succeed(unix.Mkfifo(name, 0o600))
+	}
+	wantEntries := func(want int, flags ...string) {
+		t.Helper()
+		code, _, errOut := r.run(slices.Concat([]string{"sync"}, flags, []string{"file://src", "/a"})...)
+		if entries, err := r.root().ReadDir(t.Context(), "/a"); code != 0 || len(entries) != want {
+			t.Errorf("%v: exit %d, and %d entries are left, want %d: %v\n%s", flags, code, len(entries), want, err, errOut)
+		}
+	}
+	wantEntries(3)
+	wantEntries(3, "--delete", "--dry-run")
+	wantEntries(1, "--delete")
 }
 
 func TestSyncWithoutBatchesOrSpace(t *testing.T) {

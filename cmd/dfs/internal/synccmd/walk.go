@@ -327,6 +327,9 @@ func (s *syncJob) syncEntry(ctx context.Context, dir *syncedDir, src transfer.So
 	case isSpecial(mode) && !s.rollback:
 		s.notify(src.Shown(), "skipped because it is a "+cli.TypeText(mode))
 		s.totals.skipped.Add(1)
+		if s.deletes && dst.Exists() && !isSpecial(dst.Info().Mode) { // its source is gone
+			s.deleteEntries(ctx, dir, []transfer.DestEntry{dst})
+		}
 	case isDir(dst):
 		if err := s.clearDir(ctx, dir, dst); err != nil {
 			s.fail(ctx, err)
