@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -323,5 +324,13 @@ func testDeb(t *testing.T, program string) {
 		if text, err := exec.Command(systemd, "verify", here).CombinedOutput(); err != nil || len(text) > 0 {
 			t.Errorf("%s: %v\n%s", unit, err, text)
 		}
+	}
+}
+
+// A master that starts before the clock is set takes the jump for downtime, and deletes too early.
+func TestMasterStartsAfterTheClockIsSet(t *testing.T) {
+	unit, err := os.ReadFile("files/dfs-master.service")
+	if !regexp.MustCompile(`(?m)^After=.*\btime-sync\.target\b`).Match(unit) {
+		t.Errorf("the unit is not ordered after time-sync.target: %v\n%s", err, unit)
 	}
 }
