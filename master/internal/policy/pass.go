@@ -51,6 +51,7 @@ type pass struct {
 type frame struct {
 	dir     dfs.InodeID
 	path    string // empty, or ending in a slash
+	exempt  bool
 	after   []byte
 	entries []entry              // read, but not visited
 	ended   bool                 // no name follows the entries
@@ -66,6 +67,7 @@ type entry struct {
 type position struct {
 	id      dfs.InodeID
 	path    string
+	exempt  bool  // as its directory
 	next    int64 // the index of the next chunk
 	counted int64 // bytes
 	has     [reasonCount]bool
@@ -82,7 +84,8 @@ type page struct {
 }
 
 // exempt reports whether policies ignore the directory with an absolute path. Its files are about
-// to be deleted or written again, and decoding them would only take space.
+// to be deleted or written again, and decoding them would only take space. The exception is a code
+// that is wider than that of every policy, which would keep the cluster from shrinking.
 func exempt(dir string) bool {
 	return trash.Contains(dir) || strings.Contains(dir, "/"+dfs.UploadsPrefix)
 }
@@ -90,11 +93,10 @@ func exempt(dir string) bool {
 // enter begins a pass whose top is a directory.
 func (p *pass) enter(v *fsm.View, withSnapshots bool) {
 	topPath, _ := v.DirPath(p.top) // a removed directory has none, and the view keeps any other error
-	if p.topPath = string(topPath); !exempt(p.topPath) {
-		p.stack = []frame{{dir: p.top}}
-		if withSnapshots {
-			p.snapshots = snapshotsAround(v, p.top)
-		}
+	p.topPath = string(topPath)
+	p.stack = []frame{{dir: p.top, exempt: exempt(p.topPath)}}
+	if withSnapshots && !exempt(p.topPath) {
+		p.snapshots = snapshotsAround(v, p.top)
 	}
 }
 
@@ -145,8 +147,8 @@ func (p *page) readNames(f *frame) error {
 func (p *page) visit(f *frame, e entry) error {
 	if e.Type == namespace.TypeDir {
 		own, err := p.v.HasOwnPolicy(e.Inode)
-		if !own && !exempt(path.Join(p.topPath, f.path, e.name)) {
-			p.stack = append(p.stack, frame{dir: e.Inode, path: f.path + e.name + "/"})
+		if !own {
+			p.stack = append(p.stack, frame{dir: e.Inode, path: f.path + e.name + "/", exempt: exempt(path.Join(p.topPath, f.path, e.name))})
 		}
 		return err
 	}
@@ -163,7 +165,7 @@ func (p *page) visit(f *frame, e entry) error {
 		}
 		f.linked[e.Inode] = true
 	}
-	p.file = &position{id: e.Inode, path: f.path + e.name}
+	p.file = &position{id: e.Inode, path: f.path + e.name, exempt: f.exempt}
 	return p.countChunksOf(&n)
 }
 
@@ -175,11 +177,11 @@ func (p *page) countChunks() error {
 
 func (p *page) countChunksOf(n *namespace.Inode) error {
 	f, whyOpen := p.file, open
-	if n.TailOpen && p.finalizeSoon(f.id) {
+	if n.TailOpen && !f.exempt && p.finalizeSoon(f.id) {
 		whyOpen = closing
 		f.has[closing] = true // its chunks may be done, but its length is not final
 	}
-	if n.Chunks == 0 && n.Length > 0 && p.policy.Code() != (dfs.Code{}) {
+	if n.Chunks == 0 && n.Length > 0 && !f.exempt && p.policy.Code() != (dfs.Code{}) {
 		p.add(small, n.Length)
 	}
 	ids, err := p.nextChunks(n)
@@ -188,7 +190,7 @@ func (p *page) countChunksOf(n *namespace.Inode) error {
 		if err != nil {
 			return err
 		}
-		if ok {
+		if ok && (!f.exempt || r.Coded != nil && r.Coded.Code.Fragments() > p.widestCode) {
 			p.countChunk(&subject{id, &r, n}, whyOpen)
 		}
 	}
@@ -257,6 +259,10 @@ func (p *page) add(why reason, bytes int64) {
 // endFile counts the present file. Its holes and inline bytes need nothing, so they are done.
 func (p *page) endFile(n *namespace.Inode) {
 	f, allDone := p.file, true
+	if f.exempt && f.counted == 0 {
+		p.file = nil
+		return
+	}
 	p.add(done, max(0, n.Length-f.counted))
 	for why := done + 1; why < reasonCount; why++ {
 		if a := &p.byReason[why]; f.has[why] {

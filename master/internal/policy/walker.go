@@ -64,8 +64,9 @@ type walker struct {
 	trees   map[dfs.InodeID]*tree // guarded by mu, with their fields
 	counted async.Broadcast       // notified under mu when a pass ends
 
-	turns     []dfs.InodeID // owned by run; the trees that get a page in this round
-	restUntil time.Time     // owned by run
+	turns      []dfs.InodeID // owned by run; the trees that get a page in this round
+	restUntil  time.Time     // owned by run
+	widestCode int           // owned by run; the most fragments that any policy asks for
 }
 
 func newWalker(work *workers, finalizeSoon func(dfs.InodeID) bool) *walker {
@@ -181,7 +182,9 @@ func (w *walker) readPolicies() error {
 	for top, t := range w.trees {
 		_, t.ruled = policies[top]
 	}
+	w.widestCode = 0
 	for top, p := range policies {
+		w.widestCode = max(w.widestCode, p.Code().Fragments())
 		t := w.treeLocked(top)
 		t.ruled, t.wanted = true, t.wanted || !t.last.follow(p) && !t.running.follow(p)
 	}

@@ -157,7 +157,7 @@ func (mv *Mover) refuseDrain(plan *repair.Sketch, id dfs.ServerID) string {
 	case plan.Lack == repair.LackServers && plan.Chunk.IsStripe():
 		return fmt.Sprintf("too few other chunkservers accept fragments: there are %d, and the code of %s needs %d. "+
 			"Start another chunkserver first, or choose a narrower code with 'dfs policy set'. "+
-			"Data in a trash keeps its code until you delete it", others, mv.fileOf(plan.Chunk), plan.Want)
+			"Data in a trash follows the policy above it once no policy has its code or a wider one", others, mv.fileOf(plan.Chunk), plan.Want)
 	case plan.Lack == repair.LackRacks && plan.Chunk.IsStripe():
 		return fmt.Sprintf("one rack would get too many fragments of %s. Start another chunkserver in this one's rack first", mv.fileOf(plan.Chunk))
 	case plan.Lack == repair.LackServers && others >= dfs.DefaultReplication:
