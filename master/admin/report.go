@@ -8,6 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/meter"
 	"dfs/master/cluster"
+	"dfs/master/datadir"
 	"dfs/master/fsm"
 	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -97,8 +98,11 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 	if to, _ := a.backupRecipients(); to.Encrypts() { // the next backup reports any error
 		reply.Backup.Unencrypted = a.plainBackups.Load()
 	}
-	for _, m := range masters { // another master may have made the latest backup
+	for id, m := range masters { // another master may have made the latest backup
 		reply.Backup.MadeAtNs = max(reply.Backup.MadeAtNs, m.GetBackupNs())
+		if id != a.cfg.DataDir.Identity.Node && time.Since(time.Unix(0, m.GetRemoteBackupNs())) <= datadir.RemoteBackupValid {
+			reply.Backup.Beside = false
+		}
 	}
 	if reply.UsedByDay, err = a.usedByDay(v); err != nil {
 		return nil, err

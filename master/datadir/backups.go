@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// remoteBackupValid is how long a backup that was fetched to another place counts as recent. It
+	// RemoteBackupValid is how long a backup that was fetched to another place counts as recent. It
 	// allows for a nightly job.
-	remoteBackupValid = 26 * time.Hour
+	RemoteBackupValid = 26 * time.Hour
 	// lastBackupFile, in the data directory, records when the latest backup was taken from this
 	// master.
 	lastBackupFile = "last-backup"
@@ -80,7 +80,7 @@ func (d *Dir) BackupReport() *dfsv1.BackupReport {
 	b := &d.backups
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r := &dfsv1.BackupReport{Dir: b.dir, Beside: b.onDataDisk && time.Since(b.remoteAt) > remoteBackupValid}
+	r := &dfsv1.BackupReport{Dir: b.dir, Beside: b.onDataDisk && time.Since(b.remoteAt) > RemoteBackupValid}
 	if b.latest.Index > 0 {
 		r.MadeAtNs = b.latest.Time.UnixNano()
 	}

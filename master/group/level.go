@@ -37,6 +37,17 @@ func (n *Node) ensureLevel(ctx context.Context) error {
 	return nil
 }
 
+// hasLevel reports whether this master's state is known to have reached an apply level.
+func (n *Node) hasLevel(want uint32) bool {
+	v, err := n.FSM.View()
+	if err != nil {
+		return false
+	}
+	defer v.Close()
+	level, err := v.Level()
+	return err == nil && level >= want
+}
+
 // commonLevel returns the highest level that all masters support, including those that are down,
 // because they return with the same software. It ignores this master's record, which may be
 // outdated.

@@ -3047,16 +3047,17 @@ type MasterRecord struct {
 	Removed  bool                   `protobuf:"varint,6,opt,name=removed,proto3" json:"removed,omitempty"` // the master was removed, and the cluster refuses its id
 	// The index up to which the master is known to have had the log. If it returns with less, it was started from an
 	// old copy of its disk.
-	Noted         uint64   `protobuf:"varint,7,opt,name=noted,proto3" json:"noted,omitempty"`
-	Full          bool     `protobuf:"varint,8,opt,name=full,proto3" json:"full,omitempty"`                         // the master's disk is nearly full, so it should not lead
-	BackupNs      int64    `protobuf:"varint,9,opt,name=backup_ns,json=backupNs,proto3" json:"backup_ns,omitempty"` // time of the latest backup that the master knows of; 0 if none
-	Summed        uint64   `protobuf:"varint,10,opt,name=summed,proto3" json:"summed,omitempty"`                    // the latest index at which the master recorded a hash of its state; 0 if none since it started
-	Sum           []byte   `protobuf:"bytes,11,opt,name=sum,proto3" json:"sum,omitempty"`                           // the state hash at that index
-	Differs       []string `protobuf:"bytes,12,rep,name=differs,proto3" json:"differs,omitempty"`                   // masters whose state hash differed from this master's at the same index
-	Only          []string `protobuf:"bytes,13,rep,name=only,proto3" json:"only,omitempty"`                         // a sample of this master's callers that know no other master
-	Deployment    string   `protobuf:"bytes,14,opt,name=deployment,proto3" json:"deployment,omitempty"`             // the deployment in which the addresses are valid; empty for the original one
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Noted          uint64   `protobuf:"varint,7,opt,name=noted,proto3" json:"noted,omitempty"`
+	Full           bool     `protobuf:"varint,8,opt,name=full,proto3" json:"full,omitempty"`                                              // the master's disk is nearly full, so it should not lead
+	BackupNs       int64    `protobuf:"varint,9,opt,name=backup_ns,json=backupNs,proto3" json:"backup_ns,omitempty"`                      // time of the latest backup that the master knows of; 0 if none
+	Summed         uint64   `protobuf:"varint,10,opt,name=summed,proto3" json:"summed,omitempty"`                                         // the latest index at which the master recorded a hash of its state; 0 if none since it started
+	Sum            []byte   `protobuf:"bytes,11,opt,name=sum,proto3" json:"sum,omitempty"`                                                // the state hash at that index
+	Differs        []string `protobuf:"bytes,12,rep,name=differs,proto3" json:"differs,omitempty"`                                        // masters whose state hash differed from this master's at the same index
+	Only           []string `protobuf:"bytes,13,rep,name=only,proto3" json:"only,omitempty"`                                              // a sample of this master's callers that know no other master
+	Deployment     string   `protobuf:"bytes,14,opt,name=deployment,proto3" json:"deployment,omitempty"`                                  // the deployment in which the addresses are valid; empty for the original one
+	RemoteBackupNs int64    `protobuf:"varint,15,opt,name=remote_backup_ns,json=remoteBackupNs,proto3" json:"remote_backup_ns,omitempty"` // from level 24: when a caller last stored a backup from this master elsewhere; 0 if never
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MasterRecord) Reset() {
@@ -3185,6 +3186,13 @@ func (x *MasterRecord) GetDeployment() string {
 		return x.Deployment
 	}
 	return ""
+}
+
+func (x *MasterRecord) GetRemoteBackupNs() int64 {
+	if x != nil {
+		return x.RemoteBackupNs
+	}
+	return 0
 }
 
 // Counters is the value under z/counters: the next ids and the totals. Every command keeps them up to date.
@@ -4075,7 +4083,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x05class\x18\x06 \x01(\tR\x05class\x12&\n" +
 	"\x0fpower_failed_at\x18\a \x01(\x04R\rpowerFailedAt\x12(\n" +
 	"\x10disks_changed_at\x18\b \x01(\x04R\x0edisksChangedAt\x12#\n" +
-	"\rworking_disks\x18\t \x01(\rR\fworkingDisks\"\xde\x02\n" +
+	"\rworking_disks\x18\t \x01(\rR\fworkingDisks\"\x88\x03\n" +
 	"\fMasterRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1b\n" +
@@ -4093,7 +4101,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x04only\x18\r \x03(\tR\x04only\x12\x1e\n" +
 	"\n" +
 	"deployment\x18\x0e \x01(\tR\n" +
-	"deployment\"\xb7\x03\n" +
+	"deployment\x12(\n" +
+	"\x10remote_backup_ns\x18\x0f \x01(\x03R\x0eremoteBackupNs\"\xb7\x03\n" +
 	"\bCounters\x12\x1d\n" +
 	"\n" +
 	"next_inode\x18\x01 \x01(\x04R\tnextInode\x12\x1d\n" +
