@@ -3,8 +3,10 @@ package meta
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
@@ -55,11 +57,15 @@ func (s *Service) Lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockRe
 			return nil, err
 		}
 	}
+	inGrace := s.heldInGrace(asked)
 	res, err := s.Propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Lock{Lock: c}})
 	s.locks.Tried(place, err == nil)
 	// A grant can also unblock waiters, because it may have downgraded an exclusive lock.
 	s.locks.Changed(inode)
 	if try && r.GetRepeats() && errors.Is(err, dfserr.ErrWouldBlock) {
+		if inGrace {
+			return &dfsv1.LockReply{Again: true}, async.Sleep(ctx, gracePause)
+		}
 		refused, lerr := s.locks.StillConflicts(asked, place, inode, kind, &want)
 		if lerr == nil && !refused {
 			return &dfsv1.LockReply{Again: true}, nil
@@ -72,6 +78,17 @@ func (s *Service) Lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockRe
 		return nil, err
 	}
 	return &dfsv1.LockReply{Index: res.GetIndex(), Held: res.GetLocksHeld()}, nil
+}
+
+// gracePause is the time between a client's attempts at a lock that is held in grace. One long wait
+// would occupy a request number, and so stall the client's other changes.
+const gracePause = 250 * time.Millisecond
+
+// heldInGrace reports whether there are conflicting locks, and all their holders may have lost
+// power together with the masters. A non-blocking request then waits, as in the grace period of
+// NFS, because programs do not expect locks from before a reboot.
+func (s *Service) heldInGrace(conflicts []locks.Lock) bool {
+	return len(conflicts) > 0 && !slices.ContainsFunc(conflicts, func(l locks.Lock) bool { return !s.sessions.InGrace(l.Owner.Session) })
 }
 
 // answerTime is how long before the caller's deadline a long poll returns. A caller with a very
@@ -133,8 +150,12 @@ func (s *Service) AwaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*df
 func (s *Service) GetLock(ctx context.Context, r *dfsv1.GetLockRequest) (*dfsv1.GetLockReply, error) {
 	session := dfs.SessionID(r.GetSession())
 	kind, want := fsm.LockOf(session, r.GetLock())
-	if _, err := s.locks.QueryHolders(ctx, lockwait.Place{}, dfs.InodeID(r.GetInode()), kind, &want); err != nil {
+	asked, err := s.locks.QueryHolders(ctx, lockwait.Place{}, dfs.InodeID(r.GetInode()), kind, &want)
+	if err != nil {
 		return nil, err
+	}
+	if s.heldInGrace(asked) {
+		return nil, dfserr.Errorf(dfserr.ErrBusy, "the holder of a lock on inode %d has not reconnected yet", r.GetInode())
 	}
 	v, err := s.Read(ctx, r.GetMinIndex())
 	if err != nil {

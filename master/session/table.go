@@ -33,6 +33,7 @@ type Table struct {
 	soleSweepIn   int                                   // guarded by mu; claims until forgetIdleSoleLocked may run again
 	recentWriters writerRing                            // guarded by mu
 	unannounced   map[dfs.SessionID]struct{}            // guarded by mu; loaded from the state and not heard from yet
+	loadedAt      time.Time                             // guarded by mu
 	creates       map[uint64]struct{}                   // guarded by mu; tickets of creates that will open their file
 	ticket        uint64                                // guarded by mu; last ticket issued
 	orphans       map[dfs.InodeID]uint64                // guarded by mu; last ticket issued when each was first seen
@@ -111,9 +112,9 @@ func (t *Table) LimitSessions(n int) { t.memberSessions = n }
 func (t *Table) Load(members map[dfs.SessionID]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := time.Now()
+	t.loadedAt = time.Now()
 	for id, member := range members {
-		t.setDeadlineLocked(t.beginLocked(id, member), now.Add(t.ttl))
+		t.setDeadlineLocked(t.beginLocked(id, member), t.loadedAt.Add(t.ttl))
 		t.unannounced[id] = struct{}{}
 	}
 }
@@ -495,6 +496,15 @@ func (t *Table) AllAnnounced() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.unannounced) == 0
+}
+
+// InGrace reports whether a session from an earlier term has neither been heard from nor ended. The
+// grace period is over soon after its expiry, even if the leader cannot end the session.
+func (t *Table) InGrace(id dfs.SessionID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, silent := t.unannounced[id]
+	return silent && time.Since(t.loadedAt) < t.ttl*3/2
 }
 
 // BeginCreate registers a create that will open its new inode. No inode that is orphaned meanwhile
