@@ -46,3 +46,20 @@ func TestLocksAfterABlackout(t *testing.T) {
 		})
 	}
 }
+
+// Any program can flush a mount, so that must not take the error from a database's fsync.
+func TestFlushLeavesALossToFsync(t *testing.T) {
+	withBlackoutSite(t, func(s *blackoutSite) {
+		mount, err := s.spawn(s.ctx, 1, nil, nil)
+		check(s.t, err)
+		defer mount.bury()
+		s.c = mount.Client
+		s.putSynced("/f", pattern(20_000, 1))
+		s.put("/f", pattern(20_000, 2), 0)
+		s.blackout()
+		wantEIO(s.t, "the flush", s.c.Inodes().SyncFS(s.ctx))
+		check(s.t, s.c.Inodes().SyncFS(s.ctx))
+		wantEIO(s.t, "fsync", s.open("/f", nil, 0).Sync(s.ctx))
+		check(s.t, s.open("/f", nil, 0).Sync(s.ctx))
+	})
+}

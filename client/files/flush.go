@@ -81,6 +81,8 @@ func (t *Table) flush(ctx context.Context, awaited bool) error {
 			lost := errors.Is(err, dfserr.ErrUnsyncedLost) && awaited
 			if in, open := t.Pending.UserOf(id).(*inode); open && lost {
 				in.lostUnsynced(err)
+			} else if lost { // The caller may not be the writer.
+				t.flushedLosses.add(id, since)
 			}
 			u.mu.Lock()
 			defer u.mu.Unlock()

@@ -59,6 +59,7 @@ func (f *File) syncRounds() {
 		}
 		all := r.all
 		f.mu.Unlock()
+		f.t.atRisk.add(f.id, f.t.flushedLosses.take(f.id))
 		since := f.t.atRisk.take(f.id)
 		switch r.err = f.sync(f.t.Tasks.Life, all, since); {
 		case errors.Is(r.err, dfserr.ErrUnsyncedLost):

@@ -66,13 +66,14 @@ type Table struct {
 	Config
 	Chunks *chunkio.IO // the client closes it
 
-	pool      *rpc.Pool
-	buffers   *rpc.Buffers
-	located   *metacache.Cache[chunkio.Location]
-	unflushed unflushed
-	atRisk    atRisk
-	quotas    quotas
-	saved     *statefile.Table // nil without a state file; set before any file is open
+	pool          *rpc.Pool
+	buffers       *rpc.Buffers
+	located       *metacache.Cache[chunkio.Location]
+	unflushed     unflushed
+	atRisk        atRisk
+	flushedLosses atRisk // the entries of closed files whose loss a flush has reported, and no sync yet
+	quotas        quotas
+	saved         *statefile.Table // nil without a state file; set before any file is open
 }
 
 // New returns a Table. It builds a chunkio.IO from chunks, with itself as the Source.
