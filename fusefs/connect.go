@@ -33,7 +33,9 @@ func connect(dir string, opts Options) (c connection, err error) {
 		return c, fmt.Errorf("%w: /dev/fuse is missing; load the kernel's fuse module with: modprobe fuse", dfserr.ErrUnsupported)
 	}
 	mount := mountAsUser
-	if os.Geteuid() == 0 {
+	if opts.mount != nil {
+		mount = opts.mount
+	} else if os.Geteuid() == 0 {
 		mount = mountAsRoot
 	}
 	fd, err := mount(dir, &opts)
@@ -106,7 +108,7 @@ func mountAsRoot(dir string, opts *Options) (int, error) {
 func wantedFlags(opts *Options) wire.InitFlags {
 	flags := wire.InitAsyncRead | wire.InitHandleKillPrivV2 | wire.InitAtomicTrunc | wire.InitAutoInvalData | wire.InitDontMask |
 		wire.InitAsyncDIO | wire.InitSetxattrExt | wire.InitBigWrites | wire.InitParallelDirOps | wire.InitExportSupport | wire.InitDirectMmap |
-		wire.InitHasResend
+		wire.InitHasResend | wire.InitHasSyncFS
 	if opts.ACL {
 		flags |= wire.InitPosixACL
 	}

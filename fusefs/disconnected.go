@@ -229,6 +229,11 @@ func (s *Server) answerDisconnected(r fuse.Request) bool {
 		s.sendStat(r, &a, 0)
 	case *fuse.StatfsRequest:
 		s.sendStatfs(r, s.lastKnown.usage.Load())
+	case *wire.SyncFSRequest:
+		if s.lastKnown.realRoot { // an earlier worker may have written
+			return false
+		}
+		s.sendBytes(r, nil)
 	case *fuse.GetxattrRequest:
 		if (r.Name == flushName || r.Name == lossesName) && !s.lastKnown.realRoot { // there is nothing to flush
 			return s.sendXattr(&r.Header, r.Size, nil) == nil

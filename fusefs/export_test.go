@@ -2,6 +2,9 @@ package fusefs
 
 import (
 	"context"
+	"fmt"
+
+	"golang.org/x/sys/unix"
 
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
@@ -16,6 +19,17 @@ func (m *Mount) PretendOldKernel() {
 func (m *Mount) PretendNoResend() {
 	header := m.server.saved.header
 	header.Set(headerFlags, header.Get(headerFlags)&^uint64(wire.InitHasResend))
+}
+
+// UseBlockDevice makes the mount one of the type fuseblk.
+func (o *Options) UseBlockDevice(device string) {
+	o.mount = func(dir string, opts *Options) (int, error) {
+		fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
+		if err != nil {
+			return -1, err
+		}
+		return fd, unix.Mount(device, dir, "fuseblk", 0, fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,group_id=0,%s", fd, kernelOptions(opts)))
+	}
 }
 
 // Pause is the function with which the guard pauses the mount.

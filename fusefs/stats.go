@@ -100,7 +100,7 @@ func kindOf(r fuse.Request) opKind {
 		return opWrite
 	case *fuse.FlushRequest:
 		return opFlush
-	case *fuse.FsyncRequest:
+	case *fuse.FsyncRequest, *wire.SyncFSRequest:
 		return opFsync
 	case *fuse.ReleaseRequest:
 		return opRelease

@@ -21,7 +21,7 @@ import (
 const statusName = "system.dfs.status"
 
 // flushName is an attribute of every file and directory. Reading it flushes the mount. It exists
-// because the kernel does not forward syncfs(2).
+// because most kernels do not forward syncfs(2).
 const flushName = "system.dfs.flush"
 
 // clusterName is an attribute of every file and directory. Its value is the id of the cluster, as
@@ -75,13 +75,41 @@ func (s *Server) controlXattr(ctx context.Context, r *fuse.GetxattrRequest) (ok 
 	if r.Name != flushName {
 		return s.statusXattr(r)
 	}
-	if err := cmp.Or(s.flushAll(ctx, true), s.backend.Flush(ctx)); err != nil {
+	err = s.flushMount(ctx)
+	if earlier := s.syncErr.Swap(nil); earlier != nil {
+		err = *earlier
+	}
+	if err = cmp.Or(err, s.blockingLoss(r)); err != nil {
 		return true, err
 	}
-	if lost := s.blocking(s.losses.concerning(s.caller(&r.Header).UID)); len(lost) > 0 {
-		return true, s.lossError(r, lost[0].inode)
-	}
 	return true, s.sendXattr(&r.Header, r.Size, nil)
+}
+
+// syncFS answers SYNCFS. The backend reports a loss only once, and sync(2) discards errors, so the
+// mount keeps the error for Flush.
+func (s *Server) syncFS(ctx context.Context, r *wire.SyncFSRequest) error {
+	err := s.flushMount(ctx)
+	if err != nil && ctx.Err() == nil {
+		s.syncErr.Store(&err)
+	}
+	if err := cmp.Or(err, s.blockingLoss(r)); err != nil {
+		return err
+	}
+	s.sendBytes(r, nil)
+	return nil
+}
+
+// flushMount makes all completed operations durable.
+func (s *Server) flushMount(ctx context.Context) error {
+	return cmp.Or(s.flushAll(ctx, true), s.backend.Flush(ctx))
+}
+
+// blockingLoss returns an error if a crash has lost writes of which the caller must still learn.
+func (s *Server) blockingLoss(r fuse.Request) error {
+	if lost := s.blocking(s.losses.concerning(s.caller(r.Hdr()).UID)); len(lost) > 0 {
+		return s.lossError(r, lost[0].inode)
+	}
+	return nil
 }
 
 // statusXattr answers GETXATTR for statusName only. It never blocks.

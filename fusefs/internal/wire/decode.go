@@ -20,6 +20,7 @@ const (
 	codeIoctl   = 39
 	codeRename2 = 45
 	codeLseek   = 46
+	codeSyncFS  = 50
 	codeTmpfile = 51
 	codeStatx   = 52
 )
@@ -54,6 +55,12 @@ type LseekRequest struct {
 // String implements fuse.Request.
 func (r *LseekRequest) String() string { return fmt.Sprintf("Lseek [%v]", &r.Header) }
 
+// SyncFSRequest is a SYNCFS, which the kernel sends for sync(2), syncfs(2) and a remount.
+type SyncFSRequest struct{ fuse.Header }
+
+// String implements fuse.Request.
+func (r *SyncFSRequest) String() string { return fmt.Sprintf("SyncFS [%v]", &r.Header) }
+
 // GetattrStatx marks a GETATTR that represents a STATX, by which the kernel also asks for the birth
 // time. Only the format of the reply differs.
 const GetattrStatx fuse.GetattrFlags = 1 << 31
@@ -80,6 +87,8 @@ func Decode(request fuse.Request) fuse.Request {
 	case r.Opcode == codeTmpfile && len(in) >= 12: // a CREATE without a name
 		mode := namespace.FileMode(syscall.S_IFREG | ne.Uint32(in[4:])&0o7777)
 		return &fuse.CreateRequest{Header: r.Header, Flags: fuse.OpenFlags(ne.Uint32(in)), Mode: mode, Umask: fs.FileMode(ne.Uint32(in[8:])).Perm()}
+	case r.Opcode == codeSyncFS:
+		return &SyncFSRequest{r.Header}
 	case r.Opcode == codeStatx:
 		return &fuse.GetattrRequest{Header: r.Header, Flags: GetattrStatx}
 	case r.Opcode == codeLseek && len(in) >= 20:

@@ -37,6 +37,7 @@ const (
 	InitDirectMmap InitFlags = 1 << 36 // Linux 6.6
 	InitHasResend  InitFlags = 1 << 39 // Linux 6.9
 	InitAllowIDMap InitFlags = 1 << 40 // Linux 6.12
+	InitHasSyncFS  InitFlags = 1 << 44 // Linux 7.4, if root has opened /dev/fuse
 )
 
 // The minor versions of protocol 7 that this package speaks.

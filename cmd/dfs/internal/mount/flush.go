@@ -23,7 +23,7 @@ func FlushCommand(env *cli.Env) *cobra.Command {
 		Use: "flush [PATH...]", Short: "Wait until all changes made through mounts are on stable storage",
 		Long: `Wait until all changes made through a mount are on stable storage in the cluster. Each PATH selects the mount that contains it. Without a PATH, the command flushes every dfs mount of this machine.
 
-Use this command instead of sync(1), because the kernel does not forward sync and syncfs calls to a dfs mount.
+Use this command instead of sync(1), which reaches a dfs mount only on Linux 7.4 or later, and only if root has mounted it.
 
 If a crash of the mount has lost writes, the command fails and names your files, or all files for root. Programs can then use these files again.`,
 		Args: cobra.ArbitraryArgs, DisableFlagsInUseLine: true,
