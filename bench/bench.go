@@ -89,6 +89,7 @@ func main() {
 	plain := flag.Bool("plain", false, "measure a cluster with one master and no TLS, and add the rows that need one")
 	peers := flag.Bool("peers", false, "compare mounts of dfs with MooseFS and SeaweedFS, if their programs are in PATH")
 	hardDisks := flag.Bool("hard-disks", false, "like -peers, but on simulated hard disks, and with rows for those")
+	closed := flag.Bool("closed-files", false, "measure programs that write many files on simulated hard disks, beside ext4 and the base")
 	serveDisk := flag.String("serve-disk", "", "used by -hard-disks: simulate a disk whose blocks are in this file")
 	flag.Parse()
 	if *rounds < 1 || *mib < 4 || *mib%4 != 0 || *hardDisks && *mib%8 != 0 {
@@ -108,6 +109,9 @@ func main() {
 		}
 		if *trials > 0 {
 			return stalls(ctx, e, *match, *jsonOut, *trials)
+		}
+		if *closed {
+			return compareClosed(ctx, e, *match, *base, *rounds)
 		}
 		all := rows(*plain)
 		if e.hardDisks = *hardDisks; e.hardDisks {

@@ -1,15 +1,16 @@
 package main
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"slices"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -31,38 +32,53 @@ const (
 	diskQueue    = 128                 // requests
 )
 
+// mountedDisk is a simulated disk with its file system.
+type mountedDisk struct {
+	dir  string
+	stop func() error
+	work func() ([3]float64, error) // the flushes, seeks and busy seconds so far
+}
+
 // mountHardDisk mounts a new simulated disk on dir, with a copy of what dir holds. The file image
-// stores its blocks. The caller must call stop, also after an error.
-func mountHardDisk(ctx context.Context, image, dir string) (stop func() error, err error) {
-	stop = func() error { return nil }
+// stores its blocks. The caller must call d.stop, also after an error.
+func mountHardDisk(ctx context.Context, image, dir string) (d mountedDisk, err error) {
+	d = mountedDisk{dir: dir, stop: func() error { return nil }}
 	if _, err := script(ctx, "/", `mkdir -p "$DIR"; touch "$IMAGE.slow"; truncate -s $BYTES "$IMAGE"
 		mkfs.ext4 -q -d "$DIR" -J size=64 -E lazy_journal_init=1 "$IMAGE"`, "DIR="+dir, "IMAGE="+image, fmt.Sprint("BYTES=", int64(diskBytes))); err != nil {
-		return stop, err
+		return d, err
 	}
 	fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return stop, fmt.Errorf("opening /dev/fuse: %w", err)
+		return d, fmt.Errorf("opening /dev/fuse: %w", err)
 	}
 	dev, slow := os.NewFile(uintptr(fd), "/dev/fuse"), image+".slow"
 	server := exec.Command("/proc/self/exe", "-serve-disk", image)
 	server.ExtraFiles, server.Stderr, server.SysProcAttr = []*os.File{dev}, os.Stderr, &syscall.SysProcAttr{Setpgid: true}
 	input, err := server.StdinPipe()
-	if err = cmp.Or(err, mountFile(fd, slow)); err == nil {
+	output, outputErr := server.StdoutPipe()
+	if err = cmp.Or(err, outputErr, mountFile(fd, slow)); err == nil {
 		err = server.Start()
 	}
 	if err = errors.Join(err, dev.Close()); err != nil {
-		return stop, err
+		return d, err
 	}
-	stop = func() error {
+	d.work = func() (w [3]float64, err error) {
+		if _, err = fmt.Fprintln(input); err == nil {
+			_, err = fmt.Fscanln(output, &w[0], &w[1], &w[2])
+		}
+		return w, err
+	}
+	d.stop = func() error {
 		return errors.Join(unix.Unmount(dir, unix.MNT_DETACH), input.Close(), server.Wait(), unix.Unmount(slow, unix.MNT_DETACH))
 	}
 	// A loop device that mount(8) creates ends with its file system.
 	_, err = script(ctx, "/", `mount -t ext4 -o loop,noinit_itable "$SLOW" "$DIR"; rmdir "$DIR/lost+found"
 		loop=$(findmnt -no SOURCE "$DIR"); losetup --direct-io=on $loop; blockdev --setra 256 $loop`, "DIR="+dir, "SLOW="+slow)
-	return stop, err
+	return d, err
 }
 
-// serveHardDisk serves the FUSE connection on descriptor 3 until standard input ends.
+// serveHardDisk serves the FUSE connection on descriptor 3 until standard input ends. It
+// answers each line with the disk's work so far.
 func serveHardDisk(image string) error {
 	blocks, err := os.OpenFile(image, os.O_RDWR, 0)
 	if err = cmp.Or(err, unix.SetNonblock(3, true)); err != nil {
@@ -72,14 +88,18 @@ func serveHardDisk(image string) error {
 	d := &hardDisk{dev: os.NewFile(3, "/dev/fuse"), blocks: blocks, arrived: make(chan diskRequest, diskQueue)}
 	go d.receive() // both end with the process
 	go d.sweep()
-	_, err = io.Copy(io.Discard, os.Stdin)
-	return errors.Join(err, d.dev.Close())
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		fmt.Println(d.flushes.Load(), d.seeks.Load(), time.Duration(d.busy.Load()).Seconds())
+	}
+	return d.dev.Close()
 }
 
 // hardDisk is the server of a simulated disk.
 type hardDisk struct {
 	dev, blocks *os.File
 	arrived     chan diskRequest
+
+	flushes, seeks, busy atomic.Int64 // busy is in nanoseconds
 }
 
 // diskRequest is a FUSE READ or WRITE.
@@ -96,9 +116,13 @@ func (d *hardDisk) receive() {
 		if err != nil {
 			return
 		}
-		if op := binary.NativeEndian.Uint32(request[4:]); op == fuseRead || op == fuseWrite {
+		switch binary.NativeEndian.Uint32(request[4:]) {
+		case fuseRead, fuseWrite:
 			d.arrived <- slices.Clone(request[:n])
-		} else {
+		case fuseFsync:
+			d.flushes.Add(1)
+			fallthrough
+		default:
 			_, _ = d.dev.Write(fileReply(request, reply, diskBytes)) // the kernel refuses a reply that it does not expect
 		}
 	}
@@ -122,7 +146,12 @@ func (d *hardDisk) sweep() {
 		slices.SortFunc(queue, func(a, b diskRequest) int { return cmp.Compare(a.off()-head, b.off()-head) })
 		r := queue[0]
 		gap := min(r.off()-head, uint64(diskSeek/diskByteTime)) // the head passes over a short gap
-		queue, head, doneAt = queue[1:], r.off()+r.size(), doneAt.Add(time.Duration(gap+r.size())*diskByteTime)
+		if gap < r.off()-head {
+			d.seeks.Add(1)
+		}
+		cost := time.Duration(gap+r.size()) * diskByteTime
+		d.busy.Add(int64(cost))
+		queue, head, doneAt = queue[1:], r.off()+r.size(), doneAt.Add(cost)
 		message := d.transfer(r, reply)
 		_ = async.Sleep(context.Background(), time.Until(doneAt)) // that context never ends
 		_, _ = d.dev.Write(message)                               // it fails only after the connection has ended

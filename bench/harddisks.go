@@ -30,8 +30,8 @@ func hardDiskRows() []row {
 
 // addHardDisk mounts a simulated disk on dir, until e.stop.
 func (e *env) addHardDisk(ctx context.Context, dir string) error {
-	stop, err := mountHardDisk(ctx, filepath.Join(e.dir, fmt.Sprint("disk", len(e.disks))), dir)
-	e.disks = append(e.disks, mountedDisk{dir, stop})
+	d, err := mountHardDisk(ctx, filepath.Join(e.dir, fmt.Sprint("disk", len(e.disks))), dir)
+	e.disks = append(e.disks, d)
 	return err
 }
 
@@ -51,11 +51,6 @@ func (e *env) moveToHardDisks(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-type mountedDisk struct {
-	dir  string
-	stop func() error
 }
 
 func (e *env) stopDisks() {
