@@ -15,8 +15,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// forwardingSyncFS returns the option of a mount to which the kernel sends SYNCFS. An ordinary mount
-// needs Linux 7.4 for that, but one of a block device gets it earlier.
+// forwardingSyncFS returns the option of a mount to which the kernel sends SYNCFS. An ordinary
+// mount needs Linux 7.4 for that, but one of a block device gets it earlier.
 func forwardingSyncFS(t *testing.T) string {
 	suite.Long(t)
 	suite.Need(t, suite.FUSE, "Linux 6.18", "/dev/loop-control", "losetup")

@@ -32,6 +32,7 @@ type host struct {
 	bridge   string // the bridge's namespace
 	port     string // of the bridge, where this host's cable is plugged in
 	names    string // the file that serves as its /etc/hosts; "" for the machine's
+	bootID   string // the file that has the boot id of its chunkserver; "" for the machine's
 	program  string // the dfs binary; "" for the test binary itself
 	servers  []*hostDaemon
 }
@@ -130,8 +131,14 @@ func (h *host) must(line string, more ...string) string {
 func (h *host) on(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := h.command(ctx, args...)
 	enter := []string{"nsenter", "--net=/run/netns/" + h.ns}
+	bind := func(file, over string) {
+		enter = append(enter, "unshare", "--mount", "sh", "-euc", `mount --bind "$0" `+over+`; exec "$@"`, file)
+	}
 	if h.names != "" {
-		enter = append(enter, "unshare", "--mount", "sh", "-euc", `mount --bind "$0" /etc/hosts; exec "$@"`, h.names)
+		bind(h.names, "/etc/hosts")
+	}
+	if h.bootID != "" && args[0] == "chunkserver" {
+		bind(h.bootID, "/proc/sys/kernel/random/boot_id")
 	}
 	cmd.Args = append(append(enter, cmp.Or(h.program, cmd.Path)), args...)
 	cmd.Path, cmd.Err = exec.LookPath(enter[0])

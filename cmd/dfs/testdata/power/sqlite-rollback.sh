@@ -1,0 +1,2 @@
+mode=DELETE
+. "$SCRIPTS/sqlite"

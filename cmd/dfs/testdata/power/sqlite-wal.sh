@@ -1,0 +1,2 @@
+mode=WAL
+. "$SCRIPTS/sqlite"
