@@ -145,7 +145,7 @@ func TestPollAcceptsOnlyACompleteCopy(t *testing.T) {
 			f.Go(f.r.executeLoop)
 			f.Sleep(copyPollInterval + 3*repairTick)
 			expect(f, "members", f.members(), want)
-			expect(f, "polls", f.calls("Stat"), 1)
+			expect(f, "polls", len(f.Server(4).Seen("Stat")), 1)
 		})
 	}
 }
