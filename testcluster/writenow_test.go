@@ -3,6 +3,7 @@ package testcluster
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"runtime"
 	"strings"
@@ -135,5 +136,35 @@ func TestWriteNowInDoubt(t *testing.T) {
 			t.Errorf("at the end there is %q, after another had written %q", got[0], theirs[0])
 		}
 		must(g.Close())
+	})
+}
+
+// A read at the end found the length of a write that was still on its way, and took it for a hole.
+func TestReadDuringAWriteBack(t *testing.T) {
+	for range 6 { // The reader must choose a replica that the write has not reached.
+		readDuringAWriteBack(t)
+	}
+}
+
+func readDuringAWriteBack(t *testing.T) {
+	cfg := Config{Client: func(c *client.Config) { c.CacheNames = true }}
+	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		const first = 20_000
+		c, data := cl.dial(ctx, t), pattern(300_000, 1)
+		made, err := c.Inodes().Make(ctx, nobody, dfs.RootInode, []byte("f"), client.NewNode{Mode: 0o100644})
+		check(t, err)
+		f, _, err := c.Inodes().OpenFile(ctx, nobody, made.Inode, true, true)
+		check(t, err)
+		defer f.Close()
+		check(t, errors.Join(second(f.LowLevel().WriteBackAt(data[:first], 0)), f.LowLevel().Flush(ctx), second(c.Inodes().GetAttr(ctx, made.Inode))))
+		for i := range 3 {
+			cl.Net.SetRate(ChunkserverHost(i), dfs.MiB)
+		}
+		wrote, got := make(chan error), make([]byte, len(data))
+		time.AfterFunc(time.Millisecond, func() { wrote <- second(f.LowLevel().WriteBackAt(data[first:], first)) })
+		if n, err := f.ReadAt(got, 0); n < first || !bytes.Equal(got[:n], data[:n]) {
+			t.Errorf("the read returns %d wrong bytes (%v)", n, err)
+		}
+		check(t, <-wrote)
 	})
 }

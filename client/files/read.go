@@ -140,6 +140,9 @@ func (f *File) readOnce(ctx context.Context, p []byte, off int64, loan *Loan) (n
 		}
 	}
 	if len(missing) > 0 {
+		if err := f.awaitReplicated(ctx); err != nil { // the length may include a newer write-back
+			return 0, false, err
+		}
 		if err := f.readParts(ctx, missing, true); err != nil {
 			return 0, false, err
 		}
