@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -105,6 +106,12 @@ func TestMasterJoinResumes(t *testing.T) {
 		if code, _, errOut := r.run(append(join, "--replace", "00000000000000aa")...); code != cli.ExitFailed || !strings.Contains(errOut, "00000000000000aa") {
 			t.Fatalf("exit %d, %s", code, errOut)
 		}
+	}
+	// A second admission of the same key used to lock the master out.
+	other := must(m.MakeToken(t.Context(), master.TokenOptions{Role: auth.Master, Life: time.Hour, Joins: 1}))
+	r.run(slices.Concat(join[:len(join)-1], []string{other.String(), "--replace", "00000000000000aa"})...)
+	if keys := must(filepath.Glob(r.dir + "/var/tls/master/joining*.key")); len(keys) != 2 {
+		t.Errorf("two tokens have used the keys %q", keys)
 	}
 	if code, out, errOut := r.run(join...); code != 0 || !strings.Contains(out, "chunkserver.toml") {
 		t.Errorf("exit %d, %s%s", code, out, errOut)

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -111,7 +112,9 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token,
 	if _, err := os.Stat(name); err == nil && !keepsConfig {
 		return fmt.Errorf("%s exists: this machine is already a master. To join again, stop it, empty its directory, and add --keep-config", name)
 	}
-	kept := filepath.Join(tls, "joining.key") // exists until the join completes
+	// The key exists until the join completes. Another token needs another key, because a second
+	// admission would lock out the certificates that the master signs for itself.
+	kept := filepath.Join(tls, fmt.Sprintf("joining-%.4x.key", sha256.Sum256(token.Secret[:])))
 	if _, err := os.Stat(kept); errors.Is(err, fs.ErrNotExist) {
 		if cluster, err := master.ClusterIn(data); !errors.Is(err, fs.ErrNotExist) {
 			return errors.Join(fmt.Errorf("%s has data of cluster %s; empty that directory before this machine joins as a master",
