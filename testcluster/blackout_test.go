@@ -123,6 +123,11 @@ func TestWhatABlackoutLeaves(t *testing.T) {
 		s.writeBack("/f", 1, 0, 1, 2)
 		return f
 	}
+	afterTruncation := func(s *blackoutSite) *client.File {
+		f := s.open("/f", data[:2*n], 0)
+		check(s.t, errors.Join(s.dial(s.ctx, s.t).Truncate(s.ctx, "/f", n), second(f.WriteAt(data[dfs.MiB:dfs.MiB+n], dfs.MiB))))
+		return f
+	}
 	withHole := slices.Concat(data[:n], make([]byte, dfs.MiB-n), data[dfs.MiB:dfs.MiB+n])
 	for name, test := range map[string]struct {
 		work func(*blackoutSite)
@@ -162,6 +167,16 @@ func TestWhatABlackoutLeaves(t *testing.T) {
 		"a gap before a later handle's synced part": {func(s *blackoutSite) {
 			check(s.t, twoChunks(s).Close())
 			check(s.t, s.open("/f", data[dfs.MiB:dfs.MiB+n], dfs.MiB).LowLevel().SyncOwnWrites(s.ctx))
+		}, withHole},
+		"a synced chunk after another client's truncation": {func(s *blackoutSite) { check(s.t, afterTruncation(s).Sync(s.ctx)) }, withHole},
+		"the same without a sync":                          {func(s *blackoutSite) { afterTruncation(s); s.writeBack("/f", 1, 0, 1, 2) }, withHole},
+		"a synced chunk after an earlier loss": {func(s *blackoutSite) {
+			f := s.open("/f", data[:n], 0)
+			check(s.t, errors.Join(f.Sync(s.ctx), second(f.WriteAt(other, n))))
+			s.blackout()
+			check(s.t, second(f.WriteAt(data[dfs.MiB:dfs.MiB+n], dfs.MiB)))
+			wantEIO(s.t, "the first sync", f.Sync(s.ctx))
+			check(s.t, s.open("/f", data[dfs.MiB:dfs.MiB+n], dfs.MiB).Sync(s.ctx))
 		}, withHole},
 		"a file that was closed a round ago": {func(s *blackoutSite) { s.put("/f", data, 0); time.Sleep(dfs.SyncInterval) }, data},
 		"a rewritten file": {func(s *blackoutSite) {
@@ -231,6 +246,21 @@ func TestLossThatNoBlackoutExplains(t *testing.T) {
 			s.put("/f", data, int64(len(data)))
 			vanishes(s)
 		}, make([]byte, len(data))},
+		"the power has failed before the chunk existed": {func(s *blackoutSite) {
+			f := s.open("/f", data, 0)
+			check(s.t, f.Sync(s.ctx))
+			s.blackout()
+			time.Sleep(2 * dfs.SyncInterval)
+			check(s.t, errors.Join(second(f.WriteAt(data, dfs.MiB)), f.Close()))
+			_, log := s.logOf("/f", 1)
+			check(s.t, s.KillMaster(s.ctx))
+			s.shutDown(0, 1, 2)
+			for _, d := range s.disks {
+				check(s.t, d.Remove(log))
+			}
+			check(s.t, s.StartMaster(s.ctx))
+			s.starts(s.ctx, s.t, 0, 1, 2)
+		}, slices.Concat(data, make([]byte, dfs.MiB-len(data)))},
 		"a machine never returns": {func(s *blackoutSite) {
 			s.put("/f", data, 0)
 			s.cutPower()
@@ -338,8 +368,15 @@ func TestWriterOutlivesABlackout(t *testing.T) {
 		},
 		"close and rename": func(s *blackoutSite, f *client.File) error {
 			s.blackout()
-			check(s.t, f.Close())
+			wantEIO(s.t, "the close", f.Close())
 			return s.c.Rename(s.ctx, "/new", "/f")
+		},
+		"close after another client's write": func(s *blackoutSite, f *client.File) error {
+			check(s.t, errors.Join(f.Sync(s.ctx), second(f.WriteAt(old, 0))))
+			s.blackout()
+			s.c = s.dial(s.ctx, s.t)
+			s.put("/new", data[:10], 0)
+			return f.Close()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -367,4 +404,22 @@ func TestAppendsAfterABlackout(t *testing.T) {
 		check(s.t, errors.Join(second(f.WriteAt(data, 0)), f.Sync(s.ctx), f.Close()))
 		s.wantUsable(data)
 	})
+}
+
+// The close names writes that the snapshot never had, and their loss used to destroy it.
+func TestLateCloseSparesASnapshot(t *testing.T) {
+	for _, removes := range []bool{false, true} {
+		withBlackoutSite(t, func(s *blackoutSite) {
+			data := pattern(20_000, 1)
+			s.putSynced("/f", data)
+			f := s.open("/f", data, 10_000)
+			s.blackout()
+			check(s.t, second(s.dial(s.ctx, s.t).CreateSnapshot(s.ctx, "/", "s")))
+			if wantEIO(s.t, "the close", f.Close()); removes {
+				check(s.t, s.c.Remove(s.ctx, "/f"))
+			}
+			time.Sleep(time.Minute)
+			wantContent(s.ctx, s.t, s.c, "/.snapshot/s/f", data)
+		})
+	}
 }

@@ -20,10 +20,7 @@ type openChunk struct {
 	unsynced  bool            // written, and not acknowledged as being on stable storage
 	count     holeCount       // to report to the leader; zero if there is nothing to report
 	syncedSeq dfs.Seq         // every replica has synced the mutations up to this one
-
-	// These are the ends of the highest writes, in the chunk.
-	sentTo, ackedTo int64
-	appended        int64 // what the leader was told of them, until the next sync
+	reach     reach
 }
 
 // writersKept is the number of a file's Writers beyond which idle ones are evicted.
@@ -31,7 +28,7 @@ const writersKept = 64
 
 // idle reports whether the entry can be dropped without losing state.
 func (k *openChunk) idle() bool {
-	return !k.written && k.appended == 0 && k.count == (holeCount{}) && k.writer.Idle()
+	return !k.written && k.count == (holeCount{}) && k.writer.Idle()
 }
 
 // writerLocked returns a chunk's Writer, or nil if the client must first ask the leader.
@@ -135,12 +132,15 @@ func (f *File) addChunk(ctx context.Context, index int64) (reply *dfsv1.AddChunk
 	begun := f.t.Boot.Now()
 	stream, asked := f.pending.Ask(f.wantsWriteBack.Load())
 	defer func() { asked(reply.GetBehind()) }()
-	appended := f.announceAppended(index - 1)
+	appended, version := f.appendedTo(index - 1)
+	if appended > 0 {
+		defer f.announced.Store(true) // An earlier withdrawal could overtake the call.
+	}
 	_, err = f.t.Pending.ByInode(ctx, f.Caller, f.id, true,
 		func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
 			reply, err = m.AddChunk(ctx, &dfsv1.AddChunkRequest{
 				Header: h, Inode: uint64(f.id), Index: index, NearServer: uint64(f.t.Masters.NearForPlacing()), Behind: stream, ObeysLimit: true,
-				Appended: appended,
+				Appended: appended, AppendedVersion: uint64(version),
 			})
 			return reply, err
 		})
@@ -223,8 +223,8 @@ func (f *File) acked(index int64, w *chunkio.Writer, off int64, res chunkio.Resu
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ackedLocked(index, w, res)
-	if k := f.chunks[index]; k.writer == w {
-		k.ackedTo = max(k.ackedTo, off)
+	if k := f.chunks[index]; k.writer == w && k.reach.advance(res.Version) {
+		k.reach.acked = max(k.reach.acked, off)
 	}
 	if index > f.tail {
 		f.tail = -1 // the file ends after the cached last chunk

@@ -52,6 +52,7 @@ type inode struct {
 	made       bool          // guarded by mu: this client created the file, and has had it open since
 	round      *syncRound    // guarded by mu: the next round; nil without waiters
 	flushRound uint64        // guarded by mu: the round in which it was last marked unflushed
+	announced  atomic.Bool   // the leader may have a result of appendedTo that no sync has withdrawn
 	syncing    bool          // guarded by mu: syncRounds is running
 }
 

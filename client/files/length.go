@@ -272,13 +272,19 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 	if !last.at.IsZero() {
 		modifiedNS = last.at.UnixNano()
 	}
+	verified := false
+	verify := func() {
+		if verified = true; errors.Is(f.Sync(ctx, false), dfserr.ErrUnsyncedLost) {
+			counts = append(counts[:min(len(counts), countsPerCall-1)], &dfsv1.HoleCount{Lost: true})
+		}
+	}
 	for attempt := 0; ; attempt++ {
 		_, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, true,
 			func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
 				reply, err := m.CommitLength(ctx, &dfsv1.CommitLengthRequest{
 					Header: h, Inode: uint64(f.id), Length: end.off, Chunk: uint64(end.chunk),
 					Version: uint64(end.version), Modified: last.modified, ModifiedNs: modifiedNS,
-					Closing: closing, Release: last.release, Rename: last.rename, Handle: handle, Counts: counts,
+					Closing: closing, Release: last.release, Rename: last.rename, Handle: handle, Counts: counts, CanVerify: !verified,
 				})
 				if err == nil {
 					f.mu.Lock()
@@ -287,15 +293,19 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 				}
 				return reply, err
 			})
-		if err == nil || !errors.Is(err, dfserr.ErrStaleVersion) || attempt == commitAttempts {
+		if errors.Is(err, dfserr.ErrUnsyncedLost) && !verified {
+			verify()
+			continue
+		}
+		if err == nil || !errors.Is(err, dfserr.ErrStaleVersion) || attempt >= commitAttempts {
 			return err
 		}
 		wrote := end.off
 		if end, err = f.remaining(ctx, end); err != nil {
 			return err
 		}
-		if end.off < wrote && errors.Is(f.Sync(ctx, false), dfserr.ErrUnsyncedLost) { // the cause was no truncation
-			counts = append(counts[:min(len(counts), countsPerCall-1)], &dfsv1.HoleCount{Lost: true})
+		if end.off < wrote { // the cause may have been no truncation
+			verify()
 		}
 		if end.off == 0 {
 			// Writes since the truncation may end anywhere below the old end. Only the leader can

@@ -52,8 +52,8 @@ func lossSince(reply *dfsv1.GetChunksReply, since uint64) error {
 	return nil
 }
 
-// checkLoss asks the leader for lossSince. With withdraw, it takes back what announceAppended has
-// returned.
+// checkLoss asks the leader for lossSince. With withdraw, it takes back what the leader was told of
+// appendedTo.
 func (t *Table) checkLoss(ctx context.Context, id dfs.InodeID, since uint64, withdraw bool) error {
 	reply, err := t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(id), Unsynced: true, EndsAppends: withdraw})
 	return cmp.Or(unlessGone(err), lossSince(reply, since))
@@ -62,8 +62,27 @@ func (t *Table) checkLoss(ctx context.Context, id dfs.InodeID, since uint64, wit
 // lostUnsynced makes every open handle report a loss, and drops the cached state, which reflects
 // bytes that the replicas have lost.
 func (in *inode) lostUnsynced(err error) {
+	in.mu.Lock()
+	for _, k := range in.chunks {
+		k.reach = reach{}
+	}
+	in.mu.Unlock()
 	in.t.Tree.Drop(in.id)
 	in.Lost(err)
+}
+
+// reach has the ends of the client's highest writes in one version of a chunk.
+type reach struct {
+	version     dfs.Version
+	sent, acked int64
+}
+
+// advance forgets the writes before a version, and reports whether that is the latest.
+func (r *reach) advance(to dfs.Version) bool {
+	if to > r.version {
+		*r = reach{version: to}
+	}
+	return to == r.version
 }
 
 // sent records that a frame is on its way.
@@ -71,20 +90,20 @@ func (in *inode) sent(fr *frame) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if k := in.chunks[fr.index]; k != nil && k.writer == fr.w {
-		k.sentTo = max(k.sentTo, fr.m.Off+fr.m.Len)
+		k.reach.advance(fr.w.Location().Version)
+		k.reach.sent = max(k.reach.sent, fr.m.Off+fr.m.Len)
 	}
 }
 
-// announceAppended returns how far the client has written a chunk to which it is about to add a
+// appendedTo returns how far the client has written a chunk to which it is about to add a
 // successor, or 0 if all that is synced. If a power failure leaves less, the leader cuts off the
 // later chunks, so that the file has no gap.
-func (in *inode) announceAppended(index int64) int64 {
+func (in *inode) appendedTo(index int64) (int64, dfs.Version) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	k := in.chunks[index]
-	if k == nil || !k.unsynced && k.sentTo <= k.ackedTo {
-		return 0
+	if k == nil || !k.unsynced && k.reach.sent <= k.reach.acked {
+		return 0, 0
 	}
-	k.appended = max(k.sentTo, k.ackedTo)
-	return k.appended
+	return max(k.reach.sent, k.reach.acked), k.reach.version
 }

@@ -85,9 +85,7 @@ func (f *File) sync(ctx context.Context, all bool, since uint64) error {
 	// private.
 	all = all && (lease == 0 || lease != f.synced) && !(f.made && private)
 	written, writers := map[int64]openChunk{}, []*chunkio.Writer(nil)
-	withdraws := false // this round may sync a later chunk without the bytes that were announced as appended
 	for i, k := range f.chunks {
-		withdraws = withdraws || k.appended > k.ackedTo
 		if !k.written {
 			continue
 		}
@@ -97,7 +95,7 @@ func (f *File) sync(ctx context.Context, all bool, since uint64) error {
 			writers = append(writers, k.writer)
 		}
 		written[i] = *k
-		k.written, k.unsynced, k.appended = false, false, 0
+		k.written, k.unsynced = false, false
 	}
 	// If the file's only chunk has been appended to, its primary knows that no other chunk exists.
 	first, own := written[0]
@@ -128,9 +126,6 @@ func (f *File) sync(ctx context.Context, all bool, since uint64) error {
 	for _, w := range writers {
 		one(func() error { _, err := w.Sync(ctx); return err })
 	}
-	if withdraws && err == nil {
-		err = f.t.checkLoss(ctx, f.id, since, true)
-	}
 	if all && err == nil {
 		err = f.t.eachUnsynced(ctx, f.id, since, func(k *dfsv1.ChunkConfig) {
 			if _, own := written[k.GetIndex()]; !own {
@@ -140,6 +135,11 @@ func (f *File) sync(ctx context.Context, all bool, since uint64) error {
 	}
 	if werr := g.Wait(); err == nil {
 		err = werr
+	}
+	if err == nil && f.announced.Swap(false) { // From now on, no loss may cut off the later chunks.
+		if err = f.t.checkLoss(ctx, f.id, since, true); err != nil {
+			f.announced.Store(true)
+		}
 	}
 	if f.endRound(written, err); err == nil && all {
 		f.othersSynced(lease)
@@ -163,7 +163,7 @@ func (f *File) endRound(written map[int64]openChunk, err error) {
 			k = &openChunk{writer: was.writer}
 			f.chunks[i] = k
 		}
-		k.written, k.unsynced, k.appended = true, k.unsynced || was.unsynced, max(k.appended, was.appended)
+		k.written, k.unsynced = true, k.unsynced || was.unsynced
 		k.count.doubted = k.count.seq != 0
 	}
 }

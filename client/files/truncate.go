@@ -118,9 +118,6 @@ func (in *inode) truncated(size int64, begun uint64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	maps.DeleteFunc(in.chunks, func(i int64, _ *openChunk) bool { return i*in.chunkSize >= size })
-	if k := in.chunks[size/in.chunkSize]; k != nil {
-		k.sentTo, k.ackedTo = 0, 0
-	}
 	in.tail = -1
 	in.limit.truncated(size)
 	in.t.quotas.shrink(&in.share, size)

@@ -148,6 +148,10 @@ func TestRevertOfADirectory(t *testing.T) {
 		r.expect("admin revert /d", 1, "may have newer data")
 		time.Sleep(2 * time.Minute)
 		before := r.stats.Load()
+		if time.Sleep(time.Minute + time.Second/3); r.stats.Load()-before > 1000 {
+			r.t.Errorf("five chunks that wait for a server cost %d calls a minute", r.stats.Load()-before)
+		}
+		before = r.stats.Load()
 		if r.expect("admin revert /healthy", 0, "no chunk needs"); r.stats.Load()-before >= 20 {
 			r.t.Errorf("20 healthy chunks cost %d calls", r.stats.Load()-before)
 		}
@@ -196,6 +200,7 @@ func TestRevertOfSingleReplicas(t *testing.T) {
 
 // Slow chunkservers make the revert take several calls.
 func TestRevertOfManyFiles(t *testing.T) {
+	suite.Long(t)
 	suite.Later(t)
 	files := suite.Effort(100, 3000)
 	withPowerRig(t, func(r *powerRig) {

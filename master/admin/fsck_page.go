@@ -71,7 +71,7 @@ type checkedChunk struct {
 	lost                bool      // the snapshot has lost its state of the chunk, whatever the replicas have
 	snapshot            dfs.Index // the one in which the file is, or 0
 	ownerless, givenUp  bool
-	needsActivation     bool
+	mayBeShort          bool           // its logs may lack recorded writes although it has no mark
 	lostBySome          *chunks.Record // its record, if some snapshots have lost their states
 
 	code      dfs.Code // zero unless it is coded
@@ -269,7 +269,7 @@ func (p *fsckPage) countReplicas() error {
 // describe sets what a chunk's record says by itself.
 func (p *fsckPage) describe(c *checkedChunk, r *chunks.Record) {
 	c.want, c.ownerless, c.class = repairer.Wanted(r, p.states), r.Inode == 0, r.Class
-	c.needsActivation = r.NeedsActivation
+	c.mayBeShort = r.NeedsActivation || r.RequiredSeq != 0 && r.RequiredLength == 0 // the latter is from release 0.6.0
 	if r.Coded != nil {
 		c.code, c.want = r.Coded.Code, r.Coded.Code.Parity+1
 	}

@@ -76,7 +76,7 @@ func (p *fsckPage) suspects() (files [][]suspect) {
 	seen := map[dfs.ChunkID]bool{}
 	for i := range p.chunks {
 		c := &p.chunks[i]
-		if seen[c.id] || c.live > 0 && !c.needsActivation && p.replicas.Unsynced.MarkOf(c.file.Inode).Chunk(c.id) == nil {
+		if seen[c.id] || c.live > 0 && !c.mayBeShort && p.replicas.Unsynced.MarkOf(c.file.Inode).Chunk(c.id) == nil {
 			continue
 		}
 		if len(files) == 0 || files[len(files)-1][0].file != c.file {

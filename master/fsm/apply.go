@@ -44,7 +44,7 @@ func Stamp(cmd *dfsv1.Command, level uint32, term uint64) {
 		return
 	}
 	if add := cmd.GetAddChunk(); add != nil {
-		add.Appended = 0
+		add.Appended, add.AppendedVersion = 0, 0
 	}
 	fitCounts(cmd.GetCommitLength(), level)
 	for _, c := range cmd.GetChangeNames().GetChanges() {

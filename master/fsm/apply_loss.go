@@ -81,10 +81,13 @@ func (o op) cutFile(cmd *dfsv1.CutFileCommand) (*dfsv1.Result, error) {
 }
 
 // restartChunk prepares the reconfiguration of a chunk that has no log: the given servers will
-// create empty ones.
+// create empty ones. A synced log may return with its disk, so a truncation supersedes it.
 func (o op) restartChunk(id dfs.ChunkID, replicas []dfs.ServerID) {
 	if r, ok, _ := o.t.Chunk(id); ok && r.Replicated() && len(replicas) > 0 {
 		r.Born, r.Replicas, r.Joining = false, replicas, nil
+		if m, _ := o.t.MarkOf(r.Inode); m.Chunk(id) == nil || m.Chunk(id).GetLogSynced() {
+			r.TruncateLength, r.TruncateVersion = int64(len(r.Seed)), dfs.Version(o.t.index)
+		}
 		o.t.SetChunk(id, r)
 	}
 }
@@ -111,11 +114,11 @@ func (o op) acceptLoss(id dfs.ChunkID, log *dfsv1.SurvivingLog) (chunks.Record, 
 		}
 		// A later snapshot would have synced the recorded writes, so their servers were out of its
 		// reach.
-		if written := dfs.Index(c.GetVersion()); (lacksSeq || lacksLength) && len(o.t.holdersSince(r.Inode, written)) > 0 {
+		if written := dfs.Index(c.GetRequiredAt()); (lacksSeq || lacksLength) && len(o.t.holdersSince(r.Inode, written)) > 0 {
 			r.Lose(written, o.t.index)
 			o.t.SetChunk(id, r)
 		}
-		c.Version, c.Accepted, c.Damaged, c.Appended = uint64(r.Version), true, false, 0
+		c.RequiredAt, c.Accepted, c.Damaged, c.Appended = uint64(o.t.index), true, false, 0
 		c.LogSynced, c.SyncedSeq = c.GetLogSynced() && log.GetExists(), min(c.GetSyncedSeq(), log.GetSeq())
 		f.Length = o.survivingLength(m.Mark, &f)
 	})

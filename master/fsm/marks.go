@@ -106,7 +106,7 @@ func (m markEdit) add(id dfs.ChunkID) *dfsv1.UnsyncedChunk {
 	if !ok {
 		was := m.t.storedChunk(id)
 		m.Chunks = slices.Insert(m.Chunks, at, &dfsv1.UnsyncedChunk{
-			Chunk: uint64(id), Version: uint64(was.Version), LogSynced: was.Born || len(was.Seed) > 0, SyncedSeq: uint64(was.RequiredSeq),
+			Chunk: uint64(id), RequiredAt: uint64(was.Version), LogSynced: was.Born || len(was.Seed) > 0, SyncedSeq: uint64(was.RequiredSeq),
 		})
 	}
 	return m.Chunks[at]
@@ -126,7 +126,7 @@ func (m markEdit) require(id dfs.ChunkID, seq dfs.Seq, length int64) {
 	case !m.Covers(&r) || !r.Born && length == 0:
 	case seq > r.RequiredSeq || length > r.RequiredLength:
 		c := m.add(id)
-		c.Version, c.Accepted = uint64(r.Version), false
+		c.RequiredAt, c.Accepted = uint64(m.t.index), false
 		r.RequiredSeq, r.RequiredLength = max(r.RequiredSeq, seq), max(r.RequiredLength, length)
 		m.t.SetChunk(id, r)
 	case r.Born && !m.t.storedChunk(id).Born:
@@ -201,7 +201,7 @@ func (o op) markAdded(n *namespace.Inode, f *chunks.File, r *dfsv1.AddChunkReque
 		if r.GetAppended() <= 0 || r.GetIndex() != n.Chunks {
 			return
 		}
-		if before, ok, _ := o.t.FileChunk(f.Inode, n.Chunks-1); ok {
+		if before, ok, _ := o.t.FileChunk(f.Inode, n.Chunks-1); ok && uint64(o.t.storedChunk(before).Version) == r.GetAppendedVersion() {
 			c := m.add(before)
 			m.Appender, c.Appended, c.AppendedAt = uint64(o.env.Session), min(r.GetAppended(), f.ChunkSize()), uint64(o.t.index)
 		}
@@ -255,7 +255,7 @@ func (t *txn) forgetUnsynced(id dfs.ChunkID, r *chunks.Record) {
 		return
 	}
 	m, _ := t.MarkOf(t.storedChunk(id).Inode)
-	if c := m.Chunk(id); c.GetVersion() > uint64(slices.Max(r.Pins)) {
+	if c := m.Chunk(id); c.GetRequiredAt() > uint64(slices.Max(r.Pins)) {
 		r.RequiredSeq, r.RequiredLength = dfs.Seq(c.GetSyncedSeq()), 0
 	}
 }

@@ -185,6 +185,9 @@ func (s *Service) completeOrBound(ctx context.Context, a *dfsv1.Attr) (*dfsv1.At
 	case errors.Is(err, context.DeadlineExceeded), dfserr.ClassOf(err) == dfserr.Backoff, dfserr.ClassOf(err) == dfserr.OtherReplica:
 		bound := proto.CloneOf(a) // the retries of a command share its result
 		bound.LengthIsBound = true
+		if id := dfs.InodeID(a.GetInode()); len(s.replicas.Unsynced.InDoubt(id)) > 0 {
+			bound.Length = min(a.GetLength(), s.replicas.Unsynced.MarkOf(id).GetMinLength())
+		}
 		return bound, nil
 	}
 	return nil, err

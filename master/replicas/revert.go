@@ -107,17 +107,18 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 }
 
 // mayEmpty reports whether a revert may make a chunk without a readable log continue as an empty
-// one. A member must confirm that its log is gone, unless none was ever synced. Otherwise the
-// revert of a directory would destroy the data of servers that are merely switched off.
+// one. Every member must confirm that its log is gone, unless none was ever synced. Otherwise the
+// revert of a directory would destroy the data on disks that are merely switched off or unmounted.
 func (rs *Replicas) mayEmpty(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
 	c := rs.Unsynced.MarkOf(r.Inode).Chunk(id)
-	return rs.Level >= fsm.LevelPowerFailures && r.Inode != 0 && r.Replicated() && (c != nil && !c.GetLogSynced() || len(withoutLog(r, all)) > 0)
+	confirmed := len(rs.withoutLog(r, all)) == len(r.Replicas)
+	return r.Inode != 0 && r.Replicated() && (c != nil && !c.GetLogSynced() || confirmed)
 }
 
-// withoutLog returns the available members that have no log.
-func withoutLog(r *chunks.Record, all []Remnant) (servers []dfs.ServerID) {
+// withoutLog returns the available members that have all their disks, but no log.
+func (rs *Replicas) withoutLog(r *chunks.Record, all []Remnant) (servers []dfs.ServerID) {
 	for _, m := range all {
-		if m.available() && m.defect == repairer.DefectMissing && slices.Contains(r.Replicas, m.ID) {
+		if m.available() && m.defect == repairer.DefectMissing && slices.Contains(r.Replicas, m.ID) && rs.Fleet.DisksPresent(m.ID) {
 			servers = append(servers, m.ID)
 		}
 	}
@@ -130,7 +131,10 @@ func (rs *Replicas) revertToEmpty(ctx context.Context, id dfs.ChunkID, r chunks.
 	if !rs.mayEmpty(id, &r, all) {
 		return nil, nothingLeft(id, &r, all), nil
 	}
-	servers := withoutLog(&r, all)
+	if rs.Level < fsm.LevelPowerFailures {
+		return nil, "no chunkserver has a replica of it. To accept that, finish the upgrade as 'dfs admin health' says, and try again", nil
+	}
+	servers := rs.withoutLog(&r, all)
 	if len(servers) == 0 {
 		placed, err := rs.Place(ctx, r.Class, r.Replication, 0, 1<<r.ChunkSizeLog2)
 		if err != nil { // too few servers are left for even an empty chunk
@@ -258,7 +262,7 @@ func nothingLeft(id dfs.ChunkID, r *chunks.Record, all []Remnant) string {
 		return fmt.Sprintf("no reachable chunkserver has a replica of it, and only snapshots need it. Start %s again with the original disks, "+
 			"or accept the loss with 'dfs admin revert --give-up %s'", down, id)
 	case down == "":
-		return "no chunkserver has a replica of it. Restore the file from a copy elsewhere, or remove it"
+		return "no chunkserver has a replica of it. Bring back any disk that 'dfs admin fsck' names, restore the file from a copy elsewhere, or remove it"
 	default:
 		return fmt.Sprintf("no reachable chunkserver has a replica of it. Start %s again with the original disks, "+
 			"restore the file from a copy elsewhere, or remove it", down)

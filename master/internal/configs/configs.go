@@ -77,13 +77,16 @@ type Recovery interface {
 	Await(ctx context.Context, id dfs.InodeID) error
 	// InDoubt returns the chunks of a file that may have lost recorded writes.
 	InDoubt(id dfs.InodeID) []dfs.ChunkID
+	// Stranded reports whether only a dead server may have all writes of such a chunk.
+	Stranded(id dfs.ChunkID, r *chunks.Record) bool
 }
 
 // noRecovery is the Recovery until Connect.
 type noRecovery struct{}
 
-func (noRecovery) Await(context.Context, dfs.InodeID) error { return nil }
-func (noRecovery) InDoubt(dfs.InodeID) []dfs.ChunkID        { return nil }
+func (noRecovery) Await(context.Context, dfs.InodeID) error  { return nil }
+func (noRecovery) Stranded(dfs.ChunkID, *chunks.Record) bool { return false }
+func (noRecovery) InDoubt(dfs.InodeID) []dfs.ChunkID         { return nil }
 
 // Coordinator grants the write leases of one term, and changes chunk configurations. It is safe for
 // concurrent use.

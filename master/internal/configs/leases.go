@@ -61,6 +61,9 @@ func (co *Coordinator) AcquireLease(
 		if err := co.recovery.Await(ctx, rec.Inode); err != nil {
 			return nil, rec, err
 		}
+		if co.recovery.Stranded(id, &rec) { // the primary would try in vain to drop that server
+			return nil, rec, dfserr.Errorf(dfserr.ErrNoReplica, "only a dead server may have the last writes to chunk %s", id)
+		}
 		lease, first, err := co.Fleet.Leases.Grant(id, rec.Inode, rec.Version, server)
 		if err != nil {
 			return nil, rec, err

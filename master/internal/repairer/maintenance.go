@@ -189,7 +189,11 @@ func (r *Repairer) dropIfMissing(ctx context.Context, id dfs.ChunkID, server dfs
 	if err := r.markBornUnlessUnwritten(ctx, id, &rec); err != nil {
 		return err
 	}
-	_, err = r.releaseLocked(ctx, id, server, Begin, "its server has lost its replica")
+	gone, err := r.releaseLocked(ctx, id, server, Begin, "its server has lost its replica")
+	mayHelp := func(s dfs.ServerID) bool { return !r.Fleet.Dead(s) && r.Defects.StateOf(id, s, &rec) < DefectStale }
+	if err == nil && !gone && !slices.ContainsFunc(rec.Replicas, mayHelp) { // the job must back off
+		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s", id)
+	}
 	return err
 }
 

@@ -95,7 +95,7 @@ func TestFormatOnDisk(t *testing.T) {
 		{AppendPolicyKey(nil, 5), &dfsv1.PolicyMark{}},
 		{AppendServerKey(nil, servers[1]), &dfsv1.ServerRecord{Addr: "a", Class: "c"}},
 		{AppendUnsyncedKey(nil, 6), &dfsv1.UnsyncedFile{Since: 1, MinLength: 2, Appender: 3, Rewritten: true, Chunks: []*dfsv1.UnsyncedChunk{
-			{Chunk: 4, Version: 5, LogSynced: true, SyncedSeq: 6, Appended: 7, Accepted: true, Damaged: true},
+			{Chunk: 4, RequiredAt: 5, LogSynced: true, SyncedSeq: 6, Appended: 7, Accepted: true, Damaged: true},
 		}}},
 		{AppendLossKey(nil, 6), &dfsv1.LossRecord{Index: 1, TimeNs: 2, OldLength: 3, Length: 4, Inside: true, WrittenAt: 5}},
 		{AppendServerKey(nil, servers[0]), &dfsv1.ServerRecord{PowerFailedAt: 1, DisksChangedAt: 2, WorkingDisks: 3}},

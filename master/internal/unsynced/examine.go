@@ -31,7 +31,7 @@ type member struct {
 	server                    dfs.ServerID
 	joining                   bool // it may never have had the writes
 	alive, dead               bool
-	powerFailed, disksChanged bool   // since the file was marked
+	powerFailed, disksChanged bool   // since the file was marked and the chunk created
 	returnedAt                uint64 // the index of its latest return from a power failure
 
 	answered bool
@@ -65,13 +65,14 @@ func (t *Tracker) membersOf(mark fsm.Mark, r *chunks.Record) ([]member, error) {
 		return nil, err
 	}
 	defer v.Close()
+	since := max(mark.GetSince(), uint64(r.Birth))
 	for i, s := range r.Replicas {
 		known, err := v.Server(s)
 		if err != nil {
 			return nil, err
 		}
 		members[i].returnedAt = known.GetPowerFailedAt()
-		members[i].powerFailed, members[i].disksChanged = known.GetPowerFailedAt() > mark.GetSince(), known.GetDisksChangedAt() > mark.GetSince()
+		members[i].powerFailed, members[i].disksChanged = known.GetPowerFailedAt() > since, known.GetDisksChangedAt() > since
 	}
 	return members, nil
 }
@@ -131,7 +132,8 @@ func judge(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) outcome {
 func withoutAbsent(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) []member {
 	back := slices.DeleteFunc(slices.Clone(members), func(m member) bool { return !m.alive || m.joining })
 	away := slices.ContainsFunc(members, func(m member) bool { return !m.alive })
-	if !away || c.GetSyncedSeq() == 0 || len(back) < 2 || judge(c, r, back) != lostToPower {
+	mayBeSynced := !slices.ContainsFunc(back, func(m member) bool { return m.log.GetSeq() == 0 }) // the masters do not see every sync
+	if !away || !mayBeSynced && !c.GetLogSynced() || len(back) < 2 || judge(c, r, back) != lostToPower {
 		return nil
 	}
 	return back

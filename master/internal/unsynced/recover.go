@@ -94,6 +94,24 @@ func (t *Tracker) InDoubt(id dfs.InodeID) (ids []dfs.ChunkID) {
 	return ids
 }
 
+// Stranded reports whether only a dead server may have all writes of a chunk that is in doubt.
+func (t *Tracker) Stranded(id dfs.ChunkID, r *chunks.Record) bool {
+	return slices.Contains(t.InDoubt(r.Inode), id) && slices.ContainsFunc(r.Replicas, t.Fleet.Dead) && t.knownShort(id)
+}
+
+// MayHaveLost reports whether a writer counts unsynced writes in a chunk with a server that is back
+// from a power failure. Only that writer can tell, because others may have reused their numbers.
+func (t *Tracker) MayHaveLost(id dfs.InodeID, counts []*dfsv1.HoleCount) bool {
+	t.mu.Lock()
+	mark, doubtedUpTo := t.marks[id], t.doubtedUpTo
+	t.mu.Unlock()
+	return mark.UnsyncedFile != nil && mark.GetSince() <= uint64(doubtedUpTo) && slices.ContainsFunc(counts, func(c *dfsv1.HoleCount) bool {
+		r, _ := t.Records.Chunk(dfs.ChunkID(c.GetChunk()))
+		members, _ := t.membersOf(mark, &r) // none after an error
+		return c.GetSyncedSeq() < c.GetSeq() && slices.ContainsFunc(members, func(m member) bool { return m.alive && m.powerFailed })
+	})
+}
+
 // startRecovery returns the recovery of a file that is in progress, or starts one.
 func (t *Tracker) startRecovery(id dfs.InodeID) *recovery {
 	t.mu.Lock()

@@ -1034,11 +1034,11 @@ func (x *UnsyncedFile) GetRewritten() bool {
 
 // UnsyncedChunk marks a chunk whose record requires more than is known to be on stable storage.
 type UnsyncedChunk struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Chunk     uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version   uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`                      // the chunk's version when its record last required more
-	LogSynced bool                   `protobuf:"varint,3,opt,name=log_synced,json=logSynced,proto3" json:"log_synced,omitempty"` // a log is on stable storage
-	SyncedSeq uint64                 `protobuf:"varint,4,opt,name=synced_seq,json=syncedSeq,proto3" json:"synced_seq,omitempty"` // so are the mutations up to this one
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Chunk      uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	RequiredAt uint64                 `protobuf:"varint,2,opt,name=required_at,json=requiredAt,proto3" json:"required_at,omitempty"` // the index at which its record last required more
+	LogSynced  bool                   `protobuf:"varint,3,opt,name=log_synced,json=logSynced,proto3" json:"log_synced,omitempty"`    // a log is on stable storage
+	SyncedSeq  uint64                 `protobuf:"varint,4,opt,name=synced_seq,json=syncedSeq,proto3" json:"synced_seq,omitempty"`    // so are the mutations up to this one
 	// No program can have synced a later chunk of the file before this chunk was synced with this length.
 	Appended      int64  `protobuf:"varint,5,opt,name=appended,proto3" json:"appended,omitempty"`
 	Accepted      bool   `protobuf:"varint,6,opt,name=accepted,proto3" json:"accepted,omitempty"`                       // a loss was accepted, and the chunk's data ends at its required length
@@ -1085,9 +1085,9 @@ func (x *UnsyncedChunk) GetChunk() uint64 {
 	return 0
 }
 
-func (x *UnsyncedChunk) GetVersion() uint64 {
+func (x *UnsyncedChunk) GetRequiredAt() uint64 {
 	if x != nil {
-		return x.Version
+		return x.RequiredAt
 	}
 	return 0
 }
@@ -3917,10 +3917,11 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"min_length\x18\x02 \x01(\x03R\tminLength\x12-\n" +
 	"\x06chunks\x18\x03 \x03(\v2\x15.dfs.v1.UnsyncedChunkR\x06chunks\x12\x1a\n" +
 	"\bappender\x18\x04 \x01(\x04R\bappender\x12\x1c\n" +
-	"\trewritten\x18\x05 \x01(\bR\trewritten\"\xf0\x01\n" +
+	"\trewritten\x18\x05 \x01(\bR\trewritten\"\xf7\x01\n" +
 	"\rUnsyncedChunk\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1d\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x1f\n" +
+	"\vrequired_at\x18\x02 \x01(\x04R\n" +
+	"requiredAt\x12\x1d\n" +
 	"\n" +
 	"log_synced\x18\x03 \x01(\bR\tlogSynced\x12\x1d\n" +
 	"\n" +

@@ -14,7 +14,7 @@ func lossesVerb() *shell.Verb {
 		Name: "losses", Parent: "admin", Usage: "[--clear] [<path> ...]",
 		Short: "List the files that have lost writes in a power failure or a revert",
 		Long: `The command lists the files at or below each path, by default /. It prints when the loss was accepted, and the file's size in bytes before and just after it. LOST is 'end' if the file was only cut short, and 'inside' if it has holes or earlier bytes in place of lost writes. Files that cannot be read are listed by 'dfs admin fsck' instead.
-'dfs admin health' warns while any file is listed. A file leaves the list when it is deleted, replaced, or truncated to size 0. Acknowledge the others with --clear, which changes no file.
+'dfs admin health' warns while any file is listed. A file leaves the list when it is deleted, replaced, or truncated to size 0. Acknowledge the others with --clear, which changes no file. The command needs an administrator.
 
 Examples:
   dfs admin losses
