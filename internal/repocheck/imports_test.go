@@ -181,10 +181,11 @@ func mayImport() map[string][]string {
 		"gateway/s3/objects":   {"gateway/s3/payload", "gateway/s3/s3err", "gateway/frontend", "client", "internal/…"},
 		"gateway/s3":           {"gateway/s3/…", "gateway/frontend", "client", "internal/…"},
 
-		"fusefs/internal/wire":   {"internal/dfs", "internal/namespace", "internal/race"},
-		"fusefs/internal/kcache": {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/statefile"},
-		"fusefs/internal/guard":  {"fusefs/internal/wire", "internal/dfs", "internal/dfserr", "internal/fdpass"},
-		"fusefs/internal/proc":   {"client", "internal/procstat"},
+		"fusefs/internal/wire":    {"internal/dfs", "internal/namespace", "internal/race"},
+		"fusefs/internal/kcache":  {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/statefile"},
+		"fusefs/internal/guard":   {"fusefs/internal/wire", "internal/dfs", "internal/dfserr", "internal/fdpass"},
+		"fusefs/internal/history": {},
+		"fusefs/internal/proc":    {"client", "internal/procstat"},
 
 		"fusefs":               {"fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording", "internal/fdpass"},
 		"testcluster":          {"…"},

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 
 	"dfs/internal/race"
 )
@@ -89,6 +90,20 @@ func Soak(t testing.TB) {
 
 // Soaking reports whether this is the soak tier.
 func Soaking() bool { return os.Getenv(SoakVariable) != "" }
+
+// Length is Effort for a test that repeats its cases for a time. DFS_TEST_LENGTH replaces it.
+func Length(t testing.TB, usual, soak time.Duration) time.Duration {
+	t.Helper()
+	text := os.Getenv("DFS_TEST_LENGTH")
+	if text == "" {
+		return Effort(usual, soak)
+	}
+	length, err := time.ParseDuration(text)
+	if err != nil {
+		t.Fatalf("DFS_TEST_LENGTH: %v", err)
+	}
+	return length
+}
 
 // Effort returns the size or the length of a test, which is greater in the soak tier. A test should
 // end within about ten minutes there, because the tier repeats it with other seeds.

@@ -95,7 +95,7 @@ func testsOf(files []*ast.File) []test {
 			names = append(names, "Example"+e.Name)
 		}
 	}
-	soaks := uses.reaching("suite.Soak", "suite.Soaking", "suite.Effort", "suite.Seed", "suite.Seeds", "suite.SeedRange", "suite.Rand", "rapid.Check")
+	soaks := uses.reaching("suite.Soak", "suite.Soaking", "suite.Effort", "suite.Length", "suite.Seed", "suite.Seeds", "suite.SeedRange", "suite.Rand", "rapid.Check")
 	deferred := uses.reaching("suite.Later")
 	downloads := uses.reaching("suite.Downloads", "suite.LastRelease")
 	tests := make([]test, len(names))
