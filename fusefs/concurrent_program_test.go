@@ -38,6 +38,7 @@ const (
 	statPath
 	statOpen
 	seekEnd
+	touch
 	changeNames // any call in the directory
 )
 
@@ -156,9 +157,11 @@ func (r *recorder) run() {
 			r.must(unix.Flock(r.turns, unix.LOCK_EX))
 			r.do(a)
 			r.must(unix.Flock(r.turns, unix.LOCK_UN))
-			unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
 		default:
 			r.underLock(a)
+		}
+		if r.Leads { // It would otherwise take all turns, and on ext4 finish before the others start.
+			unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
 		}
 	}
 }
@@ -196,7 +199,7 @@ func (r *recorder) now() int64 {
 }
 
 func (r *recorder) record(kind history.Kind, call func(*history.Call) error) *history.Call {
-	c := &history.Call{Kind: kind, Program: r.Program, Mount: r.Mount, Direct: r.Flags&unix.O_DIRECT != 0, Begin: r.now()}
+	c := &history.Call{Kind: kind, Program: r.Program, Mount: r.Mount, Direct: r.Flags&unix.O_DIRECT != 0, Locked: r.Locking >= withFlock, Begin: r.now()}
 	if err := call(c); !errors.As(err, &c.Errno) {
 		r.must(err)
 	}
@@ -234,7 +237,7 @@ func (r *recorder) do(a action) {
 	case growEnd:
 		r.truncate(end + r.size())
 	case openTruncating:
-		r.record(history.Truncate, func(*history.Call) error { return os.WriteFile(r.path(), nil, 0o644) })
+		r.record(history.Truncate, func(*history.Call) error { return os.WriteFile(r.path(), nil, 0o644) }).Opens = true
 		r.board.end.Store(0)
 	case reopen:
 		r.close()
@@ -255,6 +258,8 @@ func (r *recorder) do(a action) {
 			c.Length, err = unix.Seek(r.fd, 0, io.SeekEnd)
 			return err
 		})
+	case touch:
+		r.must(unix.Utimes(r.path(), nil))
 	case changeNames:
 		r.changeNames()
 	}
@@ -269,25 +274,22 @@ func (r *recorder) read(offset, length int64) int64 {
 	}).Data))
 }
 
-// write repeats a call that is interrupted or ends short, and records that as a failure.
+// write repeats a call that is interrupted or ends short.
 func (r *recorder) write(offset, length int64) int64 {
 	kind, id := history.Write, uint64(r.Program)<<32|uint64(len(r.calls))
 	if r.Flags&unix.O_APPEND != 0 {
 		kind = history.Append
 	}
-	data, interrupted := history.Content(id, length), false
-	c := *r.record(kind, func(c *history.Call) error {
+	data := history.Content(id, length)
+	r.record(kind, func(c *history.Call) error {
 		c.ID, c.Offset, c.Length = id, offset, length
-		for done := 0; ; interrupted = true {
+		for done := 0; ; c.Repeated = true {
 			n, err := unix.Pwrite(r.fd, data[done:], offset+int64(done))
 			if done += max(0, n); done == len(data) || err != nil && !errors.Is(err, unix.EINTR) {
 				return err
 			}
 		}
 	})
-	if interrupted {
-		c.Errno, r.calls = unix.EINTR, append(r.calls, &c)
-	}
 	return length
 }
 

@@ -63,6 +63,7 @@ func workloads() []workload {
 		{"local", false, []plan{reading(0, readOn), reading(0, readEnd), reading(0, statPath), appending(0)}},
 		{"follow", false, []plan{reading(1, readOn), reading(1, readOn), reading(1, statPath), appending(0)}},
 		{"reread", false, []plan{reading(1, readEnd), reading(1, readEnd), reading(1, statPath), appending(0)}},
+		{"touch", false, []plan{reading(1, look...), reading(1, readEnd), reading(1, touch), appending(0)}},
 		{"pwrite", false, []plan{reading(0, readEnd), reading(0, look...), reading(0, statPath, reopen), writing(0, extend, overwriteStart)}},
 		{"turns", false, []plan{reading(0, look...), reading(1, look...), writing(0, extend).locking(inTurns), writing(1, extend).locking(inTurns)}},
 		{"cut", false, []plan{reading(1, look...), reading(1, look...), writing(0, cutEnd, readEnd).locking(inTurns), writing(1, extend).locking(inTurns)}},
@@ -73,7 +74,8 @@ func workloads() []workload {
 		{"flock", true, locked(withFlock)},
 		{"fcntl", true, locked(withFcntl)},
 		{"alone", true, []plan{reading(0, look...), reading(0, look...), appending(0), writing(0, change...), writing(0, append(change, openTruncating)...)}},
-		{"anything", true, []plan{reading(0, look...), reading(1, look...), appending(0), writing(0, change...), writing(1, append(change, openTruncating)...)}},
+		{"anything", true, []plan{reading(0, look...), reading(1, look...), writing(0, change...), writing(1, append(change, openTruncating)...)}},
+		{"rotate", true, []plan{reading(0, look...), reading(1, look...), appending(0), appending(1), writing(1, readEnd, readEnd, cutEnd, growEnd, openTruncating)}},
 		{"names", false, []plan{writing(0, changeNames), writing(0, changeNames), writing(1, changeNames), writing(1, changeNames)}},
 	}
 }
@@ -149,6 +151,9 @@ func (s *arena) round(t *testing.T, w workload, random *rand.Rand) ([]*history.C
 	for i := range plans {
 		p := &plans[i]
 		p.Program, p.Steps, p.Seed, p.Dir = i, s.steps, random.Uint64(), filepath.Join(s.dirs[p.Mount], name)
+		if p.Locking >= withFlock { // Such a step has four calls.
+			p.Steps /= 3
+		}
 		if w.anyFlags {
 			p.Flags |= s.flags[random.IntN(len(s.flags))]
 		}
@@ -190,9 +195,9 @@ func callsAround(c *history.Call, calls []*history.Call) string {
 	var lines []string
 	listed := map[int]int{}
 	for _, other := range slices.Backward(calls) {
-		if other.Begin <= c.End && listed[other.Program] < 3 {
+		if other.Begin <= c.End && listed[other.Program] < 5 {
 			listed[other.Program]++
-			lines = append(lines, fmt.Sprint(other))
+			lines = append(lines, fmt.Sprint("  ", other))
 		}
 	}
 	slices.Sort(lines)

@@ -6,6 +6,7 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/fusefs/internal/kcache"
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -52,11 +53,16 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		inode := s.inodeOf(r.Node)
 		id, reads := handleOf(r)
 		a, ok := s.backend.Known(inode)
-		if !ok || reads && s.pages.MustDrop(a.raw()) {
+		if !ok {
 			return false
 		}
+		if a.regular() {
+			if answer := s.answerFor(purposeOf(r), r.Pid, &a, false); !s.pages.Fresh(&answer) {
+				return false
+			}
+		}
 		if reads {
-			s.sendBeforeRead(&r.Header, id, &a, false)
+			s.sendBeforeRead(&r.Header, id, &a)
 		} else {
 			s.sendStat(r, &a, s.validity(&a, false))
 		}
@@ -74,27 +80,48 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 			return false
 		}
 		kind = opWrite
-		if err = s.refuseZeroed(h, r); err != nil {
-			s.sendError(r, errno(err))
-			break
-		}
-		s.pages.Caching(h.inode)
+		w := s.describeWrite(h, r, r.Offset)
+		s.pages.Writing(w)
 		started := s.saved.requests.Add(uint64(r.ID))
 		taken, outcome := h.file.WriteNow(r.Data, r.Offset)
-		if taken && outcome != nil {
-			s.finishWrite(ctx, r, begun, started, outcome)
-			return true
-		}
-		defer s.saved.requests.Remove(started)
 		if !taken {
+			s.saved.requests.Remove(started)
 			return false
 		}
+		if rest := s.restOfWrite(w, outcome); rest != nil {
+			s.finishWrite(ctx, r, begun, started, rest)
+			return true
+		}
 		s.wrote(r)
+		s.saved.requests.Remove(started)
 	default:
 		return false
 	}
 	s.stats.count(kind, time.Since(begun), err)
 	return true
+}
+
+// restOfWrite returns what the reply to a cached write must wait for, or nil. outcome is the result
+// of File.WriteNow.
+func (s *Server) restOfWrite(w kcache.Write, outcome func(context.Context) error) func(context.Context) error {
+	if outcome != nil {
+		return func(ctx context.Context) error {
+			if err := outcome(ctx); err != nil {
+				return err
+			}
+			s.finishPages(ctx, w, s.pages.Stored(w, s.backend.Lease(w.Inode)))
+			return nil
+		}
+	}
+	drop := s.pages.Stored(w, s.backend.Lease(w.Inode))
+	if drop.Empty() {
+		s.pages.Wrote(w)
+		return nil
+	}
+	return func(ctx context.Context) error {
+		s.finishPages(ctx, w, drop)
+		return nil
+	}
 }
 
 // finishWrite replies to a write in flight once its outcome is known.
@@ -109,7 +136,7 @@ func (s *Server) finishWrite(ctx context.Context, r *fuse.WriteRequest, begun ti
 		if err == nil {
 			s.wrote(r)
 		} else {
-			s.discardWritten(r, false)
+			s.discardWritten(ctx, r)
 			s.sendError(r, errno(err))
 		}
 		s.stats.count(opWrite, time.Since(begun), err)

@@ -79,23 +79,29 @@ func TestDirectIOBypassesThePageCache(t *testing.T) {
 	}
 }
 
-// The mount used to store what the kernel had zeroed. To the mount, real zeros look the same.
+// The mount used to store what the kernel had zeroed. To the mount, real zeros look the same. Only
+// another mount's truncation makes the kernel zero a page.
 func TestZeroedWriteIsRefused(t *testing.T) {
 	suite.Long(t)
 	other, _ := mountCluster(t)
 	mount, _ := mountCluster(t)
-	const length = 20_000
+	page := int64(os.Getpagesize())
 	for _, flags := range []int{0, unix.O_DSYNC} { // on the fast path, and on the slow one
-		w, _ := sharedFile(t, other, mount, length)
+		w, _ := sharedFile(t, other, mount, 20_000)
 		path := filepath.Join(mount, filepath.Base(filepath.Dir(w.Name())), "f")
 		fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CLOEXEC|flags, 0)
 		must(t, err)
-		must(t, exec.Command("stat", path).Run())
-		for _, want := range []error{unix.EINTR, nil} {
-			if _, err := unix.Pwrite(fd, make([]byte, 100), length); !errors.Is(err, want) {
-				t.Errorf("with the flags %#o, a write of zeros returns %v, want %v", flags, err, want)
+		write := func(length int64, results ...error) {
+			must(t, w.Truncate(length))
+			must(t, exec.Command("stat", path).Run())
+			for _, want := range results {
+				if _, err := unix.Pwrite(fd, make([]byte, page), length/page*page); !errors.Is(err, want) {
+					t.Errorf("with the flags %#o and the length %d, a write of zeros returns %v, want %v", flags, length, err, want)
+				}
 			}
 		}
+		write(21_000, nil)
+		write(19_000, unix.EINTR, nil)
 		must(t, unix.Close(fd))
 	}
 }

@@ -140,7 +140,7 @@ func (e *extents) searchLocked(ctx context.Context, search eachData, off int64) 
 // awaitStores waits until the dirty mapped pages of a file are written. Before Linux 6.16 a page
 // counts as clean once its WRITE is queued, so it also waits for those requests.
 func (s *Server) awaitStores(ctx context.Context, inode dfs.InodeID) error {
-	s.dropPages(fuse.NodeID(inode), inode)
+	s.dropPages(inode)
 	if err := s.drain(ctx, inode); err != nil && !errors.Is(err, fuse.ErrNotCached) {
 		return err
 	}

@@ -135,7 +135,7 @@ func (m *Mount) Resume(ctx context.Context, c *client.Client, root dfs.InodeID) 
 	s.begin(ctx)
 	for _, f := range files {
 		if f.Err != nil { // Its pages may hold bytes that the cluster does not have.
-			go s.dropPages(fuse.NodeID(f.Inode), f.Inode) // It ends with the notifier.
+			go s.dropPages(f.Inode) // It ends with the notifier.
 		}
 	}
 	return nil
@@ -170,8 +170,8 @@ func (s *Server) inheritHandles(ctx context.Context, b *sdk, files map[uint64]cl
 			}
 			r.Or(handleFlags, handleLossAdded)
 		}
-		s.addFile(fuse.HandleID(key), h, 0)
-		s.pages.Distrust(h.inode)
+		s.addFile(fuse.HandleID(key), h, &Attr{}, 0)
+		s.pages.Inherited(h.inode)
 	}
 	// closed returns a handle whose close was under way. If no file of its inode is open, the
 	// client has released the locks already.

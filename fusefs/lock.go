@@ -9,7 +9,7 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/client"
-	"dfs/fusefs/internal/guard"
+	"dfs/fusefs/internal/kcache"
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -271,39 +271,18 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	// A read through a handle would detect stale pages by its GETATTR, but a read through a mapping
 	// sends none.
 	a, shared, err := s.backend.GetAttrShared(ctx, h.inode)
-	lease := s.backend.Lease(h.inode)
-	// With attr_timeout the kernel may have cached a length from before the open, which must be
-	// invalidated too.
-	unchanged := s.opts.attrValid == 0 && !shared && s.pages.Unchanged(h.inode, lease)
-	switch {
-	case err == nil && (unchanged || s.pages.UpToDate(a.raw(), shared, lease)):
-	case err != nil || s.opts.attrValid > 0:
-		s.dropPages(r.Node, h.inode)
-	default:
-		s.pages.DropForLock(h.inode, a.Length, func() { s.dropPages(r.Node, h.inode) })
+	if err == nil {
+		err = s.refreshWithoutSlot(ctx, s.answerFor(kcache.ForRead, r.Pid, &a, shared))
+	}
+	if err != nil { // The lock is granted all the same.
+		s.dropPages(h.inode)
+	}
+	s.pages.Locked(h.inode)
+	if s.opts.attrValid > 0 {
+		s.voidReplies(h.inode)
 	}
 	s.sendBytes(r, nil)
 	return nil
-}
-
-// dropPages invalidates the kernel's cache of a file, after the kernel has written its dirty mapped
-// pages. It waits for the file's READ and WRITE requests.
-func (s *Server) dropPages(node fuse.NodeID, inode dfs.InodeID) {
-	var err error
-	if s.pages.Unreachable(inode) { // typical of a log to which several mounts append
-		err = s.invalidateAttrs(inode)
-	} else {
-		err = s.notifier.DropPages(node)
-	}
-	if errors.Is(err, guard.ErrUnavailable) { // Stale pages would be worse than the risk.
-		s.unguarded.Do(func() {
-			s.log.Warn("invalidating cached pages without the guard process; if the mount is killed during an invalidation, programs hang until umount -f", "error", err)
-		})
-		err = s.conn.InvalidateNode(node, 0, 0)
-	}
-	if err != nil && !errors.Is(err, fuse.ErrNotCached) {
-		s.log.Debug("cannot invalidate cached pages", "inode", inode, "error", err)
-	}
 }
 
 // unlock answers SETLK and SETLKW with F_UNLCK. It reports the error of an earlier write, but

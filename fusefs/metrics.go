@@ -101,6 +101,7 @@ func (s *Server) metrics() []Metric {
 	add("requests_in_flight", Gauge, "FUSE requests in progress.", float64(inFlight))
 	add("open_files", Gauge, "Open files.", float64(files))
 	add("open_directories", Gauge, "Open directories.", float64(s.dirs.count()))
+	add("guard_calls_total", Counter, "Calls to the guard process, most of which drop cached pages or set a length.", float64(s.notifier.Calls()))
 	add("uptime_seconds", Gauge, "Time since the file system was mounted.", time.Since(s.saved.mountedAt).Seconds())
 	add("restarts_total", Counter, "Planned replacements of the mount's worker, including takeovers.", float64(s.saved.header.Get(headerRestarts)))
 	add("recoveries_total", Counter, "Recoveries after the mount's worker has died.", float64(s.saved.header.Get(headerRecoveries)))

@@ -29,6 +29,9 @@ const (
 	maxHold   = 4 * time.Second
 	// holdGap is that moment.
 	holdGap = 200 * time.Millisecond
+	// guardHold is the first limit of a hold while the mount waits for the guard, whose jobs often
+	// need an unread request. Each further attempt lasts this much longer.
+	guardHold = 20 * time.Millisecond
 	// recordsAtOnce bounds the files whose times are recorded concurrently.
 	recordsAtOnce = 16
 )
@@ -46,8 +49,8 @@ func (s *Server) beginRead() {
 	}
 }
 
-// beginReply counts the reply to a READ in s.replying, once it may be sent. A kill while the kernel
-// copies the bytes could fail the read instead of leaving it to the successor.
+// beginReply counts the reply to a READ or its GETATTR in s.replying, once it may be sent. A kill
+// while the kernel copies the bytes could fail the read instead of leaving it to the successor.
 func (s *Server) beginReply() {
 	for {
 		s.replying.Add(1)
@@ -66,6 +69,9 @@ func (s *Server) awaitedByRestart(r fuse.Request) bool {
 	switch r := r.(type) {
 	case *fuse.LockWaitRequest:
 		return !s.saved.resends
+	case *fuse.GetattrRequest:
+		_, reads := handleOf(r)
+		return !reads || !s.saved.resends
 	case *fuse.ReadRequest:
 		return r.Dir || !s.saved.resends
 	}
@@ -97,7 +103,7 @@ func (s *Server) pause(ctx context.Context) (resume func(), err error) {
 		if err := async.Sleep(ctx, time.Until(namesExpire)); err != nil {
 			return nil, s.explainPause(ctx, err)
 		}
-		release := s.holdRequests()
+		release := s.holdBetweenJobs(ctx)
 		if err = s.quiesce(ctx, b, hold); err == nil {
 			return func() {
 				s.saved.header.Set(headerPhase, phaseServing)
@@ -110,6 +116,25 @@ func (s *Server) pause(ctx context.Context) (resume func(), err error) {
 			return nil, s.explainPause(ctx, err)
 		}
 	}
+}
+
+// holdBetweenJobs is holdRequests at a moment at which no running request is stuck in the guard. It
+// gives up after some seconds.
+func (s *Server) holdBetweenJobs(ctx context.Context) (release func()) {
+	for hold := guardHold; hold < firstHold/2; hold += guardHold {
+		release = s.holdRequests()
+		for begun := time.Now(); s.unfinished.Load() > 0 && time.Since(begun) < hold; {
+			if async.Sleep(ctx, time.Millisecond) != nil {
+				return release
+			}
+		}
+		if s.unfinished.Load() == 0 || !s.notifier.Busy() {
+			return release
+		}
+		release()
+		_ = async.Sleep(ctx, guardHold) // The next attempt notices the end of ctx.
+	}
+	return s.holdRequests()
 }
 
 // holdRequests stops the readers until release is called. Each request that they have read is

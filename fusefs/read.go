@@ -7,6 +7,7 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/fusefs/internal/kcache"
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 )
@@ -20,6 +21,9 @@ type viewReader interface {
 // viewRead is the size from which a READ is answered from the backend's buffers.
 const viewRead = 64 * dfs.KiB
 
+// fillsPages reports whether a READ of a file goes into the page cache.
+func fillsPages(r *fuse.ReadRequest) bool { return r.Flags&fuse.ReadLockOwner == 0 }
+
 // readFile answers a READ.
 func (s *Server) readFile(ctx context.Context, r *fuse.ReadRequest) error {
 	h, err := s.file(r.Handle)
@@ -31,9 +35,8 @@ func (s *Server) readFile(ctx context.Context, r *fuse.ReadRequest) error {
 			return err
 		}
 	}
-	s.pages.Filling(h.inode)
-	if r.Flags&fuse.ReadLockOwner == 0 {
-		s.pages.Caching(h.inode)
+	if fillsPages(r) {
+		s.pages.Filling(h.inode, kcache.Span{From: r.Offset, To: r.Offset + int64(r.Size)}, kcache.Thread(r.Pid))
 	}
 	out := wire.NewReadReply(r.Size)
 	defer out.Recycle()
@@ -45,18 +48,18 @@ func (s *Server) readFile(ctx context.Context, r *fuse.ReadRequest) error {
 	} else {
 		n, err = h.file.ReadAt(ctx, out.Bytes[wire.OutHeaderSize:], r.Offset)
 	}
-	if err == nil && n < r.Size {
-		err = s.checkShortRead(r, h.inode, n)
-	}
 	if err != nil {
 		return err
+	}
+	if n < r.Size && fillsPages(r) {
+		s.pages.ReadEnded(h.inode, r.Offset+int64(n))
 	}
 	if h.atime {
 		s.backend.Accessed(h.inode)
 	}
 	s.stats.readBytes.Add(int64(n))
 	out.Bytes = out.Bytes[:wire.OutHeaderSize+n]
-	out.MayBlock = r.Flags&fuse.ReadLockOwner != 0 // the read bypasses the page cache
+	out.MayBlock = !fillsPages(r)
 	s.beginReply()
 	defer s.replying.Add(-1)
 	s.send(&r.Header, out)

@@ -223,7 +223,7 @@ func mayGiveUp(r fuse.Request) bool {
 func (s *Server) abandon(ctx context.Context, r fuse.Request) {
 	switch r := r.(type) {
 	case *fuse.WriteRequest:
-		s.discardWritten(r, false)
+		s.discardWritten(ctx, r)
 		s.writeFailed(r, dfserr.ErrBehindLost)
 	case *fuse.FlushRequest:
 		if h, err := s.file(r.Handle); err == nil {

@@ -3,10 +3,10 @@ package fusefs
 import (
 	"context"
 	"syscall"
-	"time"
 
 	"bazil.org/fuse"
 
+	"dfs/fusefs/internal/kcache"
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -49,28 +49,57 @@ func (s *Server) writeFile(ctx context.Context, r *fuse.WriteRequest) error {
 	if err != nil {
 		return err
 	}
-	if err := s.refuseZeroed(h, r); err != nil {
-		return err
-	}
 	at, err := s.write(ctx, h, r)
-	if err != nil || at != r.Offset {
-		s.discardWritten(r, s.rulesFor(h, r).direct)
-	}
 	if err != nil {
 		s.writeFailed(r, err)
+		s.discardWritten(ctx, r)
 		return err
+	}
+	if r.Flags&fuse.WriteCache == 0 {
+		w := s.describeWrite(h, r, at)
+		drop := s.pages.Stored(w, s.backend.Lease(h.inode))
+		if !drop.Empty() {
+			defer s.lendSlot()()
+		}
+		s.finishPages(ctx, w, drop)
 	}
 	s.wrote(r)
 	return nil
 }
 
-// refuseZeroed fails a write whose bytes the kernel may have zeroed. The program gets EINTR, after
-// which most runtimes repeat the call.
-func (s *Server) refuseZeroed(h *fileHandle, r *fuse.WriteRequest) error {
-	if r.Flags&fuse.WriteCache != 0 || s.rulesFor(h, r).direct || !s.pages.MayBeZeroed(h.inode, r.Pid, r.Offset, r.Data) {
-		return nil
+// finishPages drops the pages that kcache.Pages.Stored has returned for a write.
+func (s *Server) finishPages(ctx context.Context, w kcache.Write, drop kcache.Span) {
+	s.dropDuringChange(ctx, w.Inode, drop, !w.Direct)
+	s.pages.Wrote(w)
+}
+
+// describeWrite returns what kcache.Pages needs to know about a WRITE whose bytes go to an offset.
+func (s *Server) describeWrite(h *fileHandle, r *fuse.WriteRequest, at int64) kcache.Write {
+	return kcache.Write{
+		Inode: h.inode, Handle: uint64(r.Handle), Thread: kcache.Thread(r.Pid), Span: spanOf(r), At: at,
+		Direct: bypassesPages(r), Blind: h.directIO && !s.directMmap,
 	}
-	return context.Canceled
+}
+
+func spanOf(r *fuse.WriteRequest) kcache.Span {
+	return kcache.Span{From: r.Offset, To: r.Offset + int64(len(r.Data))}
+}
+
+// bypassesPages reports whether a WRITE is direct. The flags of its file do not show that, because
+// the kernel may cache a part of an O_DIRECT write.
+func bypassesPages(r *fuse.WriteRequest) bool { return r.Flags&fuse.WriteLockOwner != 0 }
+
+// refuseZeroed fails a request if it is a write whose bytes the kernel may have zeroed. The program
+// gets EINTR, after which most runtimes repeat the call.
+func (s *Server) refuseZeroed(request fuse.Request) bool {
+	r, ok := request.(*fuse.WriteRequest)
+	if !ok || r.Flags&fuse.WriteCache != 0 || bypassesPages(r) || !s.pages.MayBeZeroed(dfs.InodeID(r.Node), r.Offset, r.Data) {
+		return false
+	}
+	s.pages.Distrust(dfs.InodeID(r.Node), spanOf(r))
+	s.sendError(r, wire.Interrupted)
+	s.stats.count(opWrite, 0, context.Canceled)
+	return true
 }
 
 // write carries out a WRITE and returns the offset at which the bytes went.
@@ -89,10 +118,7 @@ func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest)
 		}
 	}
 	w := s.rulesFor(h, r)
-	s.pages.Caching(h.inode) // The kernel may cache a part of an O_DIRECT write too.
-	if w.append || w.direct {
-		s.pages.Bypassed(h.inode)
-	}
+	s.pages.Writing(s.describeWrite(h, r, r.Offset))
 	if w.append && w.direct {
 		if err := s.awaitEarlierParts(ctx, r); err != nil {
 			return 0, err
@@ -136,35 +162,12 @@ func (s *Server) wrote(r *fuse.WriteRequest) {
 	s.send(&r.Header, wire.WriteReply(len(r.Data)))
 }
 
-// How long the reply to a write waits for discardWritten.
-const (
-	// The kernel may keep the pages of a buffered write locked until it has the reply. The
-	// invalidation then cannot end, but it need only have begun.
-	bufferedDiscardWait = 2 * time.Millisecond
-	// A direct write locks no pages, but read-ahead that has locked some may be queued behind it.
-	directDiscardWait = 2 * time.Second
-)
-
-// discardWritten is called before the reply to a write that has failed, or whose bytes went to
-// another offset. The kernel's pages are wrong then, so they are dropped, at the latest before the
-// next read. The invalidation should begin before the reply. Otherwise:
-//
-//  1. The program reads, and the kernel sends a GETATTR.
-//  2. The invalidation makes the kernel discard the reply to that.
-//  3. The read ends at the old length.
-func (s *Server) discardWritten(r *fuse.WriteRequest, direct bool) {
-	node, inode := r.Node, s.inodeOf(r.Node)
-	s.pages.Distrust(inode)
-	dropped, wait := make(chan struct{}), bufferedDiscardWait
-	if direct {
-		wait = directDiscardWait
-	}
-	s.wg.Go(func() {
-		defer close(dropped)
-		s.dropPages(node, inode)
-	})
-	select {
-	case <-dropped:
-	case <-time.After(wait):
-	}
+// discardWritten precedes the reply to a write that has failed. The kernel's pages may have bytes
+// that the cluster lacks, also of earlier writes.
+func (s *Server) discardWritten(ctx context.Context, r *fuse.WriteRequest) {
+	inode := s.inodeOf(r.Node)
+	s.pages.Distrust(inode, kcache.WholeFile())
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deadlockTimeout)
+	defer cancel()
+	_, _ = s.notifier.TryDropPages(ctx, r.Node, 0, kcache.WholeFile().To) // Only mappings need it before the next refresh.
 }

@@ -73,3 +73,6 @@ func (s Stat) number(n int) uint64 {
 	value, _ := strconv.ParseUint(s.field(n), 10, 64)
 	return value
 }
+
+// Blocked reports whether the thread sleeps uninterruptibly, as it does for the lock of a page.
+func (s Stat) Blocked() bool { return len(s) > 0 && s[0] == "D" }

@@ -183,7 +183,7 @@ func mayImport() map[string][]string {
 
 		"fusefs/internal/wire":    {"internal/dfs", "internal/namespace", "internal/race"},
 		"fusefs/internal/kcache":  {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/statefile"},
-		"fusefs/internal/guard":   {"fusefs/internal/wire", "internal/dfs", "internal/dfserr", "internal/fdpass"},
+		"fusefs/internal/guard":   {"fusefs/internal/wire", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/procstat"},
 		"fusefs/internal/history": {},
 		"fusefs/internal/proc":    {"client", "internal/procstat"},
 

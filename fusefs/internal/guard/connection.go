@@ -66,7 +66,9 @@ func (c *Connection) RunJobs(sock *os.File) {
 				return
 			}
 			id, kind, body := binary.NativeEndian.Uint64(buf), buf[8], bytes.Clone(buf[jobHeaderSize:n])
-			c.jobs.Go(func() { writeAnswer(sock, guardAnswer{id, doJob(c.clone, kind, body)}) })
+			c.jobs.Go(func() {
+				doJob(c.clone, kind, body, func(a guardAnswer) { writeAnswer(sock, guardAnswer{id, a.result, a.found}) })
+			})
 		}
 	})
 }

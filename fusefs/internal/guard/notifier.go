@@ -1,12 +1,14 @@
 package guard
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -22,6 +24,7 @@ import (
 const (
 	notifyInvalInode = 2
 	notifyInvalEntry = 3
+	notifyStore      = 4
 	notifyPrune      = 9 // Linux 6.18
 )
 
@@ -44,12 +47,19 @@ var ErrUnavailable = errors.New(Name + " is not running")
 // wait for one another. They return dfserr.ErrClosed after close, ErrUnavailable, or the kernel's
 // error.
 type Notifier struct {
-	dev   *os.File // nil if the guard is the parent
-	slots chan struct{}
-	wg    sync.WaitGroup
+	// Unguarded, unless nil, lets the mount run the jobs about pages itself if there is no guard. It
+	// is called before each.
+	Unguarded func(error)
+
+	dev         *os.File
+	parent      *guardConn // nil unless the guard is the parent
+	parentIsOld func() bool
+	calls       atomic.Int64
+	slots       chan struct{}
+	wg          sync.WaitGroup
 
 	mu      sync.Mutex
-	guard   *guardConn // guarded by mu; nil before the first start
+	guard   *guardConn // guarded by mu: the child; nil before the first start
 	failure error      // guarded by mu: why the last guard did not start
 	retryAt time.Time  // guarded by mu: earliest time of the next start
 	closed  bool       // guarded by mu
@@ -62,12 +72,22 @@ func NewNotifier(dev *os.File) *Notifier {
 }
 
 // NewNotifierOn returns a Notifier that sends its jobs to a running guard, over a socket that it
-// owns from then on.
-func NewNotifierOn(sock *os.File) *Notifier {
-	n := NewNotifier(nil)
-	n.useLocked(sock)
+// owns from then on. It starts a child only for the jobs that this guard does not know.
+func NewNotifierOn(dev, sock *os.File) *Notifier {
+	n := NewNotifier(dev)
+	n.parent = n.newConn(sock)
+	n.parentIsOld = sync.OnceValue(func() bool {
+		a, _ := n.parent.call(jobHello, []byte{0})
+		return wire.UnknownNotification(a.result)
+	})
 	return n
 }
+
+// Calls returns the number of jobs so far.
+func (n *Notifier) Calls() int64 { return n.calls.Load() }
+
+// Busy reports whether the mount waits for a job.
+func (n *Notifier) Busy() bool { return len(n.slots) > 0 }
 
 // Forget returns once the kernel has invalidated a name.
 func (n *Notifier) Forget(parent fuse.NodeID, name string) error {
@@ -77,15 +97,6 @@ func (n *Notifier) Forget(parent fuse.NodeID, name string) error {
 	out.U32(0) // flags
 	out.Bytes = append(append(out.Bytes, name...), 0)
 	return n.Notify(notifyInvalEntry, out)
-}
-
-// DropPages returns once the kernel has written back and dropped the cached pages of a file.
-func (n *Notifier) DropPages(node fuse.NodeID) error {
-	out := wire.NewReply(24)
-	out.U64(uint64(node))
-	out.U64(0) // from the start
-	out.U64(0) // to the end
-	return n.Notify(notifyInvalInode, out)
 }
 
 // Prune makes the kernel evict those of the inodes that are not in use. An older kernel returns an
@@ -111,46 +122,93 @@ func (n *Notifier) Prune(inodes []dfs.InodeID) error {
 // EvictUnused makes the kernel evict all unused inodes of the file system with a device number,
 // which must still be mounted on dir. It needs root.
 func (n *Notifier) EvictUnused(dir string, device uint64) error {
-	return n.run(jobEvictUnused, append(binary.NativeEndian.AppendUint64(nil, device), dir...))
+	_, err := n.run(context.Background(), jobEvictUnused, append(binary.NativeEndian.AppendUint64(nil, device), dir...))
+	return err
 }
 
 // Notify sends a notification. It is no error if the kernel does not have what it names.
 func (n *Notifier) Notify(code uint32, out *wire.Reply) error {
-	binary.NativeEndian.PutUint32(out.Bytes[0:], uint32(len(out.Bytes)))
-	binary.NativeEndian.PutUint32(out.Bytes[4:], code)
-	if err := n.run(jobNotify, out.Bytes); !wire.NotCached(err) {
+	if _, err := n.run(context.Background(), jobNotify, notification(code, out)); !wire.NotCached(err) {
 		return err
 	}
 	return nil
 }
 
-// run sends a job to the guard and waits for the result. All jobs are idempotent.
-func (n *Notifier) run(kind byte, body []byte) error {
-	n.slots <- struct{}{}
-	defer func() { <-n.slots }()
-	for range 3 {
-		g, err := n.connect()
-		if err != nil {
-			return err
-		}
-		if answered, err := g.call(kind, body); answered {
-			return err
-		}
-	}
-	return fmt.Errorf("%w: it keeps exiting", ErrUnavailable)
+func notification(code uint32, out *wire.Reply) []byte {
+	binary.NativeEndian.PutUint32(out.Bytes[0:], uint32(len(out.Bytes)))
+	binary.NativeEndian.PutUint32(out.Bytes[4:], code)
+	return out.Bytes
 }
 
-// connect returns the connection to a guard, and starts one if none runs.
-func (n *Notifier) connect() (*guardConn, error) {
+// run sends a job to the guard and waits for the result. All jobs are idempotent.
+func (n *Notifier) run(ctx context.Context, kind byte, body []byte) (found []byte, _ error) {
+	n.calls.Add(1)
+	select {
+	case n.slots <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	// A job keeps its slot until the guard has answered, because it occupies a thread there.
+	return await(ctx, func(answer func(guardAnswer)) {
+		a := n.send(kind, body)
+		<-n.slots
+		answer(a)
+	})
+}
+
+func (n *Notifier) send(kind byte, body []byte) guardAnswer {
+	for range 3 {
+		g, err := n.connect(kind)
+		if err != nil {
+			return guardAnswer{result: err}
+		}
+		if a, answered := g.call(kind, body); answered {
+			return a
+		}
+	}
+	return guardAnswer{result: fmt.Errorf("%w: it keeps exiting", ErrUnavailable)}
+}
+
+// await runs a job in a goroutine, which ends with the connection at the latest.
+func await(ctx context.Context, job func(answer func(guardAnswer))) (found []byte, _ error) {
+	result := make(chan guardAnswer, 1)
+	go job(func(a guardAnswer) { result <- a })
+	select {
+	case a := <-result:
+		return a.found, a.result
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// runOrDo is run for a notification about pages. Without a guard the mount sends it itself, because
+// wrong bytes would be worse than the risk. It is no error if the kernel does not have the file.
+func (n *Notifier) runOrDo(ctx context.Context, kind byte, body []byte) ([]byte, error) {
+	found, err := n.run(ctx, kind, body)
+	if errors.Is(err, ErrUnavailable) && n.Unguarded != nil {
+		n.Unguarded(err)
+		found, err = await(ctx, func(answer func(guardAnswer)) { doJob(int(n.dev.Fd()), kind, body, answer) })
+	}
+	if wire.NotCached(err) {
+		err = nil
+	}
+	return found, err
+}
+
+// connect returns the connection to a guard that knows a kind of job, and starts one if none runs.
+func (n *Notifier) connect(kind byte) (*guardConn, error) {
+	toParent := n.parent != nil && (kind < jobHello || !n.parentIsOld())
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
 	case n.closed:
 		return nil, dfserr.ErrClosed
+	case toParent && n.parent.hasEnded():
+		return nil, ErrUnavailable
+	case toParent:
+		return n.parent, nil
 	case n.guard != nil && !n.guard.hasEnded():
 		return n.guard, nil
-	case n.dev == nil:
-		return nil, ErrUnavailable
 	case time.Now().Before(n.retryAt):
 		return nil, n.failure
 	}
@@ -160,13 +218,14 @@ func (n *Notifier) connect() (*guardConn, error) {
 		n.failure, n.retryAt = fmt.Errorf("%w: %v", ErrUnavailable, err), time.Now().Add(guardRetryDelay)
 		return nil, n.failure
 	}
-	n.useLocked(sock)
+	n.guard = n.newConn(sock)
 	return n.guard, nil
 }
 
-func (n *Notifier) useLocked(sock *os.File) {
-	n.guard = &guardConn{sock: sock, ended: make(chan struct{}), waiting: map[uint64]chan<- error{}}
-	n.wg.Go(n.guard.receive)
+func (n *Notifier) newConn(sock *os.File) *guardConn {
+	g := &guardConn{sock: sock, ended: make(chan struct{}), waiting: map[uint64]chan<- guardAnswer{}}
+	n.wg.Go(g.receive)
+	return g
 }
 
 // start starts a guard, and returns the socket to it once it is ready.
@@ -179,6 +238,9 @@ func (n *Notifier) start() (*os.File, error) {
 	cmd := &exec.Cmd{
 		Path: "/proc/self/exe", Args: []string{Name}, Dir: "/", ExtraFiles: []*os.File{n.dev, its},
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+	}
+	if n.parent != nil {
+		cmd.Args = append(cmd.Args, besideParent)
 	}
 	err = cmd.Start()
 	its.Close()
@@ -210,8 +272,10 @@ func (n *Notifier) Close() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.closed = true
-	if n.guard != nil {
-		n.guard.sock.Close()
+	for _, g := range []*guardConn{n.parent, n.guard} {
+		if g != nil {
+			g.sock.Close()
+		}
 	}
 }
 
@@ -225,13 +289,13 @@ type guardConn struct {
 	ended chan struct{} // closed when no more answers come
 
 	mu      sync.Mutex
-	last    uint64                  // guarded by mu: the id of the latest job
-	waiting map[uint64]chan<- error // guarded by mu
+	last    uint64                        // guarded by mu: the id of the latest job
+	waiting map[uint64]chan<- guardAnswer // guarded by mu
 }
 
 // call sends a job and waits for its result. answered is false if the guard has ended first.
-func (g *guardConn) call(kind byte, body []byte) (answered bool, _ error) {
-	result := make(chan error, 1)
+func (g *guardConn) call(kind byte, body []byte) (_ guardAnswer, answered bool) {
+	result := make(chan guardAnswer, 1)
 	g.mu.Lock()
 	g.last++
 	id := g.last
@@ -244,13 +308,13 @@ func (g *guardConn) call(kind byte, body []byte) (answered bool, _ error) {
 	}()
 	job := append(binary.NativeEndian.AppendUint64(make([]byte, 0, jobHeaderSize+len(body)), id), kind)
 	if _, err := g.sock.Write(append(job, body...)); err != nil && !wire.PeerGone(err) && !errors.Is(err, os.ErrClosed) {
-		return true, fmt.Errorf("%w: %v", ErrUnavailable, err)
+		return guardAnswer{result: fmt.Errorf("%w: %v", ErrUnavailable, err)}, true
 	}
 	select {
-	case err := <-result:
-		return true, err
+	case a := <-result:
+		return a, true
 	case <-g.ended:
-		return false, nil
+		return guardAnswer{}, false
 	}
 }
 
@@ -265,7 +329,7 @@ func (g *guardConn) receive() {
 		}
 		g.mu.Lock()
 		if result := g.waiting[a.id]; result != nil {
-			result <- a.result
+			result <- a
 			delete(g.waiting, a.id)
 		}
 		g.mu.Unlock()

@@ -31,7 +31,7 @@ func TestGuardThatCannotStart(t *testing.T) {
 	defer dev.Close()
 	n := NewNotifier(dev)
 	defer n.Wait()
-	first := n.DropPages(2)
+	first := n.DropPages(t.Context(), 2, 0, 0)
 	if !errors.Is(first, ErrUnavailable) || wire.UnknownNotification(first) {
 		t.Errorf("dropping pages: %v", first)
 	}
@@ -39,7 +39,7 @@ func TestGuardThatCannotStart(t *testing.T) {
 		t.Errorf("another guard was started at once: %v", err)
 	}
 	n.Close()
-	if err := n.DropPages(2); !errors.Is(err, dfserr.ErrClosed) {
+	if err := n.DropPages(t.Context(), 2, 0, 0); !errors.Is(err, dfserr.ErrClosed) {
 		t.Errorf("after close: %v", err)
 	}
 }

@@ -31,8 +31,8 @@ type file struct {
 	faults  []Fault
 }
 
-// CheckFile returns the faults in the history of a file that was empty at first. The last call must
-// read the whole file. CheckFile sets the offsets of the appends.
+// CheckFile returns the faults in the history of a file that was empty at first. The first call must
+// fill it, and the last must read all of it. CheckFile sets the offsets of the appends.
 func CheckFile(calls []*Call) []Fault {
 	f := &file{calls: byBeginning(calls), values: map[int64][]*value{}}
 	f.changes = []*Call{{Kind: Truncate, Begin: math.MinInt64, End: math.MinInt64}}
@@ -45,7 +45,9 @@ func CheckFile(calls []*Call) []Fault {
 	for _, c := range f.calls {
 		switch {
 		case c.Errno != 0:
-			f.report(c, f.excuseFailure(c), "it has failed")
+			f.report(c, "", "it has failed")
+		case c.Repeated:
+			f.report(c, f.excuseInterruption(c), "it was interrupted")
 		case c.Kind == Read:
 			f.checkRead(c)
 		case c.Kind == Stat, c.Kind == Seek:
@@ -176,8 +178,7 @@ func (f *file) wrongBytes(read *Call, offset int64, data []byte) (wrong []byte) 
 // readsAsZeros reports whether a removed record is being truncated, or may have become a hole.
 func (f *file) readsAsZeros(read *Call, offset int64, removed *value) bool {
 	return removed.by.Overlaps(read) || slices.ContainsFunc(f.changes, func(c *Call) bool {
-		beyond := c.Kind == Write && c.Offset > offset || c.Kind == Truncate && c.Length > offset
-		return beyond && c.End >= removed.by.Begin && c.Begin <= min(read.End, removed.replacedAt)
+		return c.skips(offset) && c.End >= removed.by.Begin && c.Begin <= min(read.End, removed.replacedAt)
 	})
 }
 
@@ -188,6 +189,7 @@ func (f *file) checkLength(c *Call, least, most int64) {
 		f.report(c, f.excuseOldEnd(c, least-1), "the file was shorter than %d", least)
 	case !f.mayLack(c, most):
 		f.report(c, "", "the file was longer than %d", most)
+	case f.excuseOldEnd(c, least-1) != "":
 	case !slices.ContainsFunc(f.changes, func(t *Call) bool { return t.Kind == Truncate && t.Overlaps(c) }):
 		f.shown = append(f.shown, &Call{Kind: Stat, Begin: c.Begin, End: c.End, Length: least})
 	}
@@ -198,6 +200,11 @@ func (c *Call) makes(offset int64) bool { return c.Offset != unplaced && c.Offse
 
 // removes reports whether it certainly lacks that byte then.
 func (c *Call) removes(offset int64) bool { return c.Kind == Truncate && c.Length <= offset }
+
+// skips reports whether a call leaves a hole at an offset, if the file has ended before it.
+func (c *Call) skips(offset int64) bool {
+	return c.Kind == Write && c.Offset > offset || c.Kind == Truncate && c.Length > offset
+}
 
 // mayHave reports whether the byte at an offset may have existed during a call.
 func (f *file) mayHave(during *Call, offset int64) bool {

@@ -47,6 +47,9 @@ type Call struct {
 	Offset, Length int64
 	Data           []byte
 	Direct         bool // the descriptor was opened with O_DIRECT
+	Locked         bool // the program held a lock
+	Opens          bool // the truncation was an open with O_TRUNC
+	Repeated       bool // the write got EINTR or ended short, and the program wrote the rest
 
 	Name, Target int // below Names
 	Inode        uint64

@@ -27,6 +27,8 @@ type search struct {
 	lanes [maxLanes][]*Call
 	tried map[position]bool
 	stuck *Call // the latest call that had to come next
+
+	twoRenames bool // allows that exception
 }
 
 // CheckNames returns the first fault in the history of a directory that was empty at first. No
@@ -40,7 +42,11 @@ func CheckNames(calls []*Call) []Fault {
 	if s.completes(position{}) {
 		return nil
 	}
-	return []Fault{{Call: s.stuck, Problem: "no order of the calls explains it"}}
+	fault := Fault{Call: s.stuck, Problem: "no order of the calls explains it", Exception: TwoRenames}
+	if s.tried, s.twoRenames = map[position]bool{}, true; !s.completes(position{}) {
+		fault.Call, fault.Exception = s.stuck, ""
+	}
+	return []Fault{fault}
 }
 
 // completes reports whether the remaining calls have an order that explains their results.
@@ -68,6 +74,11 @@ func (s *search) completes(p position) bool {
 		if c == nil || c.Begin > first.End {
 			continue
 		}
+		if after := p; s.twoRenames && c.Kind == Rename && c.Errno == 0 && p.source[lane] == 0 && s.racesAnotherMount(c) {
+			if after.source[lane] = p.names[c.Name]; s.completes(after) {
+				return true
+			}
+		}
 		if after := p; after.step(lane, c) {
 			// A call that changes nothing loses nothing by coming first.
 			if ok := s.completes(after); ok || c.Kind != Rename && after.names == p.names && after.source == p.source {
@@ -76,6 +87,13 @@ func (s *search) completes(p position) bool {
 		}
 	}
 	return false
+}
+
+// racesAnotherMount reports whether another mount has given a file the target of a rename meanwhile.
+func (s *search) racesAnotherMount(rename *Call) bool {
+	return slices.ContainsFunc(slices.Concat(s.lanes[:]...), func(c *Call) bool {
+		return (c.Kind == Rename || c.Kind == Link) && c.Mount != rename.Mount && c.Target == rename.Target && c.Overlaps(rename)
+	})
 }
 
 // step lets a call take effect, and reports whether that gives its result.
@@ -88,6 +106,9 @@ func (p *position) step(lane int, c *Call) bool {
 	}
 	p.done[lane]++
 	switch source := p.source[lane]; {
+	case source != 0 && c.Kind == Rename:
+		p.source[lane] = 0
+		return p.names[c.Target] == source
 	case source != 0:
 		if p.source[lane] = 0; p.names[c.Target] != 0 && exists {
 			return true

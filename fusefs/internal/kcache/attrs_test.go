@@ -9,7 +9,6 @@ import (
 
 	"bazil.org/fuse"
 
-	"dfs/fusefs/internal/wire"
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/statefile"
@@ -176,40 +175,6 @@ func TestConcurrentInvalidations(t *testing.T) {
 			t.Error("what was told while the kernel was being notified is not forgotten")
 		}
 	})
-}
-
-// TestStablePages checks when reads need no GETATTR.
-func TestStablePages(t *testing.T) {
-	p := NewPages()
-	check := func(what string, lease uint64, noted, want bool) {
-		t.Helper()
-		if got := p.Stable(9, lease, noted); got != want {
-			t.Errorf("%s: %v", what, got)
-		}
-	}
-	check("nobody has it open", 5, true, true)
-	p.Opened(9, 5)
-	check("open, and not read", 5, false, true)
-	check("reads are to be noted, but nobody may read", 5, true, true)
-	p.Count(Handle{Inode: 9, Atime: true}, 1)
-	check("reads are to be noted", 5, true, false)
-	check("another lease", 6, false, false)
-	a := wire.Attr{Inode: 9, MtimeNS: 100, Version: 1}
-	if p.BeforeRead(&a, false, 6, 0); a.MtimeNS == 100 {
-		t.Error("pages that may have been read without a question under another lease are kept")
-	}
-	check("read since", 6, false, true)
-	check("no more under the first", 5, false, false)
-	p.BeforeRead(&a, true, 6, 0)
-	check("shared", 6, false, false)
-	p.Closed(9)
-	check("closed", 6, true, true)
-	p.Opened(9, 0)
-	check("opened without a lease", 6, false, false)
-	p.Bypassed(9)
-	a.MtimeNS = 100
-	p.BeforeRead(&a, false, 6, 0)
-	check("written around", 6, false, false)
 }
 
 // A worker that dies between counting a lookup and its reply leaves a reference that the kernel

@@ -154,7 +154,7 @@ func (p *Pages) inodes() map[dfs.InodeID]bool {
 func (p *Pages) Evicted(inode dfs.InodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if f := p.files[inode]; f != nil && f.handles == 0 {
+	if f := p.files[inode]; f != nil && f.openFile == nil {
 		delete(p.files, inode)
 		p.idle--
 	}

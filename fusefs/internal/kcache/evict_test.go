@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"dfs/fusefs/internal/wire"
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 )
@@ -49,9 +50,9 @@ func TestEvictorKeepsWhatIsUsed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const hot, cached, lastPinned = 400, 401, 300
 		k := newModelKernel(t, func(inode dfs.InodeID) bool { return inode <= lastPinned })
-		k.Pages.Opened(cached, 5)
-		k.Pages.Filling(cached)
-		k.Pages.Closed(cached)
+		k.Pages.Opened(Handle{Inode: cached}, &wire.Attr{}, 5)
+		k.Pages.Filling(cached, WholeFile(), 0)
+		k.Pages.Closed(Handle{Inode: cached})
 		for inode := dfs.InodeID(2); inode < 5000; inode++ {
 			if k.lookUp(inode); inode > hot {
 				if !k.Attrs.Referenced(hot) {

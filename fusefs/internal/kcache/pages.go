@@ -2,30 +2,21 @@ package kcache
 
 import (
 	"sync"
-	"time"
 
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 )
 
-// Pages keeps the kernel's page cache coherent. Before a read the kernel sends a GETATTR, and it
-// drops a file's pages if the mtime has changed. pages chooses that mtime. It need not be the one
-// that stat(2) shows: stat sends its own GETATTR and gets the real one. The kernel may skip the
-// GETATTR for a while only if both would get the same reply (stable).
-//
-// While only this mount writes a file, its pages are valid, because the kernel has put the written
-// bytes there. It gets the same mtime as last time. While other clients have the file open for
-// writing, every read must see their writes, so it gets a new mtime each time. Otherwise, a change
-// of the attributes in the cluster drops the pages once.
+// Pages records which pages and which length the kernel may have of each open file. refresh.go has
+// the rule that keeps them right, and writes.go applies it to this mount's own writes.
 //
 // Pages remembers a file after its last close. If the lease is the same at the next open, no other
-// client has had the file open for writing, and the kernel keeps its pages. The kernel does not
-// always send a GETATTR before a read, so a READ request also counts as a read (filling).
+// client has had the file open for writing, and the kernel keeps its pages.
 type Pages struct {
-	mu    sync.Mutex
-	files map[dfs.InodeID]*pageFile // guarded by mu: the open files, and at most idleFiles others
-	idle  int                       // guarded by mu: number of files without handles
-	last  int64                     // guarded by mu: the newest synthetic mtime
+	mu     sync.Mutex
+	files  map[dfs.InodeID]*pageFile // guarded by mu: the open files, and at most idleFiles others
+	idle   int                       // guarded by mu: number of files without handles
+	closed closedLengths             // guarded by mu
 }
 
 // idleFiles bounds the files without handles whose pages may still be valid.
@@ -33,79 +24,54 @@ const idleFiles = 1 << 16
 
 // pageFile is the kernel's view of one file.
 type pageFile struct {
+	mtime  int64 // as last sent to the kernel
+	read   bool  // a read has begun, so the first open has finished dropping older pages
+	cached Span  // contains the pages that the kernel has got since they were last found stale
+	stale  Span  // contains those that must be dropped before the next read
+
+	// The cached pages were last known to be valid under these conditions.
+	version uint64
+	lease   uint64
+	shared  bool // other clients could write
+
+	*openFile // nil without handles
+}
+
+// openFile is the part of a pageFile that only an open file needs.
+type openFile struct {
 	handles      int
-	mtime        int64  // as last sent to the kernel
-	length       int64  // sent with that mtime
-	shortRead    bool   // a READ has revealed a shorter length since the last read (fusefs/shortread.go)
-	shortAt      int64  // that length
-	version      uint64 // of the attributes at the last read
-	read         bool   // there was a read, so version is set
-	filled       bool   // a READ has arrived, so the first open has finished dropping older pages
-	shared       bool   // other clients could write at the last read
-	lease        uint64 // as of the last read, or of the open before that
-	bypassed     bool   // a write has bypassed the page cache since the first open
-	readers      int    // handles that can read or map it
-	mapping      int    // handles whose mappings can change it
-	atimeReaders int    // handles whose reads update the access time
+	readers      int // handles that can read or map it
+	mapping      int // handles whose mappings can change it
+	atimeReaders int // handles whose reads update the access time
 
-	zeroing
+	caughtUp   uint64 // the lease before the last catch-up, or at the first open
+	catchingUp bool
 
-	dropping      sync.Mutex // held throughout DropForLock; taken before Pages.mu
-	emptied       bool       // the kernel has cached nothing since DropForLock last began a drop
-	emptiedLength int64      // the file's length then
+	kernelLength
+	refreshState
+	writeState
 }
 
 // NewPages returns an empty record.
 func NewPages() *Pages { return &Pages{files: map[dfs.InodeID]*pageFile{}} }
 
-// Opened counts a handle. keep means that the pages of earlier opens are still valid; otherwise the
-// kernel drops them.
-func (p *Pages) Opened(inode dfs.InodeID, lease uint64) (keep bool) {
+// ifOpen calls use under the mutex, if a file is open.
+func (p *Pages) ifOpen(inode dfs.InodeID, use func(*pageFile)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	f := p.files[inode]
-	if f != nil && f.handles == 0 {
-		p.idle--
-	}
-	keep = f != nil && f.keepable() && f.lease == lease
-	if f == nil || f.handles == 0 && !keep {
-		f = &pageFile{lease: lease}
-		p.files[inode] = f
-	}
-	f.handles++
-	return keep
-}
-
-// unchangedUnder reports whether every page that was cached since the first open is still valid,
-// given the current lease.
-func (f *pageFile) unchangedUnder(lease uint64) bool {
-	return lease != 0 && f.lease == lease && !f.shared && !f.bypassed
-}
-
-// keepable reports whether the next open may keep the pages if the lease is still the same. Before
-// the first read it may not: the kernel drops older pages only after the reply to the first open,
-// and a second open could overtake that.
-func (f *pageFile) keepable() bool { return (f.read || f.filled) && f.unchangedUnder(f.lease) }
-
-// Filling records that the mount is about to serve a READ.
-func (p *Pages) Filling(inode dfs.InodeID) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if f := p.files[inode]; f != nil {
-		f.filled = true
+	if f := p.openLocked(inode); f != nil {
+		use(f)
 	}
 }
 
-// Unchanged reports whether an open file has been under this lease since its pages were last known
-// to be valid.
-func (p *Pages) Unchanged(inode dfs.InodeID, lease uint64) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f := p.files[inode]
-	return f != nil && f.unchangedUnder(lease)
+func (p *Pages) openLocked(inode dfs.InodeID) *pageFile {
+	if f := p.files[inode]; f != nil && f.openFile != nil {
+		return f
+	}
+	return nil
 }
 
-// Handle describes an open file for Count.
+// Handle describes an open file.
 type Handle struct {
 	Inode   dfs.InodeID
 	Atime   bool // reads change the access time
@@ -113,67 +79,87 @@ type Handle struct {
 	Mapping bool // O_RDWR: a mapping can change the file
 }
 
-// Count adds n to the counters of readers, atime readers and mappers that a handle belongs to.
-func (p *Pages) Count(h Handle, n int) {
-	if h.Writes && !h.Mapping { // It is write-only.
-		return
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f := p.files[h.Inode]
-	if f != nil {
+func (f *openFile) count(h Handle, n int) {
+	f.handles += n
+	if !h.Writes || h.Mapping {
 		f.readers += n
 	}
-	if f != nil && h.Atime {
+	if h.Atime {
 		f.atimeReaders += n
 	}
-	if f != nil && h.Mapping {
+	if h.Mapping {
 		f.mapping += n
 	}
 }
 
-// Bypassed records a write that bypasses the page cache.
-func (p *Pages) Bypassed(inode dfs.InodeID) {
+// Opened counts a handle. keep means that the pages of earlier opens are still valid; otherwise the
+// kernel drops them.
+func (p *Pages) Opened(h Handle, a *wire.Attr, lease uint64) (keep bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if f := p.files[inode]; f != nil {
-		f.bypassed = true
+	f := p.files[h.Inode]
+	keep = f != nil && f.keepable() && f.lease == lease
+	if f == nil || f.openFile == nil {
+		if f != nil {
+			p.idle--
+		}
+		if !keep {
+			f = &pageFile{mtime: a.MtimeNS, version: a.Version, lease: lease, shared: lease == 0}
+			p.files[h.Inode] = f
+		}
+		f.openFile = &openFile{caughtUp: lease}
+		f.bounds, f.newest, f.access = p.closed.get(h.Inode), a.Version, accessOf(a)
 	}
+	f.count(h, 1)
+	return keep
 }
 
-// Unreachable reports whether no program can see a file's currently cached pages: no handle can
-// read them, and the next open drops them.
-func (p *Pages) Unreachable(inode dfs.InodeID) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f := p.files[inode]
-	return f != nil && f.bypassed && f.readers == 0
+// Inherited records that an earlier process has opened a file, which may have any pages.
+func (p *Pages) Inherited(inode dfs.InodeID) {
+	p.ifOpen(inode, func(f *pageFile) { f.stale, f.fills = WholeFile(), []fill{{WholeFile(), NoThread}} })
 }
+
+// unchangedUnder reports whether no other client can have changed the file since its cached pages
+// were last known to be valid, given the current lease.
+func (f *pageFile) unchangedUnder(lease uint64) bool {
+	return lease != 0 && f.lease == lease && !f.shared
+}
+
+// keepable reports whether the next open may keep the pages if the lease is still the same. Before
+// the first read it may not: the kernel drops older pages only after the reply to the first open,
+// and a second open could overtake that.
+func (f *pageFile) keepable() bool {
+	return f.read && f.unchangedUnder(f.lease) && f.stale.Empty() && (f.openFile == nil || f.dropping.Empty())
+}
+
+// held contains all pages that the kernel may have of an open file.
+func (f *pageFile) held() Span { return f.cached.join(f.stale).join(f.dropping) }
 
 // Closed records that a handle was released.
-func (p *Pages) Closed(inode dfs.InodeID) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if f := p.files[inode]; f != nil {
-		if f.handles--; f.handles == 0 {
-			p.idle++
-			p.forgetIdleLocked(inode, f)
+func (p *Pages) Closed(h Handle) {
+	p.ifOpen(h.Inode, func(f *pageFile) {
+		if f.count(h, -1); f.handles > 0 {
+			return
 		}
-	}
+		f.confirmWrite()
+		p.closed.put(h.Inode, f.bounds)
+		delete(p.files, h.Inode)
+		if f.keepable() {
+			idle := *f // A refresh may still use f.
+			idle.openFile = nil
+			p.addIdleLocked(h.Inode, &idle)
+		}
+	})
 }
 
-// forgetIdleLocked forgets a file without handles if its pages cannot be kept, and evicts another
-// if there are too many.
-func (p *Pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
-	if !f.keepable() {
-		delete(p.files, inode)
-		p.idle--
-	}
-	if p.idle <= idleFiles {
+// addIdleLocked remembers a file without handles, and forgets another if there are too many.
+func (p *Pages) addIdleLocked(inode dfs.InodeID, f *pageFile) {
+	p.files[inode] = f
+	if p.idle++; p.idle <= idleFiles {
 		return
 	}
 	for i, old := range p.files { // picks an arbitrary one
-		if old.handles == 0 {
+		if old.openFile == nil {
 			delete(p.files, i)
 			p.idle--
 			return
@@ -185,109 +171,64 @@ func (p *Pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
 // open, or cannot have changed since the last GETATTR or the open. atime means that a read would
 // update the access time, which needs a GETATTR if any handle tracks that time.
 func (p *Pages) Stable(inode dfs.InodeID, lease uint64, atime bool) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f := p.files[inode]
-	return f == nil || f.handles == 0 || f.lease == lease && !f.shared && !f.bypassed && (!atime || f.atimeReaders == 0)
+	stable := true
+	p.ifOpen(inode, func(f *pageFile) {
+		stable = f.unchangedUnder(lease) && f.stale.join(f.dropping).Empty() && (!atime || f.atimeReaders == 0)
+	})
+	return stable
 }
 
-// RecordAttr records that the kernel gets a file's real attributes, for a thread's request.
-func (p *Pages) RecordAttr(a *wire.Attr, thread uint32) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	// The version stays: only the GETATTR before a read takes a new one into account.
-	if f := p.files[a.Inode]; f != nil {
-		f.mtime = a.MtimeNS
-		f.sendLengthLocked(a.Length, thread)
-	}
-}
-
-// UpToDate reports whether the kernel's pages of a file are certainly valid, given freshly fetched
-// attributes.
-func (p *Pages) UpToDate(a *wire.Attr, shared bool, lease uint64) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f := p.files[a.Inode]
-	return f != nil && f.upToDateLocked(a, shared, lease)
-}
-
-// upToDateLocked reports whether only this mount has written the file since the last read, and
-// through the page cache. Under an unchanged lease, a new version also comes from this mount, and
-// the kernel has already truncated or punched the pages itself.
-func (f *pageFile) upToDateLocked(a *wire.Attr, shared bool, lease uint64) bool {
-	if shared || f.shared || !f.read {
-		return false
-	}
-	return f.lease != 0 && f.lease == lease && !f.bypassed || f.version == a.Version && (f.lease == 0 || f.lease == lease)
-}
-
-// BeforeRead sets a's mtime to the value that the kernel must see before a thread reads.
-func (p *Pages) BeforeRead(a *wire.Attr, shared bool, lease uint64, thread uint32) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f := p.files[a.Inode]
-	if f == nil {
-		return
-	}
-	switch first := !f.read; {
-	case f.upToDateLocked(a, shared, lease):
-		a.MtimeNS = f.mtime
-	case first && !shared && (f.unchangedUnder(lease) || !f.filled && (f.lease == 0 || f.lease == lease)):
-		// The first open has dropped older pages. Since then, the kernel has either read nothing
-		// without a GETATTR, or has read it under this lease.
-	default:
-		p.last = max(p.last+1, time.Now().UnixNano())
-		a.MtimeNS = p.last
-	}
-	f.mtime, f.version, f.read, f.shared, f.lease = a.MtimeNS, a.Version, true, shared, lease
-	f.shortRead = false
-	f.hadWriters, f.hasWriters = f.hasWriters, shared
-	f.sendLengthLocked(a.Length, thread)
+// BeforeRead gives a the mtime that the kernel has already. The kernel drops a file's pages when it
+// sees another, although this mount's own writes have left them valid. stat(2) sends its own
+// GETATTR, and gets the real time.
+func (p *Pages) BeforeRead(a *wire.Attr) {
+	p.ifOpen(a.Inode, func(f *pageFile) {
+		if !f.read || f.cached.Empty() {
+			f.mtime = a.MtimeNS
+		}
+		a.MtimeNS, f.read = f.mtime, true
+	})
 }
 
 // Mappable reports whether a file has a handle on this mount through which a mapping can change it.
-func (p *Pages) Mappable(inode dfs.InodeID) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f := p.files[inode]
-	return f != nil && f.mapping > 0
+func (p *Pages) Mappable(inode dfs.InodeID) (mappable bool) {
+	p.ifOpen(inode, func(f *pageFile) { mappable = f.mapping > 0 })
+	return mappable
 }
 
-// Distrust makes the next open or read of a file drop its pages, as after another mount's write.
-func (p *Pages) Distrust(inode dfs.InodeID) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if f := p.files[inode]; f != nil {
-		f.read, f.shared = true, true
-	}
+// IsOpen reports whether a file has handles.
+func (p *Pages) IsOpen(inode dfs.InodeID) (open bool) {
+	p.ifOpen(inode, func(*pageFile) { open = true })
+	return open
 }
 
-// Length returns the length of an open file as last sent to the kernel.
-func (p *Pages) Length(inode dfs.InodeID) int64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if f := p.files[inode]; f != nil {
-		return f.length
-	}
-	return 0
+// BeginCatchUp reports whether a file needs a refresh that no request has asked for, given the
+// current lease. The caller then calls EndCatchUp with the same lease.
+func (p *Pages) BeginCatchUp(inode dfs.InodeID, lease uint64) (needed bool) {
+	p.ifOpen(inode, func(f *pageFile) {
+		needed = !f.catchingUp && (lease == 0 || lease != f.caughtUp || !f.stale.Empty())
+		f.catchingUp = f.catchingUp || needed
+	})
+	return needed
 }
 
-// RecordShortRead records that a READ is about to show the kernel an earlier end of file than it
-// knows.
-func (p *Pages) RecordShortRead(inode dfs.InodeID, end int64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if f := p.files[inode]; f != nil && (!f.shortRead || end < f.shortAt) {
-		f.shortRead, f.shortAt = true, end
-	}
+// EndCatchUp records the outcome of that refresh.
+func (p *Pages) EndCatchUp(inode dfs.InodeID, lease uint64, succeeded bool) {
+	p.ifOpen(inode, func(f *pageFile) {
+		if f.catchingUp = false; succeeded {
+			f.caughtUp = lease
+		}
+	})
 }
 
-// MustDrop reports whether a file's pages must be dropped before the kernel gets these attributes
-// for a read. Dropping makes the kernel discard the attributes for certain. So it is skipped if the
-// file has grown again, which the kernel can learn only from them.
-func (p *Pages) MustDrop(a *wire.Attr) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f := p.files[a.Inode]
-	return f != nil && f.shortRead && a.Length <= f.shortAt
+// Exposed reports whether programs can read a file that other clients may have changed, given the
+// current lease.
+func (p *Pages) Exposed(inode dfs.InodeID, lease uint64) (exposed bool) {
+	p.ifOpen(inode, func(f *pageFile) { exposed = f.readers > 0 && !f.unchangedUnder(lease) })
+	return exposed
+}
+
+// Distrust makes the next open, read or stat of a file drop some pages.
+func (p *Pages) Distrust(inode dfs.InodeID, s Span) {
+	p.ifOpen(inode, func(f *pageFile) { f.stale = f.stale.join(s) })
 }

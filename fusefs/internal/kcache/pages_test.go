@@ -10,156 +10,138 @@ import (
 // TestPagesFilledWithoutGetattr covers reads that no GETATTR precedes: those under valid
 // attributes, through a mapping, and by splice(2).
 func TestPagesFilledWithoutGetattr(t *testing.T) {
-	const inode, lease, mtime = 9, 5, 100
-	p := NewPages()
-	p.Opened(inode, lease)
-	if p.Opened(inode, lease) {
+	r := newFileRig(t, 5)
+	if r.open() {
 		t.Error("a second open keeps pages that the first may not have dropped yet")
 	}
-	p.Filling(inode)
-	if !p.Opened(inode, lease) {
+	if r.fill(); !r.open() {
 		t.Error("an open drops pages that another handle has just read")
 	}
-	if p.Opened(inode, lease+1) || p.Unchanged(inode, lease+1) {
+	r.want("under the same lease", ForRead, "")
+	if r.lease++; r.open() {
 		t.Error("pages outlive the lease")
 	}
 
-	for name, c := range map[string]struct {
-		atOpen          uint64
-		around, dropped bool
-	}{
-		"under the same lease":      {atOpen: lease},
-		"without a lease":           {dropped: true},
-		"and then written directly": {atOpen: lease, around: true, dropped: true},
-	} {
-		p := NewPages()
-		p.Opened(inode, c.atOpen)
-		p.Filling(inode)
-		if c.around {
-			p.Bypassed(inode)
-		}
-		a := wire.Attr{Inode: inode, MtimeNS: mtime}
-		if p.BeforeRead(&a, false, lease, 0); (a.MtimeNS != mtime) != c.dropped {
-			t.Errorf("pages that were read %s: dropped is %v", name, !c.dropped)
-		}
-	}
+	r = newFileRig(t, 0)
+	r.fill()
+	r.lease = 5
+	r.want("for pages that were read without a lease", ForRead, "drop from 0")
 }
 
-// TestPages checks when the kernel gets a new mtime.
+// TestPages checks when a read drops the pages.
 func TestPages(t *testing.T) {
-	p := NewPages()
-	truth := wire.Attr{Inode: 9, MtimeNS: 100, Version: 1}
-	p.Opened(9, 0)
-	p.RecordAttr(&truth, 0)
-	ask := func(shared bool) int64 {
-		a := truth
-		p.BeforeRead(&a, shared, 0, 0)
-		return a.MtimeNS
+	r := newFileRig(t, 0)
+	read := func(when, steps string) {
+		t.Helper()
+		r.want(when, ForRead, steps)
+		r.fill()
 	}
-	first := ask(false)
-	if first != 100 || ask(false) != first {
-		t.Error("unchanged attributes were told as changed")
+	read("at first", "")
+	read("with unchanged attributes", "")
+	r.truth.MtimeNS = 200 // own writes, not recorded: the version is the same
+	read("after the mount's own writes", "")
+	a := r.truth
+	if r.BeforeRead(&a); a.MtimeNS != 100 {
+		t.Error("the time of the mount's own writes makes the kernel drop its pages")
 	}
-	truth.MtimeNS = 200 // own writes, not recorded: the version is the same
-	if ask(false) != first {
-		t.Error("the mount's own writes drop its pages")
-	}
-	one, two := ask(true), ask(true)
-	if one == first || two == one {
-		t.Error("pages are kept while others write")
-	}
-	three := ask(false)
-	if three == two {
-		t.Error("pages are kept after others have written")
-	}
-	if ask(false) != three {
-		t.Error("pages are dropped though nobody writes any more")
-	}
-	truth.Version++
-	if four := ask(false); four == three || ask(false) != four {
-		t.Error("a new version must drop the pages once")
-	}
-	p.Closed(9)
-	if len(p.files) != 0 {
+	r.shared = true
+	read("while others write", "drop from 0")
+	read("while they still do", "drop from 0")
+	r.shared = false
+	read("after others have written", "drop from 0")
+	read("when nobody writes any more", "")
+	r.truth.Version++
+	read("with a new version", "drop from 0")
+	read("with that version again", "")
+	if r.close(); len(r.files) != 0 {
 		t.Error("a closed file is remembered without a lease")
 	}
 }
 
-// TestPagesOwnVersions checks that a new attribute version under the same lease keeps the pages,
-// unless a write has bypassed the page cache.
 func TestPagesOwnVersions(t *testing.T) {
-	p := NewPages()
-	truth := wire.Attr{Inode: 9, MtimeNS: 100, Version: 1}
-	p.Opened(9, 5)
-	ask := func(lease uint64) int64 {
-		truth.Version++
-		truth.MtimeNS += 10
-		a := truth
-		p.BeforeRead(&a, false, lease, 0)
-		return a.MtimeNS
-	}
-	first := ask(5)
-	if ask(5) != first {
-		t.Error("the mount's own changes drop its pages")
-	}
-	second := ask(6)
-	if second == first || ask(6) != second {
-		t.Error("a new lease must drop the pages once")
-	}
-	p.Bypassed(9)
-	if ask(6) == second {
-		t.Error("bytes went around the pages, which are kept")
-	}
-	p.Closed(9)
+	r := newFileRig(t, 5)
+	r.fill()
+	r.truth.Version++
+	r.want("for a new version under the same lease", ForRead, "")
+	r.lease++
+	r.want("for a catch-up after a change of the leader", ForCatchUp, "")
+	r.want("under a new lease", ForRead, "drop from 0")
+	r.fill()
+	r.want("under that lease again", ForRead, "")
 }
 
 // TestPagesKept checks when pages outlive the last close.
 func TestPagesKept(t *testing.T) {
-	const inode = 9
 	for name, c := range map[string]struct {
-		before, after  uint64 // leases
-		shared, unread bool
-		around         bool
-		keep           bool
+		before, after         uint64 // leases
+		shared, unread, stale bool
+		keep                  bool
 	}{
-		"the same lease":                {before: 5, after: 5, keep: true},
-		"another lease":                 {before: 5, after: 6},
-		"no lease any more":             {before: 5, after: 0},
-		"no lease at all":               {},
-		"a lease that came late":        {before: 0, after: 5},
-		"others wrote":                  {before: 5, after: 5, shared: true},
-		"nothing was read":              {before: 5, after: 5, unread: true},
-		"written around the page cache": {before: 5, after: 5, around: true},
+		"the same lease":         {before: 5, after: 5, keep: true},
+		"another lease":          {before: 5, after: 6},
+		"no lease any more":      {before: 5, after: 0},
+		"no lease at all":        {},
+		"a lease that came late": {before: 0, after: 5},
+		"others wrote":           {before: 5, after: 5, shared: true},
+		"nothing was read":       {before: 5, after: 5, unread: true},
+		"a write has failed":     {before: 5, after: 5, stale: true},
 	} {
-		p := NewPages()
-		if p.Opened(inode, c.before) {
-			t.Errorf("%s: pages are kept at the first open", name)
+		r := newFileRig(t, c.before)
+		if r.shared = c.shared; !c.unread {
+			r.want(name, ForRead, "")
+			r.fill()
 		}
-		if !c.unread {
-			p.BeforeRead(&wire.Attr{Inode: inode, Version: 1, MtimeNS: 100}, c.shared, c.before, 0)
+		if c.stale {
+			r.Distrust(rigInode, WholeFile())
 		}
-		if c.around {
-			p.Bypassed(inode)
+		r.close()
+		if r.lease = c.after; r.open() != c.keep {
+			t.Errorf("%s: kept: %v", name, !c.keep)
 		}
-		p.Closed(inode)
-		if got := p.Opened(inode, c.after); got != c.keep {
-			t.Errorf("%s: kept: %v", name, got)
+		if r.lease++; c.keep {
+			r.want("after the loss of the lease", ForRead, "drop from 0")
 		}
-		// If the lease was lost meanwhile, the next read must drop the kept pages.
-		a := wire.Attr{Inode: inode, Version: 1, MtimeNS: 100}
-		p.BeforeRead(&a, false, c.after+1, 0)
-		if c.keep && a.MtimeNS == 100 {
-			t.Errorf("%s: pages outlive the lease", name)
-		}
-		p.Closed(inode)
 	}
 	p := NewPages()
 	for i := range dfs.InodeID(idleFiles + 100) {
-		p.Opened(i+1, 5)
-		p.BeforeRead(&wire.Attr{Inode: i + 1}, false, 5, 0)
-		p.Closed(i + 1)
+		h, a := Handle{Inode: i + 1}, &wire.Attr{Inode: i + 1}
+		p.Opened(h, a, 5)
+		p.BeforeRead(a)
+		p.Closed(h)
 	}
 	if len(p.files) != idleFiles || p.idle != idleFiles {
 		t.Errorf("%d files are remembered, %d idle", len(p.files), p.idle)
 	}
+}
+
+// TestStablePages checks when reads need no GETATTR.
+func TestStablePages(t *testing.T) {
+	r := newFileRig(t, 5)
+	check := func(what string, lease uint64, atime, want bool) {
+		t.Helper()
+		if got := r.Stable(rigInode, lease, atime); got != want {
+			t.Errorf("%s: %v", what, got)
+		}
+	}
+	check("open, and not read", 5, false, true)
+	check("reads are to be noted, but no handle does that", 5, true, true)
+	noting := Handle{Inode: rigInode, Atime: true}
+	r.Opened(noting, &r.truth, 5)
+	check("reads are to be noted", 5, true, false)
+	r.Closed(noting)
+	check("another lease", 6, false, false)
+	r.lease = 6
+	r.want("a read", ForRead, "")
+	check("read since", 6, false, true)
+	check("no more under the first", 5, false, false)
+	r.Distrust(rigInode, WholeFile())
+	check("with stale pages", 6, false, false)
+	r.shared = true
+	r.want("a read", ForRead, "drop from 0")
+	check("shared", 6, false, false)
+	r.close()
+	check("closed", 6, true, true)
+	r.lease = 0
+	r.open()
+	check("opened without a lease", 6, false, false)
 }

@@ -139,6 +139,12 @@ func (p Processes) Dying(pid uint32) bool {
 	return stat.ExitingOnSignal()
 }
 
+// Runnable reports whether a thread is known to run or to wait for a processor.
+func (p Processes) Runnable(pid uint32) bool {
+	state, ok := p.status(pid, "State:")
+	return ok && strings.HasPrefix(strings.TrimSpace(state[0]), "R")
+}
+
 // status returns the text after each label in /proc/<pid>/status, or "" for a missing label. ok is
 // false if the process is invisible.
 func (p Processes) status(pid uint32, labels ...string) (found []string, ok bool) {

@@ -25,6 +25,9 @@ const (
 	Dead = syscall.ENOTCONN
 )
 
+// unreadable is the error for a message in memory that is not mapped.
+const unreadable = syscall.EFAULT
+
 // NoRequest reports whether reading a request failed because none is queued.
 func NoRequest(err error) bool { return errors.Is(err, syscall.EAGAIN) }
 

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"encoding/binary"
 	"unsafe"
 
 	"bazil.org/fuse"
@@ -48,4 +49,15 @@ func iovec(p []byte) unix.Iovec {
 	v := unix.Iovec{Base: unsafe.SliceData(p)}
 	v.SetLen(len(p))
 	return v
+}
+
+// SendUnreadable writes a notification with one more byte, which the kernel cannot read. That
+// failure is no error.
+func SendUnreadable(fd int, message []byte) error {
+	binary.NativeEndian.PutUint32(message, uint32(len(message)+1))
+	vector := []unix.Iovec{iovec(message), {Len: 1}}
+	if _, _, errno := unix.Syscall(unix.SYS_WRITEV, uintptr(fd), uintptr(unsafe.Pointer(&vector[0])), uintptr(len(vector))); errno != 0 && errno != unreadable {
+		return errno
+	}
+	return nil
 }

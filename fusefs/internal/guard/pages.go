@@ -1,0 +1,121 @@
+package guard
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"runtime"
+	"strings"
+	"time"
+
+	"bazil.org/fuse"
+	"golang.org/x/sys/unix"
+
+	"dfs/fusefs/internal/wire"
+	"dfs/internal/procstat"
+)
+
+// This file has both sides of the jobs that keep a file's pages and length right. When ctx ends, the
+// mount stops waiting, but the job goes on.
+
+// DropPages returns once the kernel has written back and dropped the cached pages of a range.
+func (n *Notifier) DropPages(ctx context.Context, node fuse.NodeID, off, length int64) error {
+	_, err := n.runOrDo(ctx, jobNotify, dropMessage(node, off, length))
+	return err
+}
+
+func dropMessage(node fuse.NodeID, off, length int64) []byte {
+	out := wire.NewReply(24)
+	out.U64(uint64(node))
+	out.U64(uint64(off))
+	out.U64(uint64(length))
+	return notification(notifyInvalInode, out)
+}
+
+// TryDropPages is DropPages for a request whose own thread may have locked one of the pages. It
+// returns false as soon as the kernel waits for a page.
+func (n *Notifier) TryDropPages(ctx context.Context, node fuse.NodeID, off, length int64) (dropped bool, err error) {
+	blocked, err := n.runOrDo(ctx, jobTryNotify, dropMessage(node, off, length))
+	return err == nil && len(blocked) == 0, err
+}
+
+// blockedPoll is how often tryNotify looks at its thread, and blockedTimeout is when it gives up.
+const (
+	blockedPoll    = 100 * time.Microsecond
+	blockedTimeout = 2 * time.Second
+)
+
+// tryNotify sends a notification, and calls blocked if it sleeps in the kernel.
+func tryNotify(dev int, message []byte, blocked func()) error {
+	thread, result := make(chan int, 1), make(chan error, 1)
+	go func() {
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		thread <- unix.Gettid()
+		_, err := unix.Write(dev, message)
+		result <- err
+	}()
+	path := fmt.Sprintf("/proc/self/task/%d/stat", <-thread)
+	for begun := time.Now(); ; {
+		select {
+		case err := <-result:
+			return err
+		case <-time.After(blockedPoll):
+		}
+		if stat, err := procstat.ReadFile(path); err != nil || stat.Blocked() || time.Since(begun) > blockedTimeout {
+			blocked()
+			return <-result
+		}
+	}
+}
+
+// RaiseLength makes the kernel's length of a file at least length, which must be positive.
+func (n *Notifier) RaiseLength(ctx context.Context, node fuse.NodeID, length int64) error {
+	ne := binary.NativeEndian
+	_, err := n.runOrDo(ctx, jobRaiseLength, ne.AppendUint64(ne.AppendUint64(nil, uint64(node)), uint64(length)))
+	return err
+}
+
+// raiseLength uses FUSE_NOTIFY_STORE, the only notification that sets a length. It needs at least
+// one byte, and any byte could replace a newer one. So the byte lies at the address 0: the kernel
+// raises the length first, and then fails to copy it.
+func raiseLength(dev int, node fuse.NodeID, length int64) error {
+	out := wire.NewReply(24)
+	out.U64(uint64(node))
+	out.U64(uint64(length - 1))
+	out.U32(1) // size
+	out.U32(0) // padding
+	if err := wire.SendUnreadable(dev, notification(notifyStore, out)); err != nil {
+		return err
+	}
+	// That leaves an empty page, which would cost a READ of its own.
+	_, err := unix.Write(dev, dropMessage(node, length-1, 1))
+	return err
+}
+
+// Inspect looks a path up in the file system with a device number, which must still be mounted on
+// dir. It returns the length and the change time that the kernel then has cached.
+func (n *Notifier) Inspect(ctx context.Context, dir string, device uint64, path string) (length, ctimeNS int64, err error) {
+	ne := binary.NativeEndian
+	found, err := n.run(ctx, jobInspect, append(ne.AppendUint64(nil, device), dir+"\x00"+path...))
+	if err != nil {
+		return 0, 0, err
+	}
+	return int64(ne.Uint64(found)), int64(ne.Uint64(found[8:])), nil
+}
+
+func inspect(device uint64, paths string) ([]byte, error) {
+	dir, path, _ := strings.Cut(paths, "\x00")
+	root, err := openRoot(dir, device)
+	if err != nil {
+		return nil, err
+	}
+	defer unix.Close(root)
+	var st unix.Statx_t
+	if err := unix.Statx(root, path, unix.AT_STATX_DONT_SYNC, unix.STATX_SIZE|unix.STATX_CTIME, &st); err != nil {
+		return nil, err
+	}
+	_, _ = wire.DeviceOf(root, path) // The name works only once, so this removes its dentry.
+	ne := binary.NativeEndian
+	return ne.AppendUint64(ne.AppendUint64(nil, st.Size), uint64(time.Unix(st.Ctime.Sec, int64(st.Ctime.Nsec)).UnixNano())), nil
+}

@@ -1,0 +1,185 @@
+package kcache
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"dfs/fusefs/internal/wire"
+	"dfs/internal/dfs"
+)
+
+// The mount does not learn whether or when the kernel applies a reply. It therefore knows only
+// bounds of the kernel's length of a file.
+
+// bounds are inclusive.
+type bounds struct{ least, most int64 }
+
+// unknownLength is the upper bound of a length that the mount knows nothing about.
+const unknownLength = math.MaxInt64 / 2
+
+// applyTimeout is how long the mount reckons with a thread that has not yet applied its reply.
+const applyTimeout = time.Second
+
+// lockTimeout is the same for an open with O_TRUNC, which first waits for the inode's lock.
+const lockTimeout = time.Minute
+
+// kernelLength is what the mount knows about the kernel's length of an open file.
+type kernelLength struct {
+	bounds
+	refreshed int64 // by the latest refresh
+
+	// The reply to the latest write or truncation raises the length when its thread runs again.
+	writer    Thread
+	unapplied int64 // the end of that change, or 0 once this has happened
+	wroteTo   int64 // the length is at least this afterwards
+	wroteAt   time.Time
+
+	imposed []imposition // that the kernel may not have applied yet
+}
+
+// imposition is a reply whose length the kernel applies whatever has happened since, so that it can
+// undo a raise.
+type imposition struct {
+	length int64
+	thread Thread
+	opens  uint64 // the handle of an open with O_TRUNC, or 0 if the thread holds the inode's lock
+	until  time.Time
+}
+
+// lasting returns the part of a length that no earlier reply can take away again.
+func (k *kernelLength) lasting(length int64) int64 {
+	k.imposed = slices.DeleteFunc(k.imposed, func(i imposition) bool { return time.Now().After(i.until) })
+	for _, i := range k.imposed {
+		length = min(length, i.length)
+	}
+	return length
+}
+
+// mayFall records that a reply may lower the length.
+func (f *openFile) mayFall(to int64) {
+	f.least, f.wroteTo, f.raisingTo = min(f.least, to), min(f.wroteTo, to), min(f.raisingTo, to)
+}
+
+func (k *kernelLength) confirmWrite() {
+	k.least, k.wroteTo, k.unapplied = max(k.least, k.wroteTo), 0, 0
+}
+
+// heardFrom records a request. Its thread has applied all earlier replies.
+func (f *openFile) heardFrom(t Thread) {
+	f.imposed = slices.DeleteFunc(f.imposed, func(i imposition) bool { return f.same(t, i.thread) })
+	if f.same(t, f.writer) {
+		f.confirmWrite()
+	}
+}
+
+// used records a request through a handle, whose open has therefore ended. The handle 0 stands for
+// the inode's lock, which its earlier holders have released.
+func (k *kernelLength) used(handle uint64) {
+	k.imposed = slices.DeleteFunc(k.imposed, func(i imposition) bool { return i.opens == handle })
+}
+
+// Flushing records that a thread closes a descriptor.
+func (p *Pages) Flushing(inode dfs.InodeID, t Thread, handle uint64) {
+	p.ifOpen(inode, func(f *pageFile) {
+		f.heardFrom(t)
+		f.used(handle)
+	})
+}
+
+// ReadEnded records that the reply to a cached READ is short, which may lower the kernel's length.
+func (p *Pages) ReadEnded(inode dfs.InodeID, end int64) {
+	p.ifOpen(inode, func(f *pageFile) {
+		f.mayFall(end)
+		if end < f.most {
+			f.stale = f.stale.join(Span{end, f.most}.pages())
+		}
+	})
+}
+
+// Offer records the reply to a LOOKUP or to the GETATTR of stat(2). It returns false if the kernel
+// must discard that reply, because it could change the length of an open file.
+func (p *Pages) Offer(a *wire.Attr, t Thread) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f := p.openLocked(a.Inode)
+	if f == nil {
+		p.closed.widen(a.Inode, a.Length)
+		if idle := p.files[a.Inode]; idle != nil {
+			idle.mtime = a.MtimeNS
+		}
+		return true
+	}
+	if f.heardFrom(t); f.bounds != (bounds{a.Length, a.Length}) {
+		return false
+	}
+	f.mtime = a.MtimeNS
+	return true
+}
+
+// KeepLength gives a the length that the kernel has, if programs can read the file. It precedes
+// Impose for a request that holds the inode's lock, and must have the file's turn.
+func (p *Pages) KeepLength(a *wire.Attr) {
+	p.ifOpen(a.Inode, func(f *pageFile) {
+		if f.readers > 0 {
+			a.Length = max(min(a.Length, f.most), f.least, f.wroteTo, f.refreshed) // A shorter one would discard dirty pages.
+		}
+	})
+}
+
+// Impose records a reply that the kernel always applies: that to SETATTR, LINK, CREATE, or an OPEN
+// with O_TRUNC.
+func (p *Pages) Impose(a *wire.Attr, t Thread) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f := p.openLocked(a.Inode)
+	if f == nil {
+		p.closed.put(a.Inode, bounds{a.Length, a.Length})
+		return
+	}
+	f.used(0)
+	f.mayFall(a.Length)
+	f.most, f.refreshed = a.Length, 0
+	f.writer, f.wroteTo, f.unapplied, f.wroteAt = t, f.lasting(a.Length), a.Length, time.Now()
+	f.imposed = append(f.imposed, imposition{a.Length, t, 0, f.wroteAt.Add(applyTimeout)})
+	f.mtime, f.newest, f.access = a.MtimeNS, max(f.newest, a.Version), accessOf(a)
+	f.impositions++
+}
+
+// Emptying records the handle of an open with O_TRUNC. The kernel sets the length to 0 only when it
+// gets the inode's lock, so that other changes can come first.
+func (p *Pages) Emptying(inode dfs.InodeID, t Thread, handle uint64) {
+	p.ifOpen(inode, func(f *pageFile) {
+		f.mayFall(0)
+		f.imposed = append(f.imposed, imposition{0, t, handle, time.Now().Add(lockTimeout)})
+	})
+}
+
+// closedLengths has the bounds of recently used files that are not open. A LOOKUP precedes nearly
+// every open, so a small table suffices.
+type closedLengths [4093]struct {
+	inode dfs.InodeID
+	bounds
+}
+
+func (c *closedLengths) get(inode dfs.InodeID) bounds {
+	if e := c[inode%dfs.InodeID(len(c))]; e.inode == inode {
+		return e.bounds
+	}
+	return bounds{0, unknownLength}
+}
+
+func (c *closedLengths) put(inode dfs.InodeID, b bounds) {
+	e := &c[inode%dfs.InodeID(len(c))]
+	e.inode, e.bounds = inode, b
+}
+
+// widen records a reply that the kernel may apply. A file that is not in the table has had no
+// recent reply that could make the kernel discard this one.
+func (c *closedLengths) widen(inode dfs.InodeID, length int64) {
+	b := c.get(inode)
+	if b.most == unknownLength {
+		b = bounds{length, length}
+	}
+	c.put(inode, bounds{min(b.least, length), max(b.most, length)})
+}
