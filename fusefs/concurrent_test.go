@@ -117,6 +117,9 @@ func newArena(t *testing.T, a, b string) *arena {
 	return s
 }
 
+// readsPerStall bounds the rate of history.Stalled. Without refreshes, one read in twenty looks so.
+const readsPerStall = 5000
+
 // run runs each workload once, and repeats it for its share of the time.
 func (s *arena) run(t *testing.T, length time.Duration) {
 	all := workloads()
@@ -135,6 +138,9 @@ func (s *arena) run(t *testing.T, length time.Duration) {
 				}
 			}
 			t.Log(counts)
+			if counts[string(history.Stalled)] > 1+counts[string(history.Read)]/readsPerStall {
+				t.Error("more reads have returned the padding of the last page than stalls explain")
+			}
 		})
 	}
 }

@@ -1,11 +1,12 @@
 package history
 
 import (
+	"cmp"
 	"os"
 	"slices"
 )
 
-// Exception names a case that docs/guide/consistency.md admits. Each needs a change without a lock.
+// Exception names a case that docs/guide/consistency.md admits. Each needs a call without a lock.
 type Exception string
 
 // The exceptions.
@@ -13,6 +14,9 @@ const (
 	// Gap is a read that returns zeros for another mount's bytes, while its own mount extends the
 	// file beyond them.
 	Gap Exception = "gap"
+	// Stalled is a read that has taken the last page before a write, and the length after it. Faults of
+	// the mount can look the same, so the caller must check that it is rare.
+	Stalled Exception = "stalled"
 	// OldEnd is a call that finds zeros beyond the end, while its mount writes to a file that another
 	// has truncated.
 	OldEnd Exception = "old end"
@@ -58,7 +62,16 @@ func (f *file) excuseZeros(read *Call, offset int64) Exception {
 	}) {
 		return SplitWrite
 	}
-	return f.excuseOldEnd(read, offset)
+	return cmp.Or(f.excuseOldEnd(read, offset), f.excuseStall(read, offset))
+}
+
+// excuseStall judges the same read if the record was added while it ran.
+func (f *file) excuseStall(read *Call, offset int64) Exception {
+	inLastPage := f.mayLack(read, offset+Record-1) && f.mayHave(read, pageOf(offset)*int64(os.Getpagesize()))
+	if !read.Direct && inLastPage && slices.ContainsFunc(f.valuesAt(offset), func(v *value) bool { return v.data != nil && v.by.Overlaps(read) }) {
+		return Stalled
+	}
+	return ""
 }
 
 // excuseOldEnd judges a call that has wrongly found the byte at an offset to exist.

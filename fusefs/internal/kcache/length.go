@@ -67,8 +67,8 @@ func (k *kernelLength) confirmWrite() {
 
 // heardFrom records a request. Its thread has applied all earlier replies.
 func (f *openFile) heardFrom(t Thread) {
-	f.imposed = slices.DeleteFunc(f.imposed, func(i imposition) bool { return f.same(t, i.thread) })
-	if f.same(t, f.writer) {
+	f.imposed = slices.DeleteFunc(f.imposed, func(i imposition) bool { return t.is(i.thread) })
+	if t.is(f.writer) {
 		f.confirmWrite()
 	}
 }

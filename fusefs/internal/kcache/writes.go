@@ -20,9 +20,8 @@ type Thread uint32
 // NoThread differs from the sender of every request.
 const NoThread = ^Thread(0)
 
-// same reports whether two requests cannot have raced. Invisible threads count as one while they
-// have only one handle.
-func (f *openFile) same(a, b Thread) bool { return a == b && (a != 0 || f.handles == 1) }
+// is reports whether two requests certainly come from one thread, so that they cannot have raced.
+func (t Thread) is(other Thread) bool { return t == other && t != 0 && t != NoThread }
 
 // fill is a READ into the page cache.
 type fill struct {
@@ -81,7 +80,7 @@ func (p *Pages) Stored(w Write, lease uint64) (drop Span) {
 			drop = w.pages().within(f.held())
 		}
 		for _, r := range f.fills {
-			if !f.same(r.by, w.Thread) {
+			if !r.by.is(w.Thread) {
 				drop = drop.join(w.pages().within(r.Span))
 			}
 		}
