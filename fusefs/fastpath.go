@@ -38,7 +38,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 			return false
 		}
 		a, absent, ok := s.backend.LookupKnown(r.Uid, s.inodeOf(r.Node), []byte(r.Name))
-		if !ok || s.moved.Elsewhere(r, a.raw()) || s.dentries.Elsewhere(r, a.raw()) {
+		if !ok || s.moved.Elsewhere(r, a.raw()) || s.dentries.Elsewhere(r, a.raw()) || s.pages.MayLackLinks(a.raw()) {
 			return false
 		}
 		kind = opLookup
@@ -57,7 +57,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 			return false
 		}
 		if a.regular() {
-			if answer := s.answerFor(purposeOf(r), r.Pid, &a, false); !s.pages.Fresh(&answer) {
+			if answer := s.answerTo(r, &a, false); !s.pages.Fresh(&answer) {
 				return false
 			}
 		}

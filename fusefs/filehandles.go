@@ -47,7 +47,7 @@ func (s *Server) lookupForHandle(ctx context.Context, r *fuse.LookupRequest) err
 		return dfserr.Errorf(dfserr.ErrStaleInode, "inode %d has been deleted", a.Inode)
 	}
 	s.attrs.Ref(a.Inode)
-	s.offer(&r.Header, &a)
+	s.offer(&r.Header, &a, false)
 	s.present(&a)
 	out := wire.NewReply(wire.EntrySize)
 	out.Entry(a.raw(), 0, 0) // no validity: there is no name, and no lease was recorded

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"sync"
+	"time"
 
 	"bazil.org/fuse"
 
@@ -14,6 +15,10 @@ import (
 // Only a reply can lower the kernel's length of a file or change its permissions. To get a request
 // whose outcome it can see, the mount gives the file a random name in the virtual directory, which
 // works for one lookup, and lets the guard call stat on it.
+
+// lookTimeout bounds a refresh's first lookup. If the virtual directory is not cached, that needs
+// the lock of the root directory, whose holder may wait for the refresh.
+const lookTimeout = 250 * time.Millisecond
 
 // inspections are the names that the guard is about to look up.
 type inspections struct {
@@ -40,12 +45,16 @@ func (k kernelFile) Inspect(ctx context.Context, offer func() wire.Attr, onlyLoo
 		defer in.mu.Unlock()
 		delete(in.names, name)
 	}()
-	// The lookup may need the lock of the root directory, whose holder may wait for this refresh.
-	bounded, cancel := context.WithTimeout(ctx, deadlockTimeout)
+	timeout := deadlockTimeout
+	if onlyLook {
+		timeout = lookTimeout
+	}
+	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	v.Length, v.CtimeNS, err = k.notifier.Inspect(bounded, in.dir, in.device, virtualName+"/"+name)
 	switch {
 	case err != nil && bounded.Err() != nil:
+		return v, kcache.ErrBlocked
 	case err != nil:
 		in.warn.Do(func() {
 			k.log.Warn("the guard cannot reach the mount point; open files may show other clients' truncations late", "dir", in.dir, "error", err)

@@ -51,6 +51,9 @@ func (s *Server) readFile(ctx context.Context, r *fuse.ReadRequest) error {
 	if err != nil {
 		return err
 	}
+	if fillsPages(r) && out.Views == nil {
+		s.pages.Overlay(h.inode, r.Offset, out.Bytes[wire.OutHeaderSize:][:n])
+	}
 	if n < r.Size && fillsPages(r) {
 		s.pages.ReadEnded(h.inode, r.Offset+int64(n))
 	}

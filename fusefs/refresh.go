@@ -19,6 +19,16 @@ func (s *Server) answerFor(why kcache.Purpose, thread uint32, a *Attr, shared bo
 	return kcache.Answer{Attr: a.raw(), Shared: shared, Lease: s.backend.Lease(a.Inode), Thread: kcache.Thread(thread), For: why}
 }
 
+// answerTo is answerFor a GETATTR.
+func (s *Server) answerTo(r *fuse.GetattrRequest, a *Attr, shared bool) kcache.Answer {
+	answer := s.answerFor(kcache.ForStat, r.Pid, a, shared)
+	if _, reads := handleOf(r); reads {
+		answer.For = kcache.ForRead
+	}
+	answer.Sent = true
+	return answer
+}
+
 func (a *Attr) regular() bool { return a.Mode&syscall.S_IFMT == syscall.S_IFREG }
 
 // refresh makes the kernel's pages and length of an open file agree with an answer. It may replace
@@ -46,8 +56,8 @@ func (s *Server) lendSlot() (reclaim func()) {
 }
 
 // offer precedes a reply with real attributes that the kernel is free to discard.
-func (s *Server) offer(h *fuse.Header, a *Attr) {
-	if a.regular() && !s.pages.Offer(a.raw(), kcache.Thread(h.Pid)) {
+func (s *Server) offer(h *fuse.Header, a *Attr, lookup bool) {
+	if a.regular() && !s.pages.Offer(a.raw(), kcache.Thread(h.Pid), lookup) {
 		s.voidReplies(a.Inode)
 	}
 }
@@ -71,7 +81,7 @@ func (s *Server) impose(ctx context.Context, thread uint32, a *Attr) (sent func(
 	}
 	done := s.excludeRefreshes(ctx, inode)
 	s.pages.KeepLength(a.raw())
-	s.pages.Impose(a.raw(), kcache.Thread(thread))
+	s.pages.Impose(a.raw(), kcache.Thread(thread), s.backend.Lease(a.Inode))
 	return func() {
 		defer done()
 		for begun := time.Now(); s.pages.Exposed(inode, s.backend.Lease(inode)) && s.processes.Runnable(thread); {
@@ -106,7 +116,7 @@ func (k kernelFile) Drop(ctx context.Context, pages kcache.Span) error {
 }
 
 func (k kernelFile) Raise(ctx context.Context, length int64) error {
-	return k.notifier.RaiseLength(ctx, fuse.NodeID(k.inode), length)
+	return k.notifier.RaiseLength(ctx, fuse.NodeID(k.inode), length, k.pages.Mappable(k.inode))
 }
 
 // dropPages invalidates the kernel's cache of a file, after the kernel has written its dirty mapped

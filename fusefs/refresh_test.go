@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -84,7 +86,7 @@ func TestKernelLearnsWhatOnlyRepliesBring(t *testing.T) {
 	}
 }
 
-// The guard cannot look a file up after umount -l.
+// After umount -l, no path leads to the file.
 func TestTruncationReachesADetachedMount(t *testing.T) {
 	suite.Long(t)
 	other, _ := mountCluster(t)
@@ -124,5 +126,44 @@ func TestOneProgramSparesTheGuard(t *testing.T) {
 				t.Errorf("with the flags %#o, one program has caused %d calls to the guard", flags, n)
 			}
 		}
+	}
+}
+
+// A page that was read again during a write, and then changed through a mapping, undid that write.
+func TestWritesBesideAMapping(t *testing.T) {
+	suite.Long(t)
+	other, _ := mountCluster(t)
+	mount, _ := mountCluster(t)
+	remote, reader := sharedFile(t, other, mount, 20_000)
+	f, err := os.OpenFile(fmt.Sprint("/proc/self/fd/", reader), os.O_RDWR, 0)
+	must(t, err)
+	defer f.Close()
+	page, err := unix.Mmap(int(f.Fd()), 0, os.Getpagesize(), unix.PROT_WRITE, unix.MAP_SHARED)
+	must(t, err)
+	defer unix.Munmap(page)
+	var wg sync.WaitGroup
+	var done atomic.Bool
+	for _, use := range []func(){
+		func() { _, _ = unix.Getrandom(page[:1], 0) }, // A fault outside a system call would stop Go's scheduler.
+		func() { _, _ = unix.Pread(reader, make([]byte, 1), 0) },
+		func() { _, _ = f.Stat() },
+	} {
+		wg.Go(func() {
+			for !done.Load() {
+				use()
+				unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
+			}
+		})
+	}
+	got := make([]byte, 600)
+	for i := 0; i < len(got) && err == nil; i++ {
+		_, err = f.WriteAt([]byte("w"), int64(1+i))
+	}
+	done.Store(true)
+	wg.Wait()
+	must(t, errors.Join(err, f.Sync()))
+	_, err = remote.ReadAt(got, 1)
+	if n := bytes.Count(got, []byte("w")); n != len(got) {
+		t.Errorf("the file has %d of %d writes (%v)", n, len(got), err)
 	}
 }

@@ -49,22 +49,57 @@ func (s *Server) writeFile(ctx context.Context, r *fuse.WriteRequest) error {
 	if err != nil {
 		return err
 	}
-	at, err := s.write(ctx, h, r)
-	if err != nil {
+	if err := s.writeAndDrop(ctx, h, r); err != nil {
 		s.writeFailed(r, err)
 		s.discardWritten(ctx, r)
 		return err
 	}
-	if r.Flags&fuse.WriteCache == 0 {
-		w := s.describeWrite(h, r, at)
-		drop := s.pages.Stored(w, s.backend.Lease(h.inode))
-		if !drop.Empty() {
-			defer s.lendSlot()()
-		}
-		s.finishPages(ctx, w, drop)
-	}
 	s.wrote(r)
 	return nil
+}
+
+// writeAndDrop carries out a WRITE, and leaves no page with older bytes.
+func (s *Server) writeAndDrop(ctx context.Context, h *fileHandle, r *fuse.WriteRequest) error {
+	if r.Flags&fuse.WriteCache != 0 {
+		s.pages.Overlay(h.inode, r.Offset, r.Data)
+		_, err := s.write(ctx, h, r)
+		return err
+	}
+	mappable := s.pages.Mappable(h.inode) && r.FileFlags&syscall.O_APPEND == 0
+	if mappable {
+		defer s.pages.BeginOverlay(h.inode, r.Offset, r.Data)()
+		s.awaitWriteBack(ctx, r)
+	}
+	at, err := s.write(ctx, h, r)
+	if err != nil {
+		return err
+	}
+	w := s.describeWrite(h, r, at)
+	drop := s.pages.Stored(w, s.backend.Lease(h.inode))
+	if drop.Empty() {
+		s.pages.Wrote(w)
+		return nil
+	}
+	reclaim := s.lendSlot()
+	s.finishPages(ctx, w, drop)
+	if mappable { // The drop may have started a write-back.
+		bounded, cancel := context.WithTimeout(ctx, deadlockTimeout)
+		defer cancel()
+		_ = s.drain(bounded, h.inode) // The write is stored, and must not fail.
+	}
+	reclaim()
+	s.awaitWriteBack(ctx, r)
+	return nil
+}
+
+// awaitWriteBack waits for the WRITEs of mapped pages that overlap another one. The request must
+// hold a slot.
+func (s *Server) awaitWriteBack(ctx context.Context, r *fuse.WriteRequest) {
+	defer s.lendSlot()()
+	_ = s.awaitRunning(ctx, func(request any) bool { // It fails only if the program was killed.
+		w, ok := request.(*fuse.WriteRequest)
+		return ok && w.Node == r.Node && w.Flags&fuse.WriteCache != 0 && w.Offset < spanOf(r).To && r.Offset < spanOf(w).To
+	})
 }
 
 // finishPages drops the pages that kcache.Pages.Stored has returned for a write.
@@ -93,7 +128,7 @@ func bypassesPages(r *fuse.WriteRequest) bool { return r.Flags&fuse.WriteLockOwn
 // gets EINTR, after which most runtimes repeat the call.
 func (s *Server) refuseZeroed(request fuse.Request) bool {
 	r, ok := request.(*fuse.WriteRequest)
-	if !ok || r.Flags&fuse.WriteCache != 0 || bypassesPages(r) || !s.pages.MayBeZeroed(dfs.InodeID(r.Node), r.Offset, r.Data) {
+	if !ok || r.Flags&fuse.WriteCache != 0 || bypassesPages(r) || !s.pages.MayBeZeroed(dfs.InodeID(r.Node), kcache.Thread(r.Pid), r.Offset, r.Data) {
 		return false
 	}
 	s.pages.Distrust(dfs.InodeID(r.Node), spanOf(r))
@@ -124,10 +159,14 @@ func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest)
 			return 0, err
 		}
 	}
+	data := r.Data
+	if r.Flags&fuse.WriteCache != 0 {
+		data = data[:min(int64(len(data)), max(0, s.pages.MappedEnd(h.inode)-r.Offset))]
+	}
 	if at = r.Offset; w.append {
-		at, err = h.file.Append(ctx, r.Data)
-	} else {
-		err = h.file.WriteAt(ctx, r.Data, at, w.writeBack)
+		at, err = h.file.Append(ctx, data)
+	} else if len(data) > 0 {
+		err = h.file.WriteAt(ctx, data, at, w.writeBack)
 	}
 	if err == nil && w.sync {
 		err = h.file.Sync(ctx)

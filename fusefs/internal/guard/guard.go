@@ -10,8 +10,8 @@
 // Under `dfs mount` the guard is the mount's parent (package mountguard). Any other program that
 // mounts starts it as a child, which calls Run. So does a mount whose parent is too old for a job.
 //
-// Goroutines: both sides have one per job. For each guard, a Notifier has one that reads its answers
-// and one that waits for its exit. Notifier.mu and guardConn.mu are never held together.
+// Goroutines: both sides have one per job. For each guard, a Notifier has one that reads its
+// answers and one that waits for its exit. Notifier.mu and guardConn.mu are never held together.
 package guard
 
 import (
@@ -54,6 +54,7 @@ const (
 	jobHello       // The body is a byte, which is no valid notification.
 	jobTryNotify   // The body is as for jobNotify. It finds a byte if the notification is blocked.
 	jobRaiseLength // The body is a node id and a length.
+	jobRaiseDirty  // The body is the same. It is answered even if the last page is locked.
 	jobInspect     // The body is as for jobEvictUnused, then NUL and a path. It finds a length and a time.
 
 	jobHeaderSize = 9
@@ -108,16 +109,19 @@ func Run() error {
 func doJob(dev int, kind byte, body []byte, answer func(guardAnswer)) {
 	var a guardAnswer
 	var once sync.Once
+	blocked := func() { once.Do(func() { answer(guardAnswer{found: []byte{1}}) }) }
 	switch ne := binary.NativeEndian; kind {
 	case jobHello:
 	case jobEvictUnused:
 		a.result = reconfigure(string(body[8:]), ne.Uint64(body))
 	case jobTryNotify:
-		a.result = tryNotify(dev, body, func() { once.Do(func() { answer(guardAnswer{found: []byte{1}}) }) })
+		a.result = tryNotify(func() error { _, err := unix.Write(dev, body); return err }, blocked)
+	case jobRaiseDirty:
+		a.result = tryNotify(func() error { return storeNothing(dev, fuse.NodeID(ne.Uint64(body)), int64(ne.Uint64(body[8:]))) }, blocked)
 	case jobRaiseLength:
 		a.result = raiseLength(dev, fuse.NodeID(ne.Uint64(body)), int64(ne.Uint64(body[8:])))
 	case jobInspect:
-		a.found, a.result = inspect(ne.Uint64(body), string(body[8:]))
+		a.found, a.result = inspect(dev, ne.Uint64(body), string(body[8:]))
 	default:
 		_, a.result = unix.Write(dev, body)
 	}

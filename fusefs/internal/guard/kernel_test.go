@@ -99,14 +99,23 @@ func TestKernelAppliesALookupUnderAnotherName(t *testing.T) {
 	m.mode.Store(0o600)
 	device, err := wire.DeviceOf(m.fd, "")
 	m.must(err)
-	found, err := inspect(device, m.dir+"\x00other")
+	found, err := inspect(-1, device, m.dir+"\x00other")
 	m.must(err)
 	if m.wantLength(10); binary.NativeEndian.Uint64(found) != 10 || m.cached().Mode != unix.S_IFREG|0o600 {
 		t.Errorf("the inspection has found %v, and left the mode %o", found, m.cached().Mode)
 	}
-	if _, err := inspect(device+1, m.dir+"\x00other"); err == nil {
+	if _, err := inspect(-1, device+1, m.dir+"\x00other"); err == nil {
 		t.Error("the guard has looked into another file system")
 	}
+}
+
+func TestKernelMountsAConnectionAgain(t *testing.T) {
+	suite.Need(t, "Linux 5.15")
+	m := newBareMount(t)
+	m.length.Store(10)
+	_, err := inspect(m.dev, 0, t.TempDir()+"\x00other")
+	m.must(err)
+	m.wantLength(10)
 }
 
 func TestKernelAsksBeforeReadsAndSeeks(t *testing.T) {

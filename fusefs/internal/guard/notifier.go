@@ -47,8 +47,8 @@ var ErrUnavailable = errors.New(Name + " is not running")
 // wait for one another. They return dfserr.ErrClosed after close, ErrUnavailable, or the kernel's
 // error.
 type Notifier struct {
-	// Unguarded, unless nil, lets the mount run the jobs about pages itself if there is no guard. It
-	// is called before each.
+	// Unguarded, unless nil, lets the mount run the jobs about pages itself if there is no guard.
+	// It is called before each.
 	Unguarded func(error)
 
 	dev         *os.File

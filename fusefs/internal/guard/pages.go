@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"runtime"
+	"strconv"
 	"strings"
 	"time"
 
@@ -15,8 +16,8 @@ import (
 	"dfs/internal/procstat"
 )
 
-// This file has both sides of the jobs that keep a file's pages and length right. When ctx ends, the
-// mount stops waiting, but the job goes on.
+// This file has both sides of the jobs that keep a file's pages and length right. When ctx ends,
+// the mount stops waiting, but the job goes on.
 
 // DropPages returns once the kernel has written back and dropped the cached pages of a range.
 func (n *Notifier) DropPages(ctx context.Context, node fuse.NodeID, off, length int64) error {
@@ -46,14 +47,13 @@ const (
 )
 
 // tryNotify sends a notification, and calls blocked if it sleeps in the kernel.
-func tryNotify(dev int, message []byte, blocked func()) error {
+func tryNotify(send func() error, blocked func()) error {
 	thread, result := make(chan int, 1), make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		thread <- unix.Gettid()
-		_, err := unix.Write(dev, message)
-		result <- err
+		result <- send()
 	}()
 	path := fmt.Sprintf("/proc/self/task/%d/stat", <-thread)
 	for begun := time.Now(); ; {
@@ -69,31 +69,40 @@ func tryNotify(dev int, message []byte, blocked func()) error {
 	}
 }
 
-// RaiseLength makes the kernel's length of a file at least length, which must be positive.
-func (n *Notifier) RaiseLength(ctx context.Context, node fuse.NodeID, length int64) error {
-	ne := binary.NativeEndian
-	_, err := n.runOrDo(ctx, jobRaiseLength, ne.AppendUint64(ne.AppendUint64(nil, uint64(node)), uint64(length)))
+// RaiseLength makes the kernel's length of a file at least length, which must be positive. If the
+// last page may be dirty, it does not wait for that page.
+func (n *Notifier) RaiseLength(ctx context.Context, node fuse.NodeID, length int64, mayBeDirty bool) error {
+	ne, kind := binary.NativeEndian, byte(jobRaiseLength)
+	if mayBeDirty {
+		kind = jobRaiseDirty
+	}
+	_, err := n.runOrDo(ctx, kind, ne.AppendUint64(ne.AppendUint64(nil, uint64(node)), uint64(length)))
 	return err
 }
 
-// raiseLength uses FUSE_NOTIFY_STORE, the only notification that sets a length. It needs at least
+// storeNothing uses FUSE_NOTIFY_STORE, the only notification that sets a length. It needs at least
 // one byte, and any byte could replace a newer one. So the byte lies at the address 0: the kernel
 // raises the length first, and then fails to copy it.
-func raiseLength(dev int, node fuse.NodeID, length int64) error {
+func storeNothing(dev int, node fuse.NodeID, length int64) error {
 	out := wire.NewReply(24)
 	out.U64(uint64(node))
 	out.U64(uint64(length - 1))
 	out.U32(1) // size
 	out.U32(0) // padding
-	if err := wire.SendUnreadable(dev, notification(notifyStore, out)); err != nil {
+	return wire.SendUnreadable(dev, notification(notifyStore, out))
+}
+
+// raiseLength also drops the empty page that storeNothing leaves, which would cost a READ of its
+// own.
+func raiseLength(dev int, node fuse.NodeID, length int64) error {
+	if err := storeNothing(dev, node, length); err != nil {
 		return err
 	}
-	// That leaves an empty page, which would cost a READ of its own.
 	_, err := unix.Write(dev, dropMessage(node, length-1, 1))
 	return err
 }
 
-// Inspect looks a path up in the file system with a device number, which must still be mounted on
+// Inspect looks a path up in the file system with a device number, which was mounted on
 // dir. It returns the length and the change time that the kernel then has cached.
 func (n *Notifier) Inspect(ctx context.Context, dir string, device uint64, path string) (length, ctimeNS int64, err error) {
 	ne := binary.NativeEndian
@@ -104,9 +113,29 @@ func (n *Notifier) Inspect(ctx context.Context, dir string, device uint64, path 
 	return int64(ne.Uint64(found)), int64(ne.Uint64(found[8:])), nil
 }
 
-func inspect(device uint64, paths string) ([]byte, error) {
+// mountAgain returns the root of a new mount of a connection, which is attached nowhere. It needs
+// CAP_SYS_ADMIN and Linux 5.15.
+func mountAgain(dev int) (int, error) {
+	config, err := unix.Fsopen("fuse", unix.FSOPEN_CLOEXEC)
+	if err != nil {
+		return -1, err
+	}
+	defer unix.Close(config)
+	if err := unix.FsconfigSetString(config, "fd", strconv.Itoa(dev)); err != nil {
+		return -1, err
+	}
+	if err := unix.FsconfigCreate(config); err != nil {
+		return -1, err
+	}
+	return unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_RDONLY)
+}
+
+func inspect(dev int, device uint64, paths string) ([]byte, error) {
 	dir, path, _ := strings.Cut(paths, "\x00")
 	root, err := openRoot(dir, device)
+	if err != nil { // The mount was moved, covered or detached.
+		root, err = mountAgain(dev)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -14,18 +14,18 @@ const (
 	// Gap is a read that returns zeros for another mount's bytes, while its own mount extends the
 	// file beyond them.
 	Gap Exception = "gap"
-	// Stalled is a read that has taken the last page before a write, and the length after it. Faults of
-	// the mount can look the same, so the caller must check that it is rare.
+	// Stalled is a read that has taken the last page before a write, and the length after it.
+	// Faults of the mount can look the same, so the caller must check that it is rare.
 	Stalled Exception = "stalled"
-	// OldEnd is a call that finds zeros beyond the end, while its mount writes to a file that another
-	// has truncated.
+	// OldEnd is a call that finds zeros beyond the end, while its mount writes to a file that
+	// another has truncated.
 	OldEnd Exception = "old end"
 	// SplitWrite is a write of which a truncation has removed only the first pages.
 	SplitWrite Exception = "split write"
 	// Interrupted is a write that has to be repeated after another mount's truncation.
 	Interrupted Exception = "interrupted"
-	// TwoRenames is a rename that does nothing, because another mount has moved the file to the target
-	// between the kernel's lookups of the two names.
+	// TwoRenames is a rename that does nothing, because another mount has moved the file to the
+	// target between the kernel's lookups of the two names.
 	TwoRenames Exception = "two renames"
 )
 

@@ -31,8 +31,8 @@ type file struct {
 	faults  []Fault
 }
 
-// CheckFile returns the faults in the history of a file that was empty at first. The first call must
-// fill it, and the last must read all of it. CheckFile sets the offsets of the appends.
+// CheckFile returns the faults in the history of a file that was empty at first. The first call
+// must fill it, and the last must read all of it. CheckFile sets the offsets of the appends.
 func CheckFile(calls []*Call) []Fault {
 	f := &file{calls: byBeginning(calls), values: map[int64][]*value{}}
 	f.changes = []*Call{{Kind: Truncate, Begin: math.MinInt64, End: math.MinInt64}}

@@ -89,7 +89,8 @@ func (s *search) completes(p position) bool {
 	return false
 }
 
-// racesAnotherMount reports whether another mount has given a file the target of a rename meanwhile.
+// racesAnotherMount reports whether another mount has given a file the target of a rename
+// meanwhile.
 func (s *search) racesAnotherMount(rename *Call) bool {
 	return slices.ContainsFunc(slices.Concat(s.lanes[:]...), func(c *Call) bool {
 		return (c.Kind == Rename || c.Kind == Link) && c.Mount != rename.Mount && c.Target == rename.Target && c.Overlaps(rename)

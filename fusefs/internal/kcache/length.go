@@ -98,19 +98,20 @@ func (p *Pages) ReadEnded(inode dfs.InodeID, end int64) {
 }
 
 // Offer records the reply to a LOOKUP or to the GETATTR of stat(2). It returns false if the kernel
-// must discard that reply, because it could change the length of an open file.
-func (p *Pages) Offer(a *wire.Attr, t Thread) bool {
+// must discard that reply, because it could change an open file without a refresh.
+func (p *Pages) Offer(a *wire.Attr, t Thread, lookup bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.openLocked(a.Inode)
 	if f == nil {
-		p.closed.widen(a.Inode, a.Length)
+		p.closed.widen(a)
 		if idle := p.files[a.Inode]; idle != nil {
 			idle.mtime = a.MtimeNS
 		}
 		return true
 	}
-	if f.heardFrom(t); f.bounds != (bounds{a.Length, a.Length}) {
+	f.heardFrom(t)
+	if f.sawLinks(a.Nlink); f.bounds != (bounds{a.Length, a.Length}) || f.mayDropLink() && !lookup || f.access.permissions != accessOf(a).permissions {
 		return false
 	}
 	f.mtime = a.MtimeNS
@@ -128,18 +129,22 @@ func (p *Pages) KeepLength(a *wire.Attr) {
 }
 
 // Impose records a reply that the kernel always applies: that to SETATTR, LINK, CREATE, or an OPEN
-// with O_TRUNC.
-func (p *Pages) Impose(a *wire.Attr, t Thread) {
+// with O_TRUNC. Its version would hide another client's change, so it needs the current lease.
+func (p *Pages) Impose(a *wire.Attr, t Thread, lease uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.openLocked(a.Inode)
 	if f == nil {
-		p.closed.put(a.Inode, bounds{a.Length, a.Length})
+		p.closed.put(a.Inode, bounds{a.Length, a.Length}, accessOf(a))
 		return
 	}
+	if !f.unchangedUnder(lease) {
+		f.stale, f.cached = f.stale.join(f.cached), Span{}
+	}
+	f.sawLinks(a.Nlink)
 	f.used(0)
 	f.mayFall(a.Length)
-	f.most, f.refreshed = a.Length, 0
+	f.most, f.refreshed, f.lowering = a.Length, 0, nil
 	f.writer, f.wroteTo, f.unapplied, f.wroteAt = t, f.lasting(a.Length), a.Length, time.Now()
 	f.imposed = append(f.imposed, imposition{a.Length, t, 0, f.wroteAt.Add(applyTimeout)})
 	f.mtime, f.newest, f.access = a.MtimeNS, max(f.newest, a.Version), accessOf(a)
@@ -155,31 +160,32 @@ func (p *Pages) Emptying(inode dfs.InodeID, t Thread, handle uint64) {
 	})
 }
 
-// closedLengths has the bounds of recently used files that are not open. A LOOKUP precedes nearly
-// every open, so a small table suffices.
-type closedLengths [4093]struct {
+// closedFiles has the kernel's view of recently used files that are not open. A LOOKUP precedes
+// nearly every open, so a small table suffices.
+type closedFiles [4093]struct {
 	inode dfs.InodeID
 	bounds
+	access
 }
 
-func (c *closedLengths) get(inode dfs.InodeID) bounds {
-	if e := c[inode%dfs.InodeID(len(c))]; e.inode == inode {
-		return e.bounds
+func (c *closedFiles) get(a *wire.Attr) (bounds, access) {
+	if e := c[a.Inode%dfs.InodeID(len(c))]; e.inode == a.Inode {
+		return e.bounds, e.access
 	}
-	return bounds{0, unknownLength}
+	return bounds{0, unknownLength}, accessOf(a)
 }
 
-func (c *closedLengths) put(inode dfs.InodeID, b bounds) {
+func (c *closedFiles) put(inode dfs.InodeID, b bounds, k access) {
 	e := &c[inode%dfs.InodeID(len(c))]
-	e.inode, e.bounds = inode, b
+	e.inode, e.bounds, e.access = inode, b, k
 }
 
 // widen records a reply that the kernel may apply. A file that is not in the table has had no
 // recent reply that could make the kernel discard this one.
-func (c *closedLengths) widen(inode dfs.InodeID, length int64) {
-	b := c.get(inode)
+func (c *closedFiles) widen(a *wire.Attr) {
+	b, _ := c.get(a)
 	if b.most == unknownLength {
-		b = bounds{length, length}
+		b = bounds{a.Length, a.Length}
 	}
-	c.put(inode, bounds{min(b.least, length), max(b.most, length)})
+	c.put(a.Inode, bounds{min(b.least, a.Length), max(b.most, a.Length)}, accessOf(a))
 }

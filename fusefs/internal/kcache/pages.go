@@ -16,7 +16,7 @@ type Pages struct {
 	mu     sync.Mutex
 	files  map[dfs.InodeID]*pageFile // guarded by mu: the open files, and at most idleFiles others
 	idle   int                       // guarded by mu: number of files without handles
-	closed closedLengths             // guarded by mu
+	closed closedFiles               // guarded by mu
 }
 
 // idleFiles bounds the files without handles whose pages may still be valid.
@@ -48,6 +48,7 @@ type openFile struct {
 	catchingUp bool
 
 	kernelLength
+	linkCount
 	refreshState
 	writeState
 }
@@ -107,8 +108,9 @@ func (p *Pages) Opened(h Handle, a *wire.Attr, lease uint64) (keep bool) {
 			f = &pageFile{mtime: a.MtimeNS, version: a.Version, lease: lease, shared: lease == 0}
 			p.files[h.Inode] = f
 		}
-		f.openFile = &openFile{caughtUp: lease}
-		f.bounds, f.newest, f.access = p.closed.get(h.Inode), a.Version, accessOf(a)
+		f.openFile = &openFile{caughtUp: lease, linkCount: linkCount{links: a.Nlink}}
+		f.newest = a.Version
+		f.bounds, f.access = p.closed.get(a)
 	}
 	f.count(h, 1)
 	return keep
@@ -142,7 +144,7 @@ func (p *Pages) Closed(h Handle) {
 			return
 		}
 		f.confirmWrite()
-		p.closed.put(h.Inode, f.bounds)
+		p.closed.put(h.Inode, f.bounds, f.access)
 		delete(p.files, h.Inode)
 		if f.keepable() {
 			idle := *f // A refresh may still use f.

@@ -34,6 +34,7 @@ type Answer struct {
 	Lease  uint64 // as of after the answer
 	Thread Thread // of the request
 	For    Purpose
+	Sent   bool // the reply will have the attributes
 }
 
 // View is the part of the kernel's attributes that shows whether it has applied a reply.
@@ -48,22 +49,30 @@ type Kernel interface {
 	// Raise makes the length at least this.
 	Raise(ctx context.Context, length int64) error
 	// Inspect sends the kernel a reply with the attributes that offer returns, and reports which it
-	// has afterwards. With onlyLook, it makes the kernel discard that reply. Otherwise it also waits
-	// until all queued requests have been read. After any error but ErrCannotInspect, a later call
-	// may succeed.
+	// has afterwards. With onlyLook, it makes the kernel discard that reply. Otherwise it also
+	// waits until all queued requests have been read. After any error but ErrCannotInspect, a later
+	// call may succeed.
 	Inspect(ctx context.Context, offer func() wire.Attr, onlyLook bool) (View, error)
 }
 
 // ErrCannotInspect means that only the replies to programs can lower the kernel's length.
 var ErrCannotInspect = errors.New("the guard cannot look the file up")
 
+// ErrBlocked means that the guard's lookup may be waiting for another request.
+var ErrBlocked = errors.New("the guard's lookup is blocked")
+
 // maxOffers bounds the replies of one refresh that concurrent writes can make the kernel discard.
 const maxOffers = 8
 
 // access is what the kernel's own checks use.
-type access struct{ mode, uid, gid, links uint32 }
+type access struct {
+	permissions
+	links uint32
+}
 
-func accessOf(a *wire.Attr) access { return access{a.Mode, a.UID, a.GID, a.Nlink} }
+type permissions struct{ mode, uid, gid uint32 }
+
+func accessOf(a *wire.Attr) access { return access{permissions{a.Mode, a.UID, a.GID}, a.Nlink} }
 
 // suffices reports whether the kernel's checks are right for a file. Too many links do no harm.
 func (k access) suffices(a *wire.Attr) bool {
@@ -73,21 +82,24 @@ func (k access) suffices(a *wire.Attr) bool {
 
 // refreshState is what Refresh keeps for an open file.
 type refreshState struct {
-	turn        chan struct{} // full during a refresh or an imposing reply; made on demand
-	newest      uint64        // the highest version of the attributes that the mount has seen
-	statMtime   int64         // in the latest answer that was not for a read
-	access      access        // as the kernel has it
-	impositions int           // counts the calls of Impose
+	refreshing  turn   // held during a refresh
+	setting     turn   // held by a refresh or a reply that may set the length; taken second
+	newest      uint64 // the highest version of the attributes that the mount has seen
+	statMtime   int64  // in the latest answer that was not for a read
+	access      access // as the kernel has it
+	impositions int    // counts the calls of Impose
 
 	// These fields describe the running refresh.
 	dropping  Span
-	raisingTo int64  // the length is at least this after the raise
-	written   bounds // how far the writes since its beginning reach: really, and for the kernel
+	lowering  *Answer // if it is shorter than the kernel's length may be
+	raisingTo int64   // the length is at least this after the raise
+	written   bounds  // how far the writes since its beginning reach: really, and for the kernel
 }
 
 // observe marks the cached pages as stale if an answer shows that they may be.
 func (f *pageFile) observe(a *Answer) {
 	f.heardFrom(a.Thread)
+	f.sawLinks(a.Nlink)
 	changed := a.Version > f.newest
 	if a.For == ForRead {
 		changed = a.Shared || f.shared || a.Version != f.version || f.lease != 0 && f.lease != a.Lease
@@ -104,8 +116,8 @@ func (f *pageFile) observe(a *Answer) {
 	f.newest, f.access.links = max(f.newest, a.Version), min(f.access.links, a.Nlink)
 }
 
-// Fresh reports whether the kernel has what a request needs. Otherwise the caller must call Refresh.
-// It never blocks.
+// Fresh reports whether the kernel has what a request needs. Otherwise the caller must call
+// Refresh. It never blocks.
 func (p *Pages) Fresh(a *Answer) bool {
 	fresh := true
 	p.ifOpen(a.Inode, func(f *pageFile) {
@@ -117,62 +129,100 @@ func (p *Pages) Fresh(a *Answer) bool {
 	return fresh
 }
 
-// TakeTurn waits until no refresh of a file runs, and keeps others out until done is called. If ctx
-// ends first, the running refresh starts again after the caller's Impose.
-func (p *Pages) TakeTurn(ctx context.Context, inode dfs.InodeID) (done func()) {
-	_, done, _ = p.takeTurn(ctx, inode)
-	return done
+// A turn is a mutex with a context.
+type turn chan struct{}
+
+func (t turn) take(ctx context.Context) error {
+	select {
+	case t <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
-// takeTurn also returns the file, or nil if it is not open.
-func (p *Pages) takeTurn(ctx context.Context, inode dfs.InodeID) (file *pageFile, done func(), err error) {
+func (t turn) end() { <-t }
+
+// withTurns returns an open file, whose turns are made on demand, or nil.
+func (p *Pages) withTurns(inode dfs.InodeID) (file *pageFile) {
 	p.ifOpen(inode, func(f *pageFile) {
-		if file = f; f.turn == nil {
-			f.turn = make(chan struct{}, 1)
+		if file = f; f.setting == nil {
+			f.refreshing, f.setting = make(turn, 1), make(turn, 1)
 		}
 	})
-	if file == nil {
-		return nil, func() {}, nil
+	return file
+}
+
+// TakeTurn keeps refreshes from setting a file's length until done is called. If ctx ends first,
+// the running refresh starts again after the caller's Impose.
+func (p *Pages) TakeTurn(ctx context.Context, inode dfs.InodeID) (done func()) {
+	if f := p.withTurns(inode); f != nil && f.setting.take(ctx) == nil {
+		return f.setting.end
 	}
-	select {
-	case file.turn <- struct{}{}:
-		return file, func() { <-file.turn }, nil
-	case <-ctx.Done():
-		return nil, func() {}, ctx.Err()
-	}
+	return func() {}
 }
 
 // Refresh gives the kernel what a request needs. It may replace the answer with a newer one.
 func (p *Pages) Refresh(ctx context.Context, a *Answer, k Kernel) error {
 	for {
-		f, done, err := p.takeTurn(ctx, a.Inode)
-		if f == nil {
-			return err
-		}
-		p.mu.Lock()
-		r := refresh{f, p, k, a, f.impositions}
-		err = r.run(ctx)
-		again := err == nil && r.overtaken()
-		p.mu.Unlock()
-		if done(); !again {
+		if err := p.tryRefresh(ctx, a, k); !errors.Is(err, ErrBlocked) {
 			return err
 		}
 	}
 }
 
-// refresh is one turn of Refresh. Its methods hold Pages.mu, except inside unlocked.
+func (p *Pages) tryRefresh(ctx context.Context, a *Answer, k Kernel) error {
+	f := p.withTurns(a.Inode)
+	if f == nil {
+		return nil
+	}
+	if err := f.refreshing.take(ctx); err != nil {
+		return err
+	}
+	defer f.refreshing.end()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r := &refresh{pageFile: f, pages: p, kernel: k, answer: a}
+	if f.bounds == (bounds{a.Length, a.Length}) && f.access.suffices(a.Attr) {
+		return r.dropStale(ctx)
+	}
+	defer r.endSetting()
+	err := r.beginSetting(ctx)
+	for again := true; err == nil && again && f.handles > 0; again = r.overtaken() {
+		r.beganAt = f.impositions
+		err = r.run(ctx)
+	}
+	return err
+}
+
+// refresh is a call of Refresh. Its methods hold Pages.mu, except inside unlocked.
 type refresh struct {
 	*pageFile
 	pages   *Pages
 	kernel  Kernel
 	answer  *Answer
-	beganAt int // the number of impositions
+	beganAt int  // the number of impositions
+	sets    bool // it holds refreshState.setting
+	dropped bool // the pages from before the request are gone
 }
 
 func (r *refresh) unlocked(step func() error) error {
 	r.pages.mu.Unlock()
 	defer r.pages.mu.Lock()
 	return step()
+}
+
+func (r *refresh) beginSetting(ctx context.Context) error {
+	err := r.unlocked(func() error { return r.setting.take(ctx) })
+	r.sets = err == nil
+	return err
+}
+
+func (r *refresh) endSetting() {
+	if r.sets {
+		r.setting.end()
+	}
+	r.sets = false
 }
 
 // overtaken reports whether the answer may be older than a length that the kernel has got since.
@@ -189,23 +239,35 @@ func (r *refresh) run(ctx context.Context) error {
 		}
 		r.observe(a)
 	}
+	if a.Length < most {
+		r.lowering = a
+		defer func() { r.lowering = nil }()
+	}
 	needsReply := a.Length < most || !r.access.suffices(a.Attr)
 	var seen View
 	if needsReply {
 		var err error
 		seen, err = r.inspect(ctx, true)
-		if errors.Is(err, ErrCannotInspect) && r.leaveToReply() {
+		if errors.Is(err, ErrCannotInspect) && a.Sent && r.leaveToReply() {
 			return nil
 		}
 		if needsReply = err == nil; ctx.Err() != nil {
 			return ctx.Err()
 		}
+		if errors.Is(err, ErrBlocked) && a.For != ForStat { // Only a stat can hold a directory's lock.
+			return err
+		}
 	}
 	if a.Length > r.most {
 		r.stale = r.stale.join(Span{r.most, a.Length}.pages().within(r.cached))
 	}
-	if err := r.dropStale(ctx); err != nil || r.overtaken() {
-		return err
+	if !r.dropped || a.Length > r.most { // Otherwise a series of truncations could overtake it forever.
+		if err := r.dropStale(ctx); err != nil {
+			return err
+		}
+	}
+	if r.dropped = true; r.overtaken() {
+		return nil
 	}
 	if err := r.raise(ctx); err != nil || !needsReply {
 		return err
@@ -213,16 +275,22 @@ func (r *refresh) run(ctx context.Context) error {
 	return r.setAttributes(ctx, seen)
 }
 
-// leaveToReply assumes that the kernel will apply the reply to a program. It reports whether that
-// lowers the length, which drops the pages too. A notification would then only void the reply.
+// leaveToReply assumes that the kernel will apply the reply to a program. It reports whether the
+// refresh must end here, because a notification would void that reply. A lower length drops the
+// pages too.
 func (r *refresh) leaveToReply() bool {
 	a := r.answer
-	lowers := a.Length < r.least
-	r.bounds, r.access = bounds{min(r.least, a.Length), max(min(r.most, a.Length), r.written.most)}, accessOf(a.Attr)
+	lowers, permits := a.Length < r.least, a.For == ForStat && !r.access.suffices(a.Attr)
+	r.bounds = bounds{min(r.least, a.Length), max(min(r.most, a.Length), r.written.most)}
 	if lowers {
-		r.cut = cut{length: a.Length, filled: true}
+		r.cut = cut{length: a.Length, filled: true, unseen: true, endedAt: time.Now(), later: a.Thread}
 	}
-	return lowers
+	if lowers || permits {
+		r.access = accessOf(a.Attr)
+		r.bounds = bounds{a.Length, max(a.Length, r.most)}
+		r.stale = r.held()
+	}
+	return lowers || permits
 }
 
 func (r *refresh) inspect(ctx context.Context, onlyLook bool) (v View, err error) {
@@ -239,9 +307,15 @@ func (r *refresh) dropStale(ctx context.Context) error {
 		return nil
 	}
 	r.dropping, r.stale, r.cached = s, Span{}, r.cached.without(s) // first, because the drop may miss a page that comes meanwhile
+	yields := r.sets && r.mapping > 0                              // The kernel writes no dirty page while a truncation waits.
+	if yields {
+		r.endSetting()
+	}
 	err := r.unlocked(func() error { return r.kernel.Drop(ctx, s) })
 	if r.dropping = (Span{}); err != nil {
 		r.stale = r.stale.join(s)
+	} else if yields {
+		err = r.beginSetting(ctx)
 	}
 	return err
 }
@@ -259,11 +333,11 @@ func (r *refresh) raise(ctx context.Context) error {
 	return err
 }
 
-// setAttributes lowers the kernel's length and sets its permissions. No notification can do that, so
-// the guard looks the file up until the kernel has applied a reply.
+// setAttributes lowers the kernel's length and sets its permissions. No notification can do that,
+// so the guard looks the file up until the kernel has applied a reply.
 func (r *refresh) setAttributes(ctx context.Context, v View) error {
 	a := r.answer
-	defer func() { r.cut.running = false }()
+	defer r.cut.end(a.Thread)
 	for offers := 0; offers < maxOffers && !r.overtaken(); offers++ {
 		if v.CtimeNS == a.CtimeNS {
 			r.access = accessOf(a.Attr)
@@ -278,7 +352,7 @@ func (r *refresh) setAttributes(ctx context.Context, v View) error {
 		}
 		if tooLong && !r.cut.running {
 			r.cut, r.stale = cut{running: true}, r.held()
-			if err := r.dropStale(ctx); err != nil {
+			if err := r.dropStale(ctx); err != nil || r.overtaken() {
 				return err
 			}
 		}
@@ -298,7 +372,9 @@ func (r *refresh) offer() wire.Attr {
 	a := *r.answer.Attr
 	a.Length = max(a.Length, r.written.least)
 	r.mayFall(a.Length)
-	r.mtime = a.MtimeNS
+	if r.mtime = a.MtimeNS; r.mayDropLink() {
+		a.Nlink++
+	}
 	if r.cut.running {
 		r.cut.length = a.Length
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/bubble"
@@ -37,7 +38,7 @@ func newFileRig(t *testing.T, lease uint64) *fileRig {
 	r := &fileRig{T: t, Pages: NewPages(), page: int64(os.Getpagesize()), lease: lease, during: map[string]func() error{}}
 	r.truth = wire.Attr{Inode: rigInode, Length: r.page * 3 / 2, MtimeNS: 100, Version: 1, Nlink: 1}
 	r.kernel.Length = r.truth.Length
-	r.Offer(&r.truth, reader)
+	r.Offer(&r.truth, reader, false)
 	if r.open() {
 		t.Error("pages are kept at the first open")
 	}
@@ -91,7 +92,7 @@ func (r *fileRig) want(when string, why Purpose, steps string) {
 func (r *fileRig) wantWith(when string, a wire.Attr, why Purpose, steps string) {
 	r.Helper()
 	r.steps = nil
-	if answer := (&Answer{&a, r.shared, r.lease, reader, why}); !r.Fresh(answer) && r.Refresh(r.Context(), answer, r) != nil {
+	if answer := (&Answer{&a, r.shared, r.lease, reader, why, why != ForCatchUp}); !r.Fresh(answer) && r.Refresh(r.Context(), answer, r) != nil {
 		r.steps = append(r.steps, "error")
 	}
 	if got := strings.Join(r.steps, ", "); got != steps {
@@ -120,7 +121,7 @@ func TestGrowthDropsBeforeItRaises(t *testing.T) {
 	r.fill()
 	old := r.truth
 	r.truth.Length++
-	if r.Offer(&r.truth, reader) {
+	if r.Offer(&r.truth, reader, false) {
 		t.Error("a reply may raise the length")
 	}
 	r.during["drop"] = fails
@@ -153,13 +154,16 @@ func TestTruncationIsOfferedUntilTheKernelHasIt(t *testing.T) {
 	r.fill()
 	old := r.truth
 	r.truncate(10)
-	r.during["look"] = fails
-	r.want("while the lookup is blocked", ForRead, "look, drop from 0")
-	r.during["set"] = fails
-	r.want("with a discarded reply", ForRead, "look, set, set")
+	blocked := func() error { return ErrBlocked }
+	r.during["look"] = blocked
+	r.want("while the lookup is blocked", ForStat, "look, drop from 0")
+	r.during["look"], r.during["set"] = blocked, fails
+	r.want("with a discarded reply too", ForRead, "look, look, set, set")
 	r.wantWith("for an answer from before the truncation", old, ForRead, "")
 
-	r.truth.Mode, r.truth.CtimeNS = 0o600, 5
+	if r.truth.Mode, r.truth.CtimeNS = 0o600, 5; r.Offer(&r.truth, reader, false) {
+		t.Error("a LOOKUP may change the permissions unnoticed")
+	}
 	r.during["look"] = func() error { r.extend(Write{Thread: reader, Direct: true}); return nil }
 	if r.want("after a chmod", ForStat, "look, set"); r.kernel.Length != 20 {
 		t.Errorf("a concurrent write has left the length %d", r.kernel.Length)
@@ -167,7 +171,9 @@ func TestTruncationIsOfferedUntilTheKernelHasIt(t *testing.T) {
 
 	r.truncate(5)
 	r.during["look"] = func() error { return ErrCannotInspect }
-	if r.want("without the mount point", ForStat, "look"); !r.Offer(&r.truth, reader) {
+	r.want("without the mount point and a reply", ForCatchUp, "look")
+	r.during["look"] = func() error { return ErrCannotInspect }
+	if r.want("without the mount point", ForStat, "look"); !r.Offer(&r.truth, reader, false) {
 		t.Error("no reply can lower the length")
 	}
 }
@@ -176,7 +182,7 @@ func TestImposedLengths(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newFileRig(t, 0)
 		r.truncate(3 * r.page)
-		r.Impose(&r.truth, writer)
+		r.Impose(&r.truth, writer, r.lease)
 		r.want("during another thread's truncation", ForRead, "raise")
 		r.truth.Length++
 		r.want("after growth", ForRead, "raise")
@@ -188,9 +194,9 @@ func TestImposedLengths(t *testing.T) {
 			}
 		}
 		r.fill()
-		r.during["drop"] = func() error { r.truncate(0); r.Impose(&r.truth, writer); return nil }
+		r.during["drop"] = func() error { r.truncate(0); r.Impose(&r.truth, writer, r.lease); return nil }
 		r.truth.Length++
-		r.want("if a truncation overtakes the refresh", ForRead, "drop from 3, drop from 0")
+		r.want("if a truncation overtakes the refresh", ForRead, "drop from 3")
 	})
 }
 
@@ -198,12 +204,12 @@ func TestImposedLengths(t *testing.T) {
 func TestTruncatingOpenUndoesLaterChanges(t *testing.T) {
 	for name, change := range map[string]func(*fileRig){
 		"a write":      func(r *fileRig) { r.extend(Write{Thread: reader, Direct: true}) },
-		"a truncation": func(r *fileRig) { r.truncate(10); r.Impose(&r.truth, reader) },
+		"a truncation": func(r *fileRig) { r.truncate(10); r.Impose(&r.truth, reader, r.lease) },
 	} {
 		const handle = 7
 		r := newFileRig(t, 5)
 		r.truncate(0)
-		r.Impose(&r.truth, writer)
+		r.Impose(&r.truth, writer, r.lease)
 		r.Emptying(rigInode, writer, handle)
 		change(r)
 		r.Flushing(rigInode, writer, handle)
@@ -239,7 +245,9 @@ func TestWhichWritesDropPages(t *testing.T) {
 	}
 }
 
-func TestWhichWritesMayBeZeroed(t *testing.T) {
+func TestWhichWritesMayBeZeroed(t *testing.T) { bubble.Test(t, whichWritesMayBeZeroed) }
+
+func whichWritesMayBeZeroed(t *testing.T) {
 	page := os.Getpagesize()
 	for name, c := range map[string]struct {
 		off                          int
@@ -258,7 +266,7 @@ func TestWhichWritesMayBeZeroed(t *testing.T) {
 	} {
 		r := newFileRig(t, 0)
 		check := func(want bool) {
-			if r.MayBeZeroed(rigInode, int64(c.off), []byte(c.data)) != want {
+			if r.MayBeZeroed(rigInode, writer, int64(c.off), []byte(c.data)) != want {
 				t.Errorf("%s: want %v", name, want)
 			}
 		}
@@ -278,4 +286,81 @@ func TestWhichWritesMayBeZeroed(t *testing.T) {
 		check(c.want && !c.during)
 		check(false)
 	}
+}
+
+func TestWritesAfterACutAreNotRefused(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for thread, wait := range map[Thread]time.Duration{reader: 0, writer: 2 * applyTimeout} {
+			r := newFileRig(t, 0)
+			r.truncate(10)
+			r.want("after a truncation", ForStat, "look, set")
+			if time.Sleep(wait); r.MayBeZeroed(rigInode, thread, 0, make([]byte, r.page)) {
+				t.Errorf("a page of zeros is refused after %v", wait)
+			}
+		}
+	})
+}
+
+func TestDropOfDirtyPages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newFileRig(t, 0)
+		r.Opened(Handle{Inode: rigInode, Writes: true, Mapping: true}, &r.truth, 0)
+		r.fill()
+		r.truncate(10)
+		r.during["drop"] = func() error {
+			if end := r.MappedEnd(rigInode); end != 10 {
+				t.Errorf("the write-back may extend the truncated file to %d bytes", end)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			r.TakeTurn(ctx, rigInode)() // The kernel holds the write-back during this truncation.
+			return ctx.Err()
+		}
+		if r.want("after a truncation", ForStat, "look, drop from 0, set"); r.MappedEnd(rigInode) != unknownLength {
+			t.Error("later writes are discarded")
+		}
+	})
+}
+
+func TestOwnChmodHidesNoChange(t *testing.T) {
+	r := newFileRig(t, 5)
+	r.fill()
+	r.lease, r.truth.Version = 0, 3
+	defer r.TakeTurn(t.Context(), rigInode)() // A mere drop need not wait for it.
+	r.Impose(&r.truth, writer, r.lease)
+	r.want("the catch-up", ForCatchUp, "drop from 0")
+}
+
+func TestNoReplyAnticipatesAnUnlink(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newFileRig(t, 5)
+		r.truth.Nlink = 2
+		r.Impose(&r.truth, writer, r.lease)
+		if r.truth.Nlink = 1; r.Offer(&r.truth, reader, false) {
+			t.Error("the kernel could reach zero links")
+		}
+		if a := r.truth; !r.Offer(&a, reader, true) || !r.SpareLink(&a) || a.Nlink != 2 {
+			t.Error("a LOOKUP does not keep the number above zero")
+		}
+		if time.Sleep(applyTimeout); !r.Offer(&r.truth, reader, false) {
+			t.Error("the kernel never learns the number of links")
+		}
+	})
+}
+
+func TestInvisibleThreadsMayRace(t *testing.T) {
+	r := newFileRig(t, 5)
+	if r.Filling(rigInode, WholeFile(), 0); r.extend(Write{}).Empty() {
+		t.Error("a write keeps a page that another thread may have read")
+	}
+}
+
+func TestUnlinkOfANameThatTheKernelHasMissed(t *testing.T) {
+	r := newFileRig(t, 0)
+	r.truth.Nlink, r.truth.Length = 2, r.truth.Length+1
+	r.Offer(&r.truth, reader, true)
+	if r.truth.Nlink, r.truth.CtimeNS = 1, 5; !r.MayLackLinks(&r.truth) {
+		t.Error("the kernel stays at zero links")
+	}
+	r.want("the LOOKUP", ForStat, "look, raise, set")
 }

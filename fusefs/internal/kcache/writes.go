@@ -34,8 +34,9 @@ const maxFills = 16
 
 // writeState is what this mount's writes need to know about an open file.
 type writeState struct {
-	fills []fill // that may have raced with the next write
-	cut   cut
+	fills    []fill // that may have raced with the next write
+	cut      cut
+	overlays []*overlay
 }
 
 // Filling records that the mount is about to serve a READ into the page cache.
