@@ -55,6 +55,7 @@ type Call struct {
 	Inode        uint64
 }
 
+// String describes the call for the report of a fault.
 func (c *Call) String() string {
 	what := fmt.Sprintf("offset %d, length %d", c.Offset, c.Length)
 	switch c.Kind {
