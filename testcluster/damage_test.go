@@ -143,8 +143,11 @@ func TestFlippedBitInMasterFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	mustWriteFile(ctx, t, c, "/large", pattern(dfs.MiB, 1))
-	time.Sleep(3 * time.Second) // its length is recorded, so that no chunkserver need be asked
+	large, err := c.Create(ctx, "/large", 0o644)
+	check(t, err)
+	check(t, second(large.Write(pattern(dfs.MiB, 1))))
+	check(t, large.Sync(ctx))
+	check(t, large.Close()) // its length is recorded and synced, so that no chunkserver need be asked
 	want, err := namespaceOf(ctx, c)
 	if err != nil {
 		t.Fatal(err)
