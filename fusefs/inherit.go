@@ -170,7 +170,7 @@ func (s *Server) inheritHandles(ctx context.Context, b *sdk, files map[uint64]cl
 			}
 			r.Or(handleFlags, handleLossAdded)
 		}
-		s.addFile(fuse.HandleID(key), h, &Attr{}, 0)
+		s.addFile(fuse.HandleID(key), h, &Attr{Inode: h.inode}, 0)
 		s.pages.Inherited(h.inode)
 	}
 	// closed returns a handle whose close was under way. If no file of its inode is open, the

@@ -57,6 +57,9 @@ func (s *Server) readFile(ctx context.Context, r *fuse.ReadRequest) error {
 	if n < r.Size && fillsPages(r) {
 		s.pages.ReadEnded(h.inode, r.Offset+int64(n))
 	}
+	if n > 0 && !fillsPages(r) && s.pages.Exceeds(h.inode, r.Offset+int64(n)) { // It has seen a running write.
+		s.attrs.Invalidate(h.inode)
+	}
 	if h.atime {
 		s.backend.Accessed(h.inode)
 	}

@@ -35,7 +35,7 @@ func TestOpenDescriptorsCatchUp(t *testing.T) {
 	must(t, err)
 	defer r.Close()
 	defer w.Close()
-	open := map[string]int{}
+	open, modes := map[string]int{}, map[string]int{"sendfile": unix.O_RDONLY, "splice": unix.O_RDWR}
 	for i, length := range []int{100, 100, 20_000, 20_000, 30_000, 5000} {
 		want := bytes.Repeat([]byte{byte('a' + i)}, length)
 		if length == 30_000 { // The second file's lease then ends without a recall.
@@ -52,7 +52,7 @@ func TestOpenDescriptorsCatchUp(t *testing.T) {
 		must(t, process.cmd.Process.Signal(unix.SIGCONT))
 		for name, call := range calls {
 			if i == 0 {
-				open[name], err = unix.Open(filepath.Join(mount, dir, name), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+				open[name], err = unix.Open(filepath.Join(mount, dir, name), modes[name]|unix.O_CLOEXEC, 0)
 				must(t, err)
 				defer unix.Close(open[name])
 			}

@@ -268,6 +268,7 @@ func TestRestartCost(t *testing.T) {
 			}
 		}
 		t.Logf("the %s restart has taken %v, %v of CPU time, and %d calls: %v", which, took.Round(time.Millisecond), cpu, total, each)
+		total -= min(each["Master/GetAttr"], files) // Each open file needs a new lease, so that sendfile(2) sees changes.
 		if total > 20 && suite.Soaking() || total >= files {
 			t.Errorf("the %s restart has made too many calls", which)
 		}

@@ -97,6 +97,12 @@ func (p *Pages) ReadEnded(inode dfs.InodeID, end int64) {
 	})
 }
 
+// Exceeds reports whether a length may be greater than the kernel's.
+func (p *Pages) Exceeds(inode dfs.InodeID, length int64) (exceeds bool) {
+	p.ifOpen(inode, func(f *pageFile) { exceeds = length > f.least })
+	return exceeds
+}
+
 // Offer records the reply to a LOOKUP or to the GETATTR of stat(2). It returns false if the kernel
 // must discard that reply, because it could change an open file without a refresh.
 func (p *Pages) Offer(a *wire.Attr, t Thread, lookup bool) bool {

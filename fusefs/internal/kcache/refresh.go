@@ -244,6 +244,9 @@ func (r *refresh) run(ctx context.Context) error {
 		defer func() { r.lowering = nil }()
 	}
 	needsReply := a.Length < most || !r.access.suffices(a.Attr)
+	if hasWriters := r.mapping > 0 || r.readers < r.handles; hasWriters && a.For == ForCatchUp {
+		needsReply = false // A cut could interrupt a program that is alone here. A short READ shows the end.
+	}
 	var seen View
 	if needsReply {
 		var err error

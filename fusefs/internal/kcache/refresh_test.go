@@ -364,3 +364,12 @@ func TestUnlinkOfANameThatTheKernelHasMissed(t *testing.T) {
 	}
 	r.want("the LOOKUP", ForStat, "look, raise, set")
 }
+
+func TestCatchUpInterruptsNoWriter(t *testing.T) {
+	r := newFileRig(t, 0)
+	r.Opened(Handle{Inode: rigInode, Writes: true}, &r.truth, 0)
+	r.fill()
+	r.truncate(10)
+	r.want("the catch-up", ForCatchUp, "drop from 0")
+	r.want("the next read", ForRead, "look, set")
+}
