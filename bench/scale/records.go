@@ -222,7 +222,7 @@ func (r records) dirSums(w *recordWriter) {
 
 func (r records) chunkRecords(w *recordWriter) {
 	record := &dfsv1.ChunkRecord{
-		Version: r.version, BirthIndex: r.version, Born: true, CountedVersion: r.version, CountedSeq: 1, RequiredSeq: 1,
+		Version: r.version, BirthIndex: r.version, Born: true, CountedVersion: r.version, CountedSeq: 1, RequiredSeq: 1, RequiredLength: fileBytes,
 		Replication: replication, ChunkSizeLog2: chunkSizeLog2, Replicas: make([]uint64, replication),
 	}
 	for file := range r.files {
