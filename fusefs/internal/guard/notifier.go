@@ -187,7 +187,15 @@ func (n *Notifier) runOrDo(ctx context.Context, kind byte, body []byte) ([]byte,
 	found, err := n.run(ctx, kind, body)
 	if errors.Is(err, ErrUnavailable) && n.Unguarded != nil {
 		n.Unguarded(err)
-		found, err = await(ctx, func(answer func(guardAnswer)) { doJob(int(n.dev.Fd()), kind, body, answer) })
+		found, err = await(ctx, func(answer func(guardAnswer)) {
+			dev, err := n.dev.SyscallConn() // It keeps the descriptor from being closed and reused.
+			if err == nil {
+				err = dev.Control(func(fd uintptr) { doJob(int(fd), kind, body, answer) })
+			}
+			if err != nil {
+				answer(guardAnswer{result: dfserr.ErrClosed})
+			}
+		})
 	}
 	if wire.NotCached(err) {
 		err = nil
