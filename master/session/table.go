@@ -498,13 +498,18 @@ func (t *Table) AllAnnounced() bool {
 	return len(t.unannounced) == 0
 }
 
+// maxGrace keeps the grace period within the timeouts of clients. Sessions that take longer to
+// expire have none, because the wait would be in vain.
+const maxGrace = 45 * time.Second
+
 // InGrace reports whether a session from an earlier term has neither been heard from nor ended. The
 // grace period is over soon after its expiry, even if the leader cannot end the session.
 func (t *Table) InGrace(id dfs.SessionID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	_, silent := t.unannounced[id]
-	return silent && time.Since(t.loadedAt) < t.ttl*3/2
+	grace := t.ttl * 3 / 2
+	return silent && grace <= maxGrace && time.Since(t.loadedAt) < grace
 }
 
 // BeginCreate registers a create that will open its new inode. No inode that is orphaned meanwhile
