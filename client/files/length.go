@@ -272,9 +272,9 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 	if !last.at.IsZero() {
 		modifiedNS = last.at.UnixNano()
 	}
-	verified := false
+	canVerify := last.rename == nil // a rename must not be repeated
 	verify := func() {
-		if verified = true; errors.Is(f.Sync(ctx, false), dfserr.ErrUnsyncedLost) {
+		if canVerify = false; errors.Is(f.Sync(ctx, false), dfserr.ErrUnsyncedLost) {
 			counts = append(counts[:min(len(counts), countsPerCall-1)], &dfsv1.HoleCount{Lost: true})
 		}
 	}
@@ -284,7 +284,7 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 				reply, err := m.CommitLength(ctx, &dfsv1.CommitLengthRequest{
 					Header: h, Inode: uint64(f.id), Length: end.off, Chunk: uint64(end.chunk),
 					Version: uint64(end.version), Modified: last.modified, ModifiedNs: modifiedNS,
-					Closing: closing, Release: last.release, Rename: last.rename, Handle: handle, Counts: counts, CanVerify: !verified,
+					Closing: closing, Release: last.release, Rename: last.rename, Handle: handle, Counts: counts, CanVerify: canVerify,
 				})
 				if err == nil {
 					f.mu.Lock()
@@ -293,7 +293,7 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 				}
 				return reply, err
 			})
-		if errors.Is(err, dfserr.ErrUnsyncedLost) && !verified {
+		if errors.Is(err, dfserr.ErrUnsyncedLost) && canVerify {
 			verify()
 			continue
 		}

@@ -318,7 +318,7 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "counts of %d chunks, the limit is %d", len(r.GetCounts()), chunks.MaxCounts)
 	}
 	id, session := dfs.InodeID(r.GetInode()), dfs.SessionID(r.GetHeader().GetSession())
-	if r.GetCanVerify() && r.GetRename() == nil && s.replicas.Unsynced.MayHaveLost(id, r.GetCounts()) { // a rename must not be repeated
+	if r.GetCanVerify() && s.replicas.Unsynced.MayHaveLost(id, r.GetCounts()) {
 		return nil, dfserr.Errorf(dfserr.ErrUnsyncedLost, "the servers of inode %d have lost power while it was being written", id)
 	}
 	r.CanVerify = false

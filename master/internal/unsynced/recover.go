@@ -96,7 +96,7 @@ func (t *Tracker) InDoubt(id dfs.InodeID) (ids []dfs.ChunkID) {
 
 // Stranded reports whether only a dead server may have all writes of a chunk that is in doubt.
 func (t *Tracker) Stranded(id dfs.ChunkID, r *chunks.Record) bool {
-	return slices.Contains(t.InDoubt(r.Inode), id) && slices.ContainsFunc(r.Replicas, t.Fleet.Dead) && t.knownShort(id)
+	return slices.ContainsFunc(r.Replicas, t.Fleet.Dead) && slices.Contains(t.InDoubt(r.Inode), id) && t.knownShort(id)
 }
 
 // MayHaveLost reports whether a writer counts unsynced writes in a chunk with a server that is back
@@ -106,9 +106,12 @@ func (t *Tracker) MayHaveLost(id dfs.InodeID, counts []*dfsv1.HoleCount) bool {
 	mark, doubtedUpTo := t.marks[id], t.doubtedUpTo
 	t.mu.Unlock()
 	return mark.UnsyncedFile != nil && mark.GetSince() <= uint64(doubtedUpTo) && slices.ContainsFunc(counts, func(c *dfsv1.HoleCount) bool {
+		if c.GetSyncedSeq() >= c.GetSeq() {
+			return false
+		}
 		r, _ := t.Records.Chunk(dfs.ChunkID(c.GetChunk()))
 		members, _ := t.membersOf(mark, &r) // none after an error
-		return c.GetSyncedSeq() < c.GetSeq() && slices.ContainsFunc(members, func(m member) bool { return m.alive && m.powerFailed })
+		return slices.ContainsFunc(members, func(m member) bool { return m.alive && m.powerFailed })
 	})
 }
 
