@@ -116,6 +116,9 @@ func TestMasterJoinResumes(t *testing.T) {
 	if code, out, errOut := r.run(join...); code != 0 || !strings.Contains(out, "chunkserver.toml") {
 		t.Errorf("exit %d, %s%s", code, out, errOut)
 	}
+	if keys := must(filepath.Glob(r.dir + "/var/tls/master/joining*.key")); len(keys) != 0 {
+		t.Errorf("the join has left the keys %q", keys)
+	}
 }
 
 // TestInterruptedAtToken: Ctrl-C ends the prompt for a token.

@@ -165,8 +165,12 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token,
 			{"http_listen", "127.0.0.1:7480"},
 		}, deploymentKey(member)...))
 	}
-	if err == nil {
-		err = os.Remove(kept)
+	if err != nil {
+		return err
+	}
+	keys, err := fs.Glob(os.DirFS(tls), "joining*.key") // also those of earlier tokens
+	for _, name := range keys {
+		err = errors.Join(err, os.Remove(filepath.Join(tls, name)))
 	}
 	return err
 }
