@@ -48,15 +48,13 @@ func (h *handlers) SyncChunks(ctx context.Context, req *dfsv1.SyncChunksRequest)
 func (c *chunk) syncInBackground(ctx context.Context, version dfs.Version, activating async.Slots) *dfsv1.SyncedChunk {
 	v, state := c.committedState(version)
 	if state == nil {
-		select {
-		case activating <- struct{}{}:
-		case <-ctx.Done():
+		if activating.Take(ctx) != nil {
 			return nil
 		}
 		if ctx.Err() == nil {
 			_, _ = c.primaryView(ctx, version) // after an error there is still no state
 		}
-		<-activating
+		activating.Release()
 		v, state = c.committedState(version)
 	}
 	if state == nil || c.syncAll(ctx, v, false) != nil {

@@ -15,6 +15,7 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/fusefs/internal/wire"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/fdpass"
@@ -55,7 +56,7 @@ type Notifier struct {
 	parent      *guardConn // nil unless the guard is the parent
 	parentIsOld func() bool
 	calls       atomic.Int64
-	slots       chan struct{}
+	slots       async.Slots
 	wg          sync.WaitGroup
 
 	mu      sync.Mutex
@@ -68,7 +69,7 @@ type Notifier struct {
 // NewNotifier returns a Notifier for the connection dev. It starts a guard as a child on first use,
 // and replaces one that has died.
 func NewNotifier(dev *os.File) *Notifier {
-	return &Notifier{dev: dev, slots: make(chan struct{}, maxGuardJobs)}
+	return &Notifier{dev: dev, slots: make(async.Slots, maxGuardJobs)}
 }
 
 // NewNotifierOn returns a Notifier that sends its jobs to a running guard, over a socket that it
@@ -143,15 +144,13 @@ func notification(code uint32, out *wire.Reply) []byte {
 // run sends a job to the guard and waits for the result. All jobs are idempotent.
 func (n *Notifier) run(ctx context.Context, kind byte, body []byte) (found []byte, _ error) {
 	n.calls.Add(1)
-	select {
-	case n.slots <- struct{}{}:
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	if err := n.slots.Take(ctx); err != nil {
+		return nil, err
 	}
 	// A job keeps its slot until the guard has answered, because it occupies a thread there.
 	return await(ctx, func(answer func(guardAnswer)) {
 		a := n.send(kind, body)
-		<-n.slots
+		n.slots.Release()
 		answer(a)
 	})
 }

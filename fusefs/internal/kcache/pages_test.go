@@ -49,7 +49,7 @@ func TestPages(t *testing.T) {
 	read("while they still do", "drop from 0")
 	r.shared = false
 	read("after others have written", "drop from 0")
-	read("when nobody writes any more", "")
+	read("after the last writer", "")
 	r.truth.Version++
 	read("with a new version", "drop from 0")
 	read("with that version again", "")

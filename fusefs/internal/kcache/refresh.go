@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/fusefs/internal/wire"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 )
 
@@ -82,12 +83,12 @@ func (k access) suffices(a *wire.Attr) bool {
 
 // refreshState is what Refresh keeps for an open file.
 type refreshState struct {
-	refreshing  turn   // held during a refresh
-	setting     turn   // held by a refresh or a reply that may set the length; taken second
-	newest      uint64 // the highest version of the attributes that the mount has seen
-	statMtime   int64  // in the latest answer that was not for a read
-	access      access // as the kernel has it
-	impositions int    // counts the calls of Impose
+	refreshing  async.Slots // held during a refresh
+	setting     async.Slots // held by a refresh or a reply that may set the length; taken second
+	newest      uint64      // the highest version of the attributes that the mount has seen
+	statMtime   int64       // in the latest answer that was not for a read
+	access      access      // as the kernel has it
+	impositions int         // counts the calls of Impose
 
 	// These fields describe the running refresh.
 	dropping  Span
@@ -129,25 +130,11 @@ func (p *Pages) Fresh(a *Answer) bool {
 	return fresh
 }
 
-// A turn is a mutex with a context.
-type turn chan struct{}
-
-func (t turn) take(ctx context.Context) error {
-	select {
-	case t <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (t turn) end() { <-t }
-
 // withTurns returns an open file, whose turns are made on demand, or nil.
 func (p *Pages) withTurns(inode dfs.InodeID) (file *pageFile) {
 	p.ifOpen(inode, func(f *pageFile) {
 		if file = f; f.setting == nil {
-			f.refreshing, f.setting = make(turn, 1), make(turn, 1)
+			f.refreshing, f.setting = make(async.Slots, 1), make(async.Slots, 1)
 		}
 	})
 	return file
@@ -156,8 +143,8 @@ func (p *Pages) withTurns(inode dfs.InodeID) (file *pageFile) {
 // TakeTurn keeps refreshes from setting a file's length until done is called. If ctx ends first,
 // the running refresh starts again after the caller's Impose.
 func (p *Pages) TakeTurn(ctx context.Context, inode dfs.InodeID) (done func()) {
-	if f := p.withTurns(inode); f != nil && f.setting.take(ctx) == nil {
-		return f.setting.end
+	if f := p.withTurns(inode); f != nil && f.setting.Take(ctx) == nil {
+		return f.setting.Release
 	}
 	return func() {}
 }
@@ -176,10 +163,10 @@ func (p *Pages) tryRefresh(ctx context.Context, a *Answer, k Kernel) error {
 	if f == nil {
 		return nil
 	}
-	if err := f.refreshing.take(ctx); err != nil {
+	if err := f.refreshing.Take(ctx); err != nil {
 		return err
 	}
-	defer f.refreshing.end()
+	defer f.refreshing.Release()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r := &refresh{pageFile: f, pages: p, kernel: k, answer: a}
@@ -213,14 +200,14 @@ func (r *refresh) unlocked(step func() error) error {
 }
 
 func (r *refresh) beginSetting(ctx context.Context) error {
-	err := r.unlocked(func() error { return r.setting.take(ctx) })
+	err := r.unlocked(func() error { return r.setting.Take(ctx) })
 	r.sets = err == nil
 	return err
 }
 
 func (r *refresh) endSetting() {
 	if r.sets {
-		r.setting.end()
+		r.setting.Release()
 	}
 	r.sets = false
 }
