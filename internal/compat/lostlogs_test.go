@@ -75,7 +75,7 @@ func TestRevertOfAnEarlierReleasesLosses(t *testing.T) {
 	expect(p, 0, "local", "up", "--dir", dir)
 	expect(p, 1, "cat", "/read")
 	awaitMissing(p, "/read")
-	expect(p, 0, "admin", "revert", "/", "/unnoticed")
+	expect(p, 0, "admin", "revert", "/")
 	listed := expect(p, 0, "admin", "losses")
 	k.must(os.WriteFile(filepath.Join(p.dir, "more"), []byte("more"), 0o644))
 	for name := range logs {
