@@ -3,6 +3,7 @@ package chunkserver
 import (
 	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -33,14 +34,18 @@ func TestQuietLog(t *testing.T) {
 			q.Warn("peer", "error", dfserr.Errorf(dfserr.ErrDiskFailed, "disk of another server"))
 		}
 		want("a failed disk elsewhere", 1, "peer")
+		for range 20 {
+			q.Warn("short", "error", syscall.EMFILE)
+		}
+		want("a shortage", 1, "short")
 		failed = true
 		for i := range 20 {
 			q.Warn(fmt.Sprint("message ", i))
 		}
-		for i := range 3 {
-			q.Error("condemned", "disk", i)
+		for i := range 9 {
+			q.Error("condemned", "disk", i%3)
 		}
-		want("a failed disk here", quietLines, "disk=1")
+		want("a failed disk here", 23, "disk=2")
 		q.Warn("peer")
 		want("a minute later", 1, "suppressed=19")
 	})

@@ -74,7 +74,7 @@ type disk struct {
 	latency  latencies
 	progress progress
 	syncs    meter.Histogram // latency of log syncs
-	errors   atomic.Int64    // failed operations, not counting lack of space
+	errors   atomic.Int64    // failed operations, not counting shortages
 
 	markerMu    async.Mutex   // held while a marker file is written
 	hadReplicas bool          // the disk had replicas when it was opened
@@ -135,8 +135,8 @@ func (r *Replica) abandon() {
 	r.setBytes(0)
 }
 
-// markFailed takes the disk out of service after its first failed write or sync. There is no retry:
-// a failed fsync marks the pages clean, so a second one could succeed without the data being on
+// markFailed takes the disk out of service after an error that leaves its contents unknown. All other
+// errors go to classify. There is no retry: a failed fsync marks the pages clean, so a second one could succeed without the data being on
 // disk.
 func (d *disk) markFailed(what string, cause error) error {
 	d.errors.Add(1)
@@ -154,33 +154,49 @@ func (d *disk) markFailed(what string, cause error) error {
 	return err
 }
 
-// classify converts the error of an operation that is safe to repeat or skip. Only a hardware error
-// marks the disk as failed.
+// classify converts the error of an operation that has changed nothing, or was undone. A shortage of
+// space, inodes, descriptors or memory leaves the disk in service, and any other error fails it.
 func (d *disk) classify(what string, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case isNoSpace(err):
+	case vfs.IsNoSpace(err):
+		d.mu.Lock()
+		d.credit = 0
+		d.mu.Unlock()
 		return dfserr.Errorf(dfserr.ErrNoSpace, "disk %s: %s", d.Name, what)
-	case vfs.IsTransient(err):
-		d.errors.Add(1)
+	case dfserr.IsShortage(err):
+		d.logger.Warn("short of file descriptors or memory; refusing requests meanwhile", "error", err)
 		return dfserr.Errorf(dfserr.ErrBusy, "disk %s: %s: %v", d.Name, what, err)
 	}
 	return d.markFailed(what, err)
 }
 
+// writeFailed converts the error of a write, given the result of the attempt to undo it.
+func (d *disk) writeFailed(what string, err, undo error) error {
+	if undo != nil {
+		return d.markFailed(what, errors.Join(err, undo))
+	}
+	return d.classify(what, err)
+}
+
+// remove removes a file, but not durably.
+func (d *disk) remove(name string) error { return d.classify("remove "+name, d.FS.Remove(name)) }
+
 // putInPlace durably renames a complete, synced log to the replica's file name.
 func (d *disk) putInPlace(name string, id dfs.ChunkID) error {
 	if err := d.FS.Rename(name, chunkFile(id)); err != nil {
-		return d.markFailed("rename "+name, err)
+		return d.classify("rename "+name, err)
 	}
 	return d.syncChunkDir(id)
 }
 
 // syncChunkDir makes the creation, renaming or removal of a replica's log durable.
-func (d *disk) syncChunkDir(id dfs.ChunkID) error {
-	if err := d.FS.SyncDir(chunkDir(id)); err != nil {
-		return d.markFailed("sync directory "+chunkDir(id), err)
+func (d *disk) syncChunkDir(id dfs.ChunkID) error { return d.syncDir(chunkDir(id)) }
+
+func (d *disk) syncDir(name string) error {
+	if err := d.FS.SyncDir(name); err != nil {
+		return d.markFailed("sync directory "+name, err)
 	}
 	return nil
 }
@@ -256,6 +272,9 @@ func (d *disk) tryAllocate(n int64) error {
 		free, err := d.freeBeyond(reserve)
 		if err != nil {
 			return err
+		}
+		if free < n && vfs.ShortOfInodes(d.FS) {
+			return dfserr.Errorf(dfserr.ErrNoSpace, "disk %s has no inodes free beyond its reserve", d.Name)
 		}
 		if free < n {
 			return dfserr.Errorf(dfserr.ErrNoSpace, "disk %s has %d bytes free beyond its reserve, %d are needed", d.Name, max(0, free), n)

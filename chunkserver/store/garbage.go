@@ -7,6 +7,7 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
 )
 
 // Replicas of deleted chunks are garbage. They count as free space, but stay until the space is
@@ -74,13 +75,20 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 		return nil
 	}
 	now := time.Now()
-	r.garbage = &garbage{r: r, maxVersion: maxVersion, bytes: r.bytes.Load(), since: now, until: now.Add(keep), round: s.garbageRound}
-	r.disk.garbageQueue = append(r.disk.garbageQueue, r.garbage)
-	r.disk.garbage.Add(r.garbage.bytes)
-	r.disk.discarded++
-	r.disk.removable++
-	r.updateReserveLocked()
+	r.markGarbageLocked(garbage{r: r, maxVersion: maxVersion, bytes: r.bytes.Load(), since: now, until: now.Add(keep), round: s.garbageRound})
 	return nil
+}
+
+// markGarbageLocked puts a replica at the end of its disk's queue.
+func (r *Replica) markGarbageLocked(g garbage) {
+	r.garbage = &g
+	r.disk.garbageQueue = append(r.disk.garbageQueue, &g)
+	r.disk.garbage.Add(g.bytes)
+	r.disk.discarded++
+	if g.round == r.s.garbageRound {
+		r.disk.removable++
+	}
+	r.updateReserveLocked()
 }
 
 // refreshGarbage updates a replica that is already garbage, and reports whether it was.
@@ -175,7 +183,7 @@ func (s *Store) ReviveUnconfirmed(round uint64) {
 
 // CollectGarbage removes the named disk's expired garbage. It also removes the oldest garbage while
 // the disk has less than DefaultReserve free beyond its reserve, because other programs may share
-// it. If space is still low, it starts compactions. It waits for the disk.
+// it, or is short of inodes. If space is still low, it starts compactions. It waits for the disk.
 func (s *Store) CollectGarbage(name string) {
 	d := s.diskNamed(name)
 	if d == nil {
@@ -188,12 +196,12 @@ func (s *Store) CollectGarbage(name string) {
 		if err != nil {
 			break
 		}
-		g := s.takeGarbage(d, free+d.packs.toWipeBytes.Load()-d.reserved() < DefaultReserve(capacity))
+		g := s.takeGarbage(d, free+d.packs.toWipeBytes.Load()-d.reserved() < DefaultReserve(capacity) || vfs.ShortOfInodes(d.FS))
 		if g == nil {
 			break
 		}
 		if s.removeGarbage(g) != nil {
-			break // the disk has failed
+			break
 		}
 	}
 	d.sweepPacks()
@@ -241,13 +249,28 @@ func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
 // file back, the master sees it in the chunk report and discards it again.
 func (s *Store) removeGarbage(g *garbage) error {
 	r := g.r
+	err := r.removeFile()
+	if err != nil && !r.OnFailedDisk() && s.returnGarbage(g) {
+		return err
+	}
 	if err := r.close(false); err != nil {
 		s.logger.Warn("cannot close replica of deleted chunk", "chunk", r.id, "error", err)
 	}
-	err := r.removeFile()
 	s.forget(r)
 	r.setBytes(0)
 	return err
+}
+
+// returnGarbage undoes takeGarbage, unless the chunk has another replica by now.
+func (s *Store) returnGarbage(g *garbage) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.replicas[g.r.id] != g.r {
+		return false
+	}
+	g.r.gone = false
+	g.r.markGarbageLocked(*g)
+	return true
 }
 
 // reclaimAndAllocate removes garbage until n bytes can be allocated. The caller may hold locks of

@@ -9,7 +9,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/vfs"
 )
 
 // A replica moves to another disk of its server when its log is compacted onto that disk, or a
@@ -72,9 +71,7 @@ func (p place) drop(id dfs.ChunkID) {
 	}
 	err := d.packs.purge(id)
 	if err == nil && p.e == nil {
-		if err = d.FS.Remove(chunkFile(id)); err != nil {
-			err = d.markFailed("remove "+chunkFile(id), err)
-		} else {
+		if err = d.remove(chunkFile(id)); err == nil {
 			err = d.syncChunkDir(id)
 		}
 	}
@@ -157,7 +154,7 @@ func (p place) readIndex(r *Replica) (*index, error) {
 		name = packFile(p.e.pack.number)
 	}
 	f, err := p.d.FS.OpenFile(name, os.O_RDONLY, 0)
-	if vfs.IsTransient(err) {
+	if dfserr.IsShortage(err) {
 		return nil, dfserr.Errorf(dfserr.ErrBusy, "disk %s: open %s: %v", p.d.Name, name, err)
 	}
 	if err != nil {

@@ -265,19 +265,15 @@ func (w *packWriter) publish() error {
 	if err == nil {
 		err = w.seal(header, table)
 	}
+	if err == nil {
+		err = d.classify("rename "+w.name, d.FS.Rename(w.name, packFile(k.number)))
+	}
 	if err != nil {
 		p.forget(w.logs...)
 		return err
 	}
-	name := packFile(k.number)
-	if err = d.FS.Rename(w.name, name); err == nil {
-		w.name = ""
-		err = d.FS.SyncDir(packsDir)
-	}
-	if err != nil {
-		return d.markFailed("make "+name, err)
-	}
-	return nil
+	w.name = ""
+	return d.syncDir(packsDir)
 }
 
 // seal writes the tables and headers, and syncs the file. It reads them back, and returns
@@ -374,9 +370,11 @@ func (r *Replica) moveTo(p *packs, e *packed) error {
 	if !p.resolveHold(e, same) {
 		return nil
 	}
-	r.packed.Store(e)
-	if err := p.d.FS.Remove(chunkFile(r.id)); err != nil {
-		return p.d.markFailed("remove "+chunkFile(r.id), err)
+	err := p.d.remove(chunkFile(r.id))
+	if err != nil && p.d.failed() == nil { // The replica keeps its file until the next pack.
+		p.scheduleWipe(e, false)
+		return nil
 	}
-	return nil
+	r.packed.Store(e)
+	return err
 }

@@ -496,14 +496,10 @@ func (p *packs) syncOwn() error {
 func (p *packs) wipe(k *pack, logs []*packed) error {
 	d, name := p.d, packFile(k.number)
 	if k.logs == len(logs) {
-		err := d.FS.Remove(name)
-		if err == nil {
-			err = d.FS.SyncDir(packsDir)
+		if err := d.remove(name); err != nil {
+			return err
 		}
-		if err != nil {
-			return d.markFailed("remove "+name, err)
-		}
-		return nil
+		return d.syncDir(packsDir)
 	}
 	f, err := d.FS.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {
@@ -616,7 +612,7 @@ func (o *openLog) copyOut() error {
 			if err != nil { // retry once: the packed copy is wiped afterwards, so a passing error would lose data
 				err = readFull(o.log.f, block, off)
 			}
-			if vfs.IsTransient(err) {
+			if dfserr.IsShortage(err) {
 				return d.classify("read "+packsDir, err)
 			}
 			if err != nil {

@@ -134,7 +134,7 @@ func (r *Replica) OpenDirect(log uint64) (*os.File, error) {
 		}
 	}
 	switch {
-	case vfs.IsTransient(err):
+	case dfserr.IsShortage(err):
 		return nil, dfserr.Errorf(dfserr.ErrBusy, "disk %s: open %s: %v", d.Name, name, err)
 	case errors.Is(err, os.ErrNotExist):
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "replica of chunk %v was deleted", r.id)

@@ -11,7 +11,6 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/vfs"
 )
 
 // Replica is one replica of a chunk. It is safe for concurrent use. Any method may have to open the
@@ -362,8 +361,8 @@ func (r *Replica) openLocked() (*openLog, error) {
 	}
 	r.copied = false
 	f, err := d.FS.OpenFile(name, flag, 0)
-	if vfs.IsTransient(err) {
-		return nil, dfserr.Errorf(dfserr.ErrBusy, "disk %s: open %s: %v", d.Name, name, err)
+	if dfserr.IsShortage(err) {
+		return nil, d.classify("open "+name, err)
 	}
 	if err != nil {
 		return nil, dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s: open %s: %v", d.Name, name, err)
@@ -526,20 +525,6 @@ func (o *openLog) syncDirLocked() error {
 	}
 	o.dirDirty = false
 	return nil
-}
-
-func isNoSpace(err error) bool { return vfs.IsNoSpace(err) }
-
-// writeFailed classifies a failed write, given the result of the attempt to undo it. A full disk is
-// ErrNoSpace if the undo worked. Anything else marks the disk as failed.
-func (d *disk) writeFailed(what string, err, undo error) error {
-	d.mu.Lock()
-	d.credit = 0
-	d.mu.Unlock()
-	if isNoSpace(err) && undo == nil {
-		return dfserr.Errorf(dfserr.ErrNoSpace, "disk %s: %s", d.Name, what)
-	}
-	return d.markFailed(what, errors.Join(err, undo))
 }
 
 // usable returns why the log can neither be read nor written, nil when it can; mu or appendMu is

@@ -33,7 +33,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/vfs"
 )
 
 // Process names one run of a chunkserver's process.
@@ -224,7 +223,7 @@ func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, l
 	defer cancel()
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unixpacket", path)
-	if vfs.IsTransient(err) {
+	if dfserr.IsShortage(err) {
 		return nil, dfserr.Errorf(dfserr.ErrBusy, "socket %s: %v", path, err)
 	}
 	if err != nil {

@@ -43,7 +43,7 @@ type FS interface {
 	ReadDir(name string) ([]fs.DirEntry, error)
 	// Stat describes name.
 	Stat(name string) (fs.FileInfo, error)
-	// SyncDir makes the entries of directory name durable.
+	// SyncDir makes the entries of directory name durable. It works without a free descriptor.
 	SyncDir(name string) error
 	// SyncAll makes all earlier writes durable: data, lengths and directory entries. It may also
 	// flush other programs' data on the disk. On a system that would not report a failure, it does
@@ -51,7 +51,7 @@ type FS interface {
 	// unknown.
 	SyncAll() error
 	// Usage returns the capacity and the free space of the disk, in bytes; free is what an
-	// unprivileged process may use.
+	// unprivileged process may use. Inodes count as in Space.
 	Usage() (capacity, free int64, err error)
 	// Boot returns the boot id of the disk's machine, or "" if it is unknown. Unsynced data that
 	// was written under another boot id may be lost.

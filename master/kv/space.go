@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
 )
 
 // SpaceOptions configures a Space. The zero value is usable.
@@ -283,5 +284,6 @@ func diskUsage(dir string) (capacity, free int64, err error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return 0, 0, fmt.Errorf("statfs %s: %w", dir, err)
 	}
-	return int64(st.Blocks) * st.Bsize, int64(st.Bavail) * st.Bsize, nil
+	capacity, free = vfs.Space(&st)
+	return capacity, free, nil
 }
