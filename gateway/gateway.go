@@ -25,6 +25,7 @@ import (
 	"dfs/gateway/webhdfs"
 	"dfs/internal/accounts"
 	"dfs/internal/dfserr"
+	"dfs/internal/hosts"
 )
 
 // Patience is the timeout of a transfer that waits for an unresponsive cluster.
@@ -206,11 +207,11 @@ func (g *Gateway) Start(ctx context.Context) error {
 // open does the steps of Start that can fail.
 func (g *Gateway) open(ctx context.Context) (err error) {
 	var lc net.ListenConfig
-	if g.listener, err = lc.Listen(ctx, "tcp", g.cfg.Listen); err != nil {
+	if g.listener, err = hosts.Try(ctx, lc.Listen, "tcp", g.cfg.Listen); err != nil {
 		return fmt.Errorf("%w; set listen to another address", err)
 	}
 	if g.s3Server != nil {
-		if g.s3Listener, err = lc.Listen(ctx, "tcp", g.cfg.S3.Listen); err != nil {
+		if g.s3Listener, err = hosts.Try(ctx, lc.Listen, "tcp", g.cfg.S3.Listen); err != nil {
 			return fmt.Errorf("%w; set s3_listen to another address", err)
 		}
 		g.credentials.master = g.cfg.Cluster.Gateway().WithS3(g.S3URL()) // the port is known only now

@@ -1,16 +1,16 @@
 package accounts
 
 import (
-	"context"
 	"io/fs"
 	"os"
-	"os/exec"
 	"os/user"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 	"unicode"
+
+	"dfs/internal/nss"
 )
 
 // system is the Directory of this machine. In a static binary, such as the packaged one, os/user
@@ -52,13 +52,7 @@ func usesNameService(conf string) bool {
 }
 
 func firstLine(program string, args ...string) string {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	out, err := exec.CommandContext(ctx, program, args...).Output()
-	if err != nil {
-		return ""
-	}
-	line, _, _ := strings.Cut(string(out), "\n")
+	line, _, _ := strings.Cut(nss.Run(program, args...), "\n")
 	return line
 }
 

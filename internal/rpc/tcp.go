@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/hosts"
 )
 
 // TCP returns the real network. It listens on loopback only (CheckListenAddr) and dials directly,
@@ -40,7 +41,7 @@ func (n tcpNetwork) Listen(ctx context.Context, addr string) (net.Listener, erro
 	// Accepted connections inherit the timeout. gRPC would set it, but not on a wrapped connection.
 	lc := net.ListenConfig{Control: setUserTimeout(DataPingTimeout)}
 	lc.SetMultipathTCP(false) // it has no such timeout
-	lis, err := lc.Listen(ctx, "tcp", addr)
+	lis, err := hosts.Try(ctx, lc.Listen, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +77,7 @@ func (n tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if n.bulk {
 		d.Control = setUserTimeout(DataPingTimeout)
 	}
-	conn, err := d.DialContext(ctx, "tcp", addr)
+	conn, err := hosts.Try(ctx, d.DialContext, "tcp", addr)
 	if err == nil {
 		return newSocket(conn), nil
 	}

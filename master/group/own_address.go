@@ -14,6 +14,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/hosts"
 	"dfs/master/datadir"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -63,7 +64,7 @@ func Reaches(ctx context.Context, addr, listener string) bool {
 func isOwnHost(ctx context.Context, host string) bool {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
+	ips, err := hosts.Lookup(ctx, host)
 	local, localErr := net.InterfaceAddrs()
 	return err != nil || localErr != nil || slices.ContainsFunc(ips, func(ip net.IP) bool {
 		return ip.IsLoopback() || slices.ContainsFunc(local, func(a net.Addr) bool {

@@ -16,6 +16,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfserr"
+	"dfs/internal/hosts"
 	"dfs/internal/join"
 )
 
@@ -261,7 +262,7 @@ func listening(ctx context.Context, masters string) bool {
 	defer cancel()
 	for _, address := range strings.Split(masters, ",") {
 		var d net.Dialer
-		if conn, err := d.DialContext(ctx, "tcp", address); err == nil {
+		if conn, err := hosts.Try(ctx, d.DialContext, "tcp", address); err == nil {
 			return conn.Close() == nil
 		}
 	}

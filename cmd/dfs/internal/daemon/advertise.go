@@ -1,10 +1,13 @@
 package daemon
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"strings"
+
+	"dfs/internal/hosts"
 )
 
 // AdvertisedAddr returns the host:port that peers should dial, or "" to use the listen address. If
@@ -51,7 +54,7 @@ func AdvertisedAddr(specified, listen string, masters ...string) (string, error)
 
 // localAddrFor returns this machine's source address on the route to address. It sends no packet.
 func localAddrFor(address string) (string, error) {
-	conn, err := net.Dial("udp", address)
+	conn, err := hosts.Try(context.Background(), new(net.Dialer).DialContext, "udp", address)
 	var unknown *net.DNSError
 	if errors.As(err, &unknown) {
 		return "", fmt.Errorf("cannot resolve host %s: %w", unknown.Name, unknown)

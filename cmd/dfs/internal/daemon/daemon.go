@@ -25,6 +25,7 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/hosts"
 	"dfs/internal/join"
 	"dfs/internal/rpc"
 	"dfs/internal/vfs"
@@ -463,7 +464,7 @@ func RetryWhileBusy(ctx context.Context, taken func(error) bool, take func() err
 // PortFree returns nil if it can listen on address.
 func PortFree(ctx context.Context, address string) error {
 	var lc net.ListenConfig
-	l, err := lc.Listen(ctx, "tcp", address)
+	l, err := hosts.Try(ctx, lc.Listen, "tcp", address)
 	if err != nil {
 		return cli.Cause(opCause(err))
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"dfs/cmd/dfs/internal/config"
+	"dfs/internal/hosts"
 )
 
 // httpEndpoint is an auxiliary HTTP server of a daemon.
@@ -77,7 +78,7 @@ func (p httpEndpoint) Start(ctx context.Context, log hclog.Logger) (address stri
 		return "", nil, fmt.Errorf("%s: %w", p.key, err)
 	}
 	var lc net.ListenConfig
-	l, err := lc.Listen(ctx, "tcp", p.address)
+	l, err := hosts.Try(ctx, lc.Listen, "tcp", p.address)
 	if err != nil {
 		return "", nil, fmt.Errorf("%s: cannot listen on %s: %w", p.key, p.address, opCause(err))
 	}

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/hosts"
 )
 
 const (
@@ -129,6 +130,9 @@ func (s secrets) request(ctx context.Context, method, resource string, patch []b
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(authority) // without a certificate, the handshake fails
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
+	transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return hosts.Try(ctx, new(net.Dialer).DialContext, network, addr)
+	}
 	reply, err := (&http.Client{Transport: transport, Timeout: apiTimeout}).Do(req)
 	if err != nil {
 		return 0, err

@@ -15,6 +15,7 @@ import (
 	"dfs/cmd/dfs/internal/daemon"
 	"dfs/gateway"
 	"dfs/internal/auth"
+	"dfs/internal/hosts"
 	"dfs/internal/join"
 )
 
@@ -100,7 +101,7 @@ func (c *Cluster) admitGateway(ctx context.Context, n *Node) error {
 func (c *Cluster) waitListening(ctx context.Context) error {
 	return c.waitFor(ctx, roleGateway, "not listening", func(n *Node) bool {
 		var d net.Dialer
-		conn, err := d.DialContext(ctx, "tcp", n.Address)
+		conn, err := hosts.Try(ctx, d.DialContext, "tcp", n.Address)
 		return err == nil && conn.Close() == nil
 	})
 }
