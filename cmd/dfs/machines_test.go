@@ -23,6 +23,9 @@ func TestFirstDay(t *testing.T) {
 func firstDay(t *testing.T, hosts []*host) {
 	first, user, stranger := hosts[0], hosts[3], hosts[4]
 	join := first.initCluster()
+	if strings.Contains(join, " [") {
+		t.Errorf("a shell would take the address for a pattern: %s", join)
+	}
 	for _, h := range hosts[1:3] {
 		h.join(join)
 	}

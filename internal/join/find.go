@@ -19,7 +19,9 @@ import (
 
 	"dfs/internal/auth"
 	"dfs/internal/dfserr"
+	"dfs/internal/hosts"
 	"dfs/internal/rpc"
+	"dfs/internal/wording"
 )
 
 // Several clusters may have used one address over time. Whether a program encrypts its connections
@@ -48,9 +50,11 @@ func For(ctx context.Context, network rpc.Network, loginDir, machineDir string, 
 	return fromAnyMount(ctx, network, machineDir, masters), nil
 }
 
-// overlap reports whether two lists have an address in common.
+// overlap reports whether two lists have an address in common, in any spelling.
 func overlap(a, b []string) bool {
-	return slices.ContainsFunc(a, func(addr string) bool { return slices.Contains(b, addr) })
+	return slices.ContainsFunc(a, func(addr string) bool {
+		return slices.ContainsFunc(b, func(other string) bool { return addr == other || hosts.Match(addr, other) })
+	})
 }
 
 // Instead returns a membership issued by a local mount if a cluster other than m's now answers at
@@ -245,12 +249,12 @@ func (m *Membership) Explain(ctx context.Context, network rpc.Network, masters [
 			return dfserr.Errorf(dfserr.ErrNoAccess,
 				"the server at %s does not use TLS, but your login for that address is for the encrypted cluster %s. "+
 					"If that cluster no longer exists, remove the login with 'dfs logout %s'",
-				address, cluster, address)
+				address, cluster, wording.Quote(address))
 		case errors.Is(met, dfserr.ErrNoAccess):
 			return dfserr.Errorf(dfserr.ErrNoAccess,
 				"the server at %s does not belong to cluster %s, to which you logged in at that address. "+
 					"Run 'dfs login %s TOKEN' to log in to the other cluster, or 'dfs logout %s' to remove the old login",
-				address, cluster, address, address)
+				address, cluster, wording.Quote(address), wording.Quote(address))
 		}
 	}
 	return err

@@ -53,7 +53,7 @@ func mayImport() map[string][]string {
 		"internal/wording":     {},
 		"internal/planted":     {},
 		"internal/meter":       {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
-		"internal/join":        {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc", "internal/fdpass"},
+		"internal/join":        {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc", "internal/fdpass", "internal/hosts", "internal/wording"},
 
 		"master/kv":                 {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":            {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
@@ -104,7 +104,7 @@ func mayImport() map[string][]string {
 		"master/internal/replicatest": replicaPart("master/kv", "master/settings", "internal/rpc/memnet"),
 		"master/replicas": replicaPart(
 			"master/internal/reports", "master/internal/repairer", "master/internal/garbage", "master/internal/configs", "master/internal/coder", "master/settings",
-			"master/internal/unsynced",
+			"master/internal/unsynced", "internal/hosts",
 		),
 
 		"master/backup": {"proto/…", "internal/…"},

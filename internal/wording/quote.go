@@ -2,6 +2,7 @@ package wording
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -35,10 +36,16 @@ func Quote(word string) string {
 	return "$'" + b.String() + "'"
 }
 
+// ipv6Authority matches a full path up to the last bracket of its cluster's address, which is never
+// a pattern.
+var ipv6Authority = regexp.MustCompile(`^(dfs|(?i:hdfs))://[^/]*\]`)
+
 // QuoteOperand quotes a cluster path so that both a shell and dfs, which expands glob patterns,
 // read it literally.
 func QuoteOperand(path string) string {
 	const patterns = `\*?[]{}`
+	address := ipv6Authority.FindString(path)
+	path = path[len(address):]
 	var b strings.Builder
 	for i := range len(path) {
 		if strings.IndexByte(patterns, path[i]) >= 0 {
@@ -46,5 +53,5 @@ func QuoteOperand(path string) string {
 		}
 		b.WriteByte(path[i])
 	}
-	return Quote(b.String())
+	return Quote(address + b.String())
 }

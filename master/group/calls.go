@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"strings"
 	"time"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/hosts"
 	"dfs/internal/rpc"
 	"dfs/master/raftlog"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -98,9 +98,8 @@ func (l *Leader) findMaster(ctx context.Context, name string) (found *dfsv1.List
 
 // isCalled reports whether name is a master's id, host name, address or host.
 func isCalled(m *dfsv1.ListMastersReply_Master, name string) bool {
-	host, _, err := net.SplitHostPort(m.GetAddr())
 	return strings.EqualFold(name, FormatID(m.GetId())) || name == m.GetName() ||
-		name == m.GetAddr() || err == nil && host != "" && strings.Trim(name, "[]") == host
+		name == m.GetAddr() || hosts.Match(m.GetAddr(), name)
 }
 
 // RemoveMaster removes a master permanently, unless the others would have no quorum.

@@ -10,6 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/hosts"
 	"dfs/master/cluster"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/repairer"
@@ -102,11 +103,10 @@ func find(all []cluster.Server, node string) (found cluster.Server, refusal stri
 	node = strings.TrimSpace(node)
 	var some []cluster.Server
 	for _, s := range all {
-		host, _, _ := net.SplitHostPort(s.Addr)
 		if strings.TrimLeft(s.ID.String(), "0") == strings.TrimLeft(strings.ToLower(node), "0") {
 			return s, ""
 		}
-		if s.Addr == node || host == strings.Trim(node, "[]") {
+		if s.Addr == node || hosts.Match(s.Addr, node) {
 			some = append(some, s)
 		}
 	}

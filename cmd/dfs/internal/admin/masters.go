@@ -11,6 +11,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/onclient/health"
+	"dfs/internal/wording"
 )
 
 // This file implements `dfs admin masters`.
@@ -76,7 +77,7 @@ func warnOfOldBuilds(ctx context.Context, sh *shell.Shell, before []client.Maste
 		if len(m.Only) > 0 && !slices.ContainsFunc(now, func(n client.MasterInfo) bool { return n.Leads && n.ID == m.ID }) {
 			sh.Notify("Warning: these programs run an earlier release and know only the master at %s: %s. "+
 				"They are blocked, and will soon fail with I/O errors. "+
-				"Upgrade and restart them, or transfer leadership back immediately: dfs admin masters lead %[1]s", m.Addr, strings.Join(m.Only, ", "))
+				"Upgrade and restart them, or transfer leadership back immediately: dfs admin masters lead %s", m.Addr, strings.Join(m.Only, ", "), wording.Quote(m.Addr))
 		}
 	}
 }

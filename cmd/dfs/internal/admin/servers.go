@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/hosts"
 	"dfs/internal/onclient/health"
 )
 
@@ -115,22 +115,16 @@ func reportByAddress(ctx context.Context, sh *shell.Shell, args []string) (*clie
 func matchServers(all []client.ServerReport, arg string) []client.ServerReport {
 	arg = strings.TrimSpace(arg)
 	id := strings.TrimLeft(strings.TrimPrefix(strings.ToLower(arg), "0x"), "0")
-	var found, onHost []client.ServerReport
+	var found []client.ServerReport
 	for _, s := range all {
-		host, _, _ := net.SplitHostPort(s.Addr)
 		switch {
 		case strings.TrimLeft(s.Server.String(), "0") == id:
 			return []client.ServerReport{s}
-		case s.Addr == arg:
+		case s.Addr == arg || hosts.Match(s.Addr, arg):
 			found = append(found, s)
-		case host != "" && host == strings.Trim(arg, "[]"):
-			onHost = append(onHost, s)
 		}
 	}
-	if len(found) > 0 {
-		return found
-	}
-	return onHost
+	return found
 }
 
 // FindServer returns the one chunkserver that arg names. If several have had the same address in

@@ -160,7 +160,7 @@ func joinAddresses(ctx context.Context, sh *shell.Shell) string {
 		return wording.Quote(cli.ShortAddress(publicAddress(sh, masters[0].Addr)))
 	}
 	if err != nil || len(masters) == 0 || len(masters) == 1 && len(sh.At.Masters) == 1 && sh.At.LoginDir == "" {
-		return cli.ShortAddress(sh.At.Masters[0])
+		return wording.Quote(cli.ShortAddress(sh.At.Masters[0]))
 	}
 	var addrs []string
 	for _, m := range masters {

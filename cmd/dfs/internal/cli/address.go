@@ -35,12 +35,18 @@ func SplitURI(arg string) (authority, rest string, ok bool) {
 	return rest[:i], rest[i:], true
 }
 
-// ShortAddress omits the default port.
+// ShortAddress omits the default port, and with it the brackets of an IPv6 address, which a shell
+// would take for a pattern.
 func ShortAddress(address string) string {
-	if host, port, err := net.SplitHostPort(address); err == nil && port == DefaultMasterPort && !strings.Contains(host, ":") {
+	if host, port, err := net.SplitHostPort(address); err == nil && port == DefaultMasterPort {
 		return host
 	}
 	return address
+}
+
+// ShortURI returns the full address of a path on a master's cluster, without the default port.
+func ShortURI(master, path string) string {
+	return Scheme + strings.TrimSuffix(master, ":"+DefaultMasterPort) + path
 }
 
 // HostOf returns the host of an address that ParseMasters has returned.

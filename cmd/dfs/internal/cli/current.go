@@ -18,6 +18,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/hosts"
 	"dfs/internal/join"
+	"dfs/internal/wording"
 )
 
 // DefaultMasterPort is the port on which a master listens by default.
@@ -168,9 +169,10 @@ func ParseMasters(list string) ([]string, error) {
 		m = strings.TrimRight(strings.TrimPrefix(m, Scheme), "/")
 		host, port, err := net.SplitHostPort(m)
 		if err != nil {
-			host, port = strings.Trim(m, "[]"), DefaultMasterPort
+			host, port = m, DefaultMasterPort
 		}
-		if n, err := strconv.ParseUint(port, 10, 16); host == "" || err != nil || n == 0 || strings.Contains(host, "/") {
+		host, ok := hosts.Parse(host)
+		if n, err := strconv.ParseUint(port, 10, 16); !ok || err != nil || n == 0 {
 			return nil, fmt.Errorf("%q is not a list of host:port", list)
 		}
 		masters = append(masters, net.JoinHostPort(host, port))
@@ -218,7 +220,7 @@ func (env *Env) SetCurrent(masters []string) error {
 // warning, because the cluster is still usable by its address.
 func (env *Env) RecordStarted(masters []string) {
 	if err := env.SetCurrent(masters); err != nil {
-		fmt.Fprintf(env.Err, "dfs: cannot make this the current cluster, so pass --masters %s to each command: %v\n", strings.Join(masters, ","), err)
+		fmt.Fprintf(env.Err, "dfs: cannot make this the current cluster, so pass --masters %s to each command: %v\n", wording.Quote(strings.Join(masters, ",")), err)
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
+	"net/netip"
 
 	"dfs/internal/hosts"
 )
@@ -22,12 +22,12 @@ func AdvertisedAddr(specified, listen string, masters ...string) (string, error)
 		if h, p, err := net.SplitHostPort(specified); err == nil {
 			host, port = h, p
 		} else {
-			host = strings.Trim(specified, "[]")
+			host = specified
 		}
 	}
-	ip := net.ParseIP(host)
+	host, valid := hosts.Parse(host)
 	switch {
-	case host != "" && (ip == nil || !ip.IsUnspecified()):
+	case valid && !net.ParseIP(host).IsUnspecified():
 		if specified == "" {
 			return "", nil
 		}
@@ -46,7 +46,7 @@ func AdvertisedAddr(specified, listen string, masters ...string) (string, error)
 	if port == "0" {
 		return "", fmt.Errorf("invalid listen address %q: port 0 cannot be advertised; specify a port", listen)
 	}
-	if ip := net.ParseIP(host); ip != nil && ip.IsLinkLocalUnicast() {
+	if ip, _ := netip.ParseAddr(host); ip.IsLinkLocalUnicast() {
 		return "", fmt.Errorf("%s is a link-local address; specify another address with --advertise", host)
 	}
 	return net.JoinHostPort(host, port), nil

@@ -235,7 +235,8 @@ func (i *Initializer) host() (string, error) {
 		if _, _, err := net.SplitHostPort(i.Advertise); err == nil {
 			return "", &cli.UsageError{Text: fmt.Sprintf("--advertise %s: expected a host without a port", i.Advertise)}
 		}
-		return strings.Trim(i.Advertise, "[]"), nil
+		address, err := daemon.AdvertisedAddr(i.Advertise, ":"+cli.DefaultMasterPort)
+		return cli.HostOf(address), err
 	}
 	found, err := cli.OwnHosts()
 	if err != nil {

@@ -283,7 +283,7 @@ If the cluster has no administrator left, 'dfs login --ca-key FILE ADDRESS NAME'
 				next = "dfs gateway, or systemctl enable --now dfs-gateway"
 			}
 			if keepCurrent {
-				next = "dfs ls " + wording.QuoteOperand(cli.Scheme+cli.ShortAddress(member.Masters[0])+cmp.Or(member.Holder.Users().Path, "/"))
+				next = "dfs ls " + wording.QuoteOperand(cli.ShortURI(member.Masters[0], cmp.Or(member.Holder.Users().Path, "/")))
 			}
 			cli.PrintWrapped(env.Out, "Logged in to cluster %s as %s %s. Next, run: %s\n", who.Cluster, who.Role, who.ID, next)
 			return nil

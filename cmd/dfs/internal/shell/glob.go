@@ -11,8 +11,10 @@ import (
 // maxPatterns bounds what one argument's braces may expand to.
 const maxPatterns = 10_000
 
-// HasMeta reports whether s has an unescaped pattern character.
+// HasMeta reports whether s has an unescaped pattern character. The brackets of a cluster's IPv6
+// address do not count.
 func HasMeta(s string) bool {
+	_, s, _ = cli.SplitURI(s)
 	for i := 0; i < len(s); i++ {
 		switch s[i] {
 		case '\\':
