@@ -100,6 +100,15 @@ func (n *Names) GID(name string) (gid uint32, ok bool) {
 	return parse(name)
 }
 
+// Home returns a user's home directory on this machine, or "" if it is unknown.
+func (n *Names) Home(uid uint32) string {
+	u, err := n.dir.UserByID(format(uid))
+	if err != nil {
+		return ""
+	}
+	return u.HomeDir
+}
+
 // GroupsOf returns a user's current groups, the primary group first. It returns nil for an id
 // without an account.
 func (n *Names) GroupsOf(uid uint32) []uint32 {

@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/user"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -88,14 +89,32 @@ func (s *system) entry(database, key string, byName bool) ([]string, error) {
 }
 
 func (s *system) user(inFiles func(string) (*user.User, error), key string, byName bool) (*user.User, error) {
-	if u, err := inFiles(key); err == nil {
+	u, err := inFiles(key)
+	// If the files lack the process's own user, os/user in a static binary makes one up from $USER,
+	// which may be left over from another user.
+	if err == nil && (u.Uid != strconv.Itoa(os.Getuid()) || s.run == nil || inPasswd(u)) {
 		return u, nil
 	}
-	fields, err := s.entry("passwd", key, byName)
-	if err != nil {
-		return nil, err
+	fields, missing := s.entry("passwd", key, byName)
+	if missing != nil {
+		return u, err
 	}
-	return &user.User{Username: fields[0], Uid: fields[2], Gid: fields[3]}, nil
+	u = &user.User{Username: fields[0], Uid: fields[2], Gid: fields[3]}
+	if len(fields) > 5 {
+		u.HomeDir = fields[5]
+	}
+	return u, nil
+}
+
+// inPasswd reports whether /etc/passwd has a user with this name and id.
+func inPasswd(u *user.User) bool {
+	text, _ := os.ReadFile("/etc/passwd") // without the file, getent decides
+	for line := range strings.Lines(string(text)) {
+		if fields := strings.Split(line, ":"); len(fields) > 2 && fields[0] == u.Username && fields[2] == u.Uid {
+			return true
+		}
+	}
+	return false
 }
 
 func (s *system) group(inFiles func(string) (*user.Group, error), key string, byName bool) (*user.Group, error) {

@@ -2,6 +2,9 @@ package accounts
 
 import (
 	"fmt"
+	"os"
+	"os/user"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -49,5 +52,17 @@ func TestAccountsOnAServer(t *testing.T) {
 		if c.got != c.want {
 			t.Errorf("got %s, want %s", c.got, c.want)
 		}
+	}
+}
+
+// TestOwnAccountIgnoresEnvironment: in a static binary, os/user names the process's own user after
+// $USER if /etc/passwd lacks that user.
+func TestOwnAccountIgnoresEnvironment(t *testing.T) {
+	s := &system{run: func(string, ...string) string { return `CORP\bob:*:3000000000:513::/home/CORP/bob:/bin/sh` }}
+	guess := func(name string) (*user.User, error) {
+		return &user.User{Username: name, Uid: strconv.Itoa(os.Getuid())}, nil
+	}
+	if u, err := s.user(guess, `corp\BOB`, true); err != nil || u.Uid != "3000000000" || u.HomeDir != "/home/CORP/bob" {
+		t.Errorf("got %+v, %v", u, err)
 	}
 }

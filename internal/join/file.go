@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/user"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"dfs/internal/accounts"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -238,8 +238,8 @@ func ConfigDir() string {
 	dir, err := os.UserConfigDir()
 	if err != nil { // for example in a mount that starts at boot
 		dir = noHomeDir
-		if u, err := user.Current(); err == nil && u.HomeDir != "" {
-			dir = filepath.Join(u.HomeDir, ".config")
+		if home := accounts.System().Home(uint32(os.Getuid())); home != "" {
+			dir = filepath.Join(home, ".config")
 		}
 	}
 	return filepath.Join(dir, "dfs")

@@ -5,15 +5,14 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/user"
 	"path/filepath"
 	"reflect"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
+	"dfs/internal/accounts"
 	"dfs/internal/conf"
 	"dfs/internal/join"
 	"dfs/internal/wording"
@@ -70,24 +69,21 @@ func (s *InstallDirs) command(section string) string {
 // chownTo recursively gives directories to the user that a systemd unit runs as. It does nothing
 // unless that user exists and the caller is root.
 func (s *InstallDirs) chownTo(name string, dirs ...string) error {
-	u, err := user.Lookup(name)
-	if err != nil || os.Geteuid() != 0 {
+	names := accounts.System()
+	uid, ok := names.Account(name)
+	if !ok || os.Geteuid() != 0 {
 		return nil
 	}
-	uid, err := strconv.Atoi(u.Uid)
-	if err != nil {
-		return err
-	}
-	gid, err := strconv.Atoi(u.Gid)
-	if err != nil {
-		return err
+	groups := names.GroupsOf(uid)
+	if len(groups) == 0 {
+		return fmt.Errorf("cannot determine the group of the user %s", name)
 	}
 	for _, dir := range dirs {
 		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil {
 				return err
 			}
-			return os.Lchown(path, uid, gid)
+			return os.Lchown(path, int(uid), int(groups[0]))
 		})
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("changing the owner of %s to %s: %w", dir, name, err)
