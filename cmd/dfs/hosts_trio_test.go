@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -24,8 +25,10 @@ type trio struct {
 	files      int // the number of files that check has written
 }
 
-func newTrio(t *testing.T, spares int) *trio {
-	hosts := newHosts(t, 4+spares, ipv4)
+func newTrio(t *testing.T, spares int) *trio { return newTrioOn(t, ipv4, spares) }
+
+func newTrioOn(t *testing.T, network string, spares int) *trio {
+	hosts := newHosts(t, 4+spares, network)
 	c := &trio{t: t, h1: hosts[0], h2: hosts[1], h3: hosts[2], user: hosts[3], spares: hosts[4:]}
 	specified := c.h1.must("dfs init", c.h1.dirs()...)
 	c.h1.daemon(lineOf(t, specified, "dfs master"))
@@ -95,7 +98,7 @@ type masterRow struct {
 	StateHash             string  `json:"state_hash"`
 }
 
-func (m masterRow) isAt(h *host) bool { return m.Address == h.addr+":7400" }
+func (m masterRow) isAt(h *host) bool { return m.Address == net.JoinHostPort(h.addr, "7400") }
 
 // rows runs a command that prints one JSON object per line.
 func rows[R any](h *host, line string) (all []R, err error) {

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"dfs/internal/bubble"
 )
 
 func TestMatch(t *testing.T) {
@@ -25,7 +27,7 @@ func TestMatch(t *testing.T) {
 }
 
 func TestSystemResolver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		runs := 0
 		r := &resolver{answers: map[string]*answer{}, run: func(_ string, args ...string) string {
 			runs++
