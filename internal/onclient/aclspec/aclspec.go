@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"dfs/client"
@@ -175,12 +177,12 @@ func parseEntry(names *accounts.Names, text string, withPerm bool) (e Entry, err
 		e.Tag = client.ACLOwner
 	case is("user"):
 		e.Tag = client.ACLUser
-		e.ID, known = names.UID(name)
+		e.ID, known = lookup(name, names.UID)
 	case is("group") && name == "":
 		e.Tag = client.ACLOwnerGroup
 	case is("group"):
 		e.Tag = client.ACLGroup
-		e.ID, known = names.GID(name)
+		e.ID, known = lookup(name, names.GID)
 	case is("mask") && name == "":
 		e.Tag = client.ACLMask
 	case is("other") && name == "":
@@ -210,6 +212,24 @@ func parseEntry(names *accounts.Names, text string, withPerm bool) (e Entry, err
 	return e, nil
 }
 
+// escape matches how getfacl(1) writes a backslash or another special byte in a name.
+var escape = regexp.MustCompile(`\\(\\|[0-3][0-7]{2})`)
+
+// separators escapes the characters of a name at which Parse would end the entry.
+var separators = strings.NewReplacer(",", `\054`, "#", `\043`)
+
+// lookup finds an account whose name may have escapes. It tries the literal name first, because
+// CORP\101234 is a user of a domain.
+func lookup(name string, find func(string) (uint32, bool)) (uint32, bool) {
+	if id, ok := find(name); ok {
+		return id, true
+	}
+	return find(escape.ReplaceAllStringFunc(name, func(e string) string {
+		c, _ := strconv.Unquote(`"` + e + `"`) // Go has the same escapes
+		return c
+	}))
+}
+
 // Format returns an entry as getfacl prints it.
 func Format(names *accounts.Names, e client.ACLEntry) string {
 	var who string
@@ -227,5 +247,5 @@ func Format(names *accounts.Names, e client.ACLEntry) string {
 	case client.ACLOther:
 		who = "other:"
 	}
-	return who + ":" + fs.FileMode(e.Perm).String()[7:]
+	return separators.Replace(who) + ":" + fs.FileMode(e.Perm).String()[7:]
 }

@@ -2,15 +2,16 @@ package fscmd
 
 import (
 	"context"
+	"strings"
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 )
 
 func runChgrp(ctx context.Context, sh *shell.Shell, args []string) error {
-	m := ownerPattern().FindStringSubmatch(args[0])
-	if m == nil || m[1] == "" || m[2] != "" {
+	group := strings.TrimSpace(args[0])
+	if group == "" || malformed(group, sh.Env.Names.GID) {
 		return cli.Usagef("'%s' does not match expected pattern for group", args[0])
 	}
-	return chown(ctx, sh, "", m[1], args[1:])
+	return chown(ctx, sh, "", group, args[1:])
 }

@@ -3,23 +3,32 @@ package fscmd
 import (
 	"context"
 	"regexp"
+	"strings"
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 )
 
 func runChown(ctx context.Context, sh *shell.Shell, args []string) error {
-	m := ownerPattern().FindStringSubmatch(args[0])
-	if m == nil || m[1] == "" && m[3] == "" {
+	owner, group, _ := strings.Cut(strings.TrimSpace(args[0]), ":")
+	if owner == "" && group == "" || malformed(owner, sh.Env.Names.UID) || malformed(group, sh.Env.Names.GID) {
 		return cli.Usagef("'%s' does not match expected pattern for [owner][:group].", args[0])
 	}
-	return chown(ctx, sh, m[1], m[3], args[1:])
+	return chown(ctx, sh, owner, group, args[1:])
 }
 
-// ownerPattern matches the [owner][:group] syntax of HDFS.
-func ownerPattern() *regexp.Regexp {
-	return regexp.MustCompile(`^\s*([-_./@a-zA-Z0-9]+)?([:]([-_./@a-zA-Z0-9]+)?)?\s*$`)
+// malformed reports whether a name is a usage error, as in HDFS. The name of an existing account
+// never is, because those of a Windows domain contain almost any character.
+func malformed(name string, lookup func(string) (uint32, bool)) bool {
+	if plainName.MatchString(name) {
+		return false
+	}
+	_, exists := lookup(name)
+	return !exists
 }
+
+// plainName matches the names that HDFS allows, and DOMAIN\name.
+var plainName = regexp.MustCompile(`^[-_./@\\a-zA-Z0-9]*$`)
 
 func chown(ctx context.Context, sh *shell.Shell, owner, group string, paths []string) error {
 	uid, gid := -1, -1

@@ -2,6 +2,7 @@ package shell
 
 import (
 	"path"
+	"regexp"
 	"strings"
 
 	"dfs/cmd/dfs/internal/cli"
@@ -26,11 +27,19 @@ func HasMeta(s string) bool {
 	return false
 }
 
+// backslashed matches a backslash with the letter or digit after it, or an escaped backslash.
+var backslashed = regexp.MustCompile(`\\(?:\\|([\pL\pN]))`)
+
+// keepBackslashes escapes each backslash before a letter or digit. Those need no escape, so the
+// backslash is part of the name, as in /user/CORP\alice.
+func keepBackslashes(pattern string) string { return backslashed.ReplaceAllString(pattern, `\\$1`) }
+
 // unescape removes the backslashes that escape characters.
 func unescape(s string) string {
 	if !strings.Contains(s, `\`) {
 		return s
 	}
+	s = keepBackslashes(s)
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
 		if s[i] == '\\' && i+1 < len(s) {

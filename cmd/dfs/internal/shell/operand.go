@@ -203,7 +203,7 @@ func (sh *Shell) glob(ctx context.Context, pattern string, follow bool) ([]Opera
 				next = append(next, dir.child(unescape(name)))
 				continue
 			}
-			matches, err := sh.matches(ctx, dir, name)
+			matches, err := sh.matches(ctx, dir, keepBackslashes(name))
 			if err != nil {
 				return nil, err
 			}
