@@ -138,7 +138,7 @@ func (r *rig) newRelay(network rpc.Network) *relay {
 	pool, server := rpc.NewPool(network, rpc.PoolOptions{}), rpc.NewServer(rpc.ServerOptions{})
 	var err error
 	if y.upstream, err = pool.Get(y.master); err == nil {
-		y.listener, err = network.Listen(r.t.Context(), testcluster.ClientHost(0)+":0")
+		y.listener, err = network.Listen(r.t.Context(), net.JoinHostPort(testcluster.ClientHost(0), "0"))
 	}
 	if err != nil {
 		r.t.Fatal(err)
