@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/zeebo/xxh3"
@@ -17,6 +16,7 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/auth"
 	"dfs/internal/join"
+	"dfs/internal/platform"
 	"dfs/internal/statefile"
 )
 
@@ -65,7 +65,7 @@ func (d *dialing) login(found *join.Membership) (_ *join.Membership, file string
 // loginCipher returns a cipher whose key is in the login's directory. The state file goes to every
 // process that asks for a takeover, such as the root of a container, which must not gain the login.
 func (d *dialing) loginCipher() (cipher.AEAD, error) {
-	f, err := os.OpenFile(filepath.Join(filepath.Dir(d.LoginFile), ".mount-key"), os.O_RDWR|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
+	f, err := os.OpenFile(filepath.Join(filepath.Dir(d.LoginFile), ".mount-key"), os.O_RDWR|os.O_CREATE|os.O_APPEND|platform.NoFollow, 0o600)
 	if err != nil {
 		return nil, err
 	}

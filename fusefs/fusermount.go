@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/fdpass"
+	"dfs/internal/platform"
 )
 
 // mountAsUser has the setuid program HelperName mount the file system, and returns the descriptor
@@ -59,7 +60,7 @@ func receiveDescriptor(socket int) (int, error) {
 	if err != nil {
 		return -1, err
 	}
-	if fds := fdpass.Descriptors(control[:n]); len(fds) == 1 {
+	if fds := platform.Descriptors(control[:n]); len(fds) == 1 {
 		return fds[0], nil
 	}
 	return -1, dfserr.Errorf(dfserr.ErrUnsupported, "the message has no descriptor")

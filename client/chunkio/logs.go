@@ -5,12 +5,12 @@ import (
 	"errors"
 	"os"
 	"sync"
-	"syscall"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/fdpass"
+	"dfs/internal/platform"
 )
 
 const (
@@ -149,24 +149,13 @@ func (t *logs) closeUnused(at time.Time) bool {
 	for key, o := range t.m {
 		select {
 		case <-o.got:
-			if !o.used.After(at) || unlinked(o.f) {
+			if !o.used.After(at) || platform.Unlinked(o.f) {
 				t.closeLocked(key, o)
 			}
 		default:
 		}
 	}
 	return len(t.m) > 0
-}
-
-// unlinked reports whether a file has been deleted or replaced, and takes space only because it is
-// open.
-func unlinked(f *os.File) bool {
-	info, err := f.Stat()
-	if err != nil {
-		return false
-	}
-	st, ok := info.Sys().(*syscall.Stat_t)
-	return ok && st.Nlink == 0
 }
 
 // sweep closes idle logs until there are none.

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"dfs/internal/platform"
 )
 
 // Instant is a reading of one Clock, and is meaningless to other clocks. The zero Instant precedes
@@ -40,7 +40,7 @@ func New(suspended func() time.Duration) *Clock {
 	if suspended != nil {
 		return &Clock{func(time.Time) time.Duration { return suspended() }}
 	}
-	m, startedAt := newSuspendTracker(kernelSuspended), time.Now()
+	m, startedAt := newSuspendTracker(platform.Suspended), time.Now()
 	return &Clock{func(now time.Time) time.Duration {
 		return m.suspended(now.Round(0).Sub(startedAt.Round(0)) - now.Sub(startedAt))
 	}}
@@ -105,23 +105,4 @@ func (m *suspendTracker) refresh(skew time.Duration) {
 	m.reported = reported
 	m.total.Add(int64(passed))
 	m.skew.Store(int64(skew))
-}
-
-// kernelSuspended returns how far CLOCK_BOOTTIME is ahead of CLOCK_MONOTONIC. The two cannot be
-// read atomically, so it retries if too much time passed between the readings.
-func kernelSuspended() time.Duration {
-	for tolerance := 10 * time.Microsecond; ; tolerance *= 2 {
-		before, boot, after := read(unix.CLOCK_MONOTONIC), read(unix.CLOCK_BOOTTIME), read(unix.CLOCK_MONOTONIC)
-		if after-before < tolerance {
-			return boot - before
-		}
-	}
-}
-
-func read(clock int32) time.Duration {
-	var ts unix.Timespec
-	if unix.ClockGettime(clock, &ts) != nil {
-		return 0 // does not happen on Linux; suspends would go unnoticed
-	}
-	return time.Duration(ts.Nano())
 }

@@ -317,7 +317,8 @@ func Sentinel(err error) error {
 // IsRefused reports whether err says that the peer's machine answered a dial and nothing listened
 // there: ErrRefused, or the operating system's own error for it.
 func IsRefused(err error) bool {
-	return errors.Is(err, ErrRefused) || errors.Is(err, syscall.ECONNREFUSED)
+	const onWindows = syscall.Errno(10061) // WSAECONNREFUSED
+	return errors.Is(err, ErrRefused) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, onWindows)
 }
 
 // IsNotReady reports whether a system call on a non-blocking descriptor would have had to wait.

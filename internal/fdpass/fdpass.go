@@ -28,11 +28,11 @@ import (
 	"net"
 	"os"
 	"sync"
-	"syscall"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/platform"
 )
 
 // Process names one run of a chunkserver's process.
@@ -207,7 +207,7 @@ func (s *Server) serve(c *net.UnixConn) {
 		return
 	}
 	_ = raw.Control(func(fd uintptr) {
-		_, _, _ = c.WriteMsgUnix(encodeAnswer(status), syscall.UnixRights(int(fd)), nil)
+		_, _, _ = c.WriteMsgUnix(encodeAnswer(status), platform.Rights(fd), nil)
 	})
 }
 
@@ -242,7 +242,7 @@ func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, l
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "socket %s: %v", path, err)
 	}
 	var buf [answerSize + 1]byte
-	oob := make([]byte, syscall.CmsgSpace(4)) // fits one descriptor, or two with padding; the kernel drops the rest
+	oob := make([]byte, len(platform.Rights(0))) // fits one descriptor, or two with padding; the kernel drops the rest
 	n, oobn, flags, _, err := c.ReadMsgUnix(buf[:], oob)
 	if err != nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "socket %s: %v", path, err)
@@ -257,7 +257,7 @@ func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, l
 		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s has no log %016x", chunk, log)
 	case status != statusOK:
 		err = dfserr.Errorf(dfserr.ErrUnavailable, "socket %s returned status %d", path, status)
-	case f == nil && flags&syscall.MSG_CTRUNC != 0:
+	case f == nil && flags&platform.ControlTruncated != 0:
 		err = dfserr.Errorf(dfserr.ErrBusy, "socket %s: this process has too many open files", path)
 	case f == nil:
 		err = dfserr.Errorf(dfserr.ErrUnavailable, "socket %s sent no file descriptor", path)
@@ -273,11 +273,11 @@ func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, l
 // received returns the first descriptor in a control message as a file, or nil if there is none. It
 // closes any further descriptors.
 func received(oob []byte, path string) (f *os.File) {
-	for _, fd := range Descriptors(oob) {
+	for _, fd := range platform.Descriptors(oob) {
 		if f == nil {
 			f = os.NewFile(uintptr(fd), path)
 		} else {
-			_ = syscall.Close(fd) // not asked for
+			_ = os.NewFile(uintptr(fd), path).Close() // not asked for
 		}
 	}
 	return f
@@ -310,4 +310,14 @@ func decodeAnswer(b []byte) (status byte, err error) {
 		return 0, dfserr.Errorf(dfserr.ErrUnavailable, "malformed reply of %d bytes", len(b))
 	}
 	return b[5], nil
+}
+
+// RemoveStale removes a socket's file if no process listens on it. network is as for net.Dial.
+func RemoveStale(network, path string) {
+	conn, err := net.DialTimeout(network, path, time.Second)
+	if err == nil {
+		_ = conn.Close() // nothing was sent
+	} else if dfserr.IsRefused(err) {
+		_ = os.Remove(path) // a file that stays does no harm
+	}
 }

@@ -17,6 +17,7 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/platform"
 	"dfs/internal/rpc"
 )
 
@@ -169,7 +170,7 @@ func writeDurably(path string, text []byte) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.Sync(), d.Close())
+	return errors.Join(platform.SyncDir(d), d.Close())
 }
 
 // MakePublicDir creates a directory and any missing parents with mode 0755, regardless of the

@@ -15,10 +15,9 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"dfs/internal/auth"
 	"dfs/internal/dfserr"
+	"dfs/internal/platform"
 	"dfs/internal/rpc"
 )
 
@@ -281,7 +280,7 @@ func MarkUnencrypted(dir, address string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX); err != nil {
+	if err := platform.Lock(f); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
@@ -295,6 +294,6 @@ func IsMarkedUnencrypted(dir string, masters []string) bool {
 			return false
 		}
 		defer f.Close()
-		return dfserr.IsLocked(unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB))
+		return platform.Locked(f)
 	})
 }

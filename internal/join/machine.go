@@ -20,6 +20,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/fdpass"
+	"dfs/internal/platform"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -109,6 +110,9 @@ type socket struct{ path, master, cluster string }
 
 // socketsIn returns the login sockets in dir, including any that killed processes have left.
 func socketsIn(dir string) (found []socket) {
+	if !platform.Linux { // There are no mounts, and any user of Windows could create the directory.
+		return nil
+	}
 	entries, _ := os.ReadDir(dir) // dir does not exist before the first mount
 	for _, e := range entries {
 		address, ok := strings.CutSuffix(e.Name(), socketSuffix)
@@ -178,7 +182,7 @@ func certify(
 // peer returns the user at the other end of a socket, and that user's groups on this machine. The
 // process's own group comes first.
 func peer(conn *net.UnixConn) (uid uint32, groups []uint32, err error) {
-	uid, gid, err := fdpass.Peer(conn)
+	uid, gid, err := platform.Peer(conn)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -18,6 +18,7 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/fdpass"
+	"dfs/internal/platform"
 )
 
 // Address says where a guard accepts requests.
@@ -55,7 +56,7 @@ func (a Address) dial(ctx context.Context, runDir string) (*link, error) {
 	}
 	unixConn, _ := conn.(*net.UnixConn)
 	// Any user's file system can report an address, so the address alone proves nothing.
-	if uid, _, err := fdpass.Peer(unixConn); err != nil || int(uid) != a.UID {
+	if uid, _, err := platform.Peer(unixConn); err != nil || int(uid) != a.UID {
 		conn.Close()
 		return nil, dfserr.Errorf(dfserr.ErrPermission, "the socket of the mount's guard does not belong to user %d", a.UID)
 	}
@@ -134,7 +135,7 @@ func (c *control) listenOn(name string) error {
 // accept turns other users away at once, so that they cannot tie up the guard.
 func (c *control) accept(conn *net.UnixConn) {
 	l := newLink(conn)
-	uid, _, err := fdpass.Peer(conn)
+	uid, _, err := platform.Peer(conn)
 	if err != nil || uid != 0 && int(uid) != c.address.UID {
 		l.send(failure(fmt.Errorf("permission denied: only the user who runs the mount (uid %d) and root may restart it", c.address.UID)))
 		l.close()

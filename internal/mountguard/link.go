@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/internal/dfs"
-	"dfs/internal/fdpass"
+	"dfs/internal/platform"
 )
 
 // kind says what a message means. The comments name the fields and descriptors that it carries.
@@ -142,7 +142,7 @@ func (l *link) receive() {
 		if err != nil {
 			return
 		}
-		m := message{fds: fdpass.Descriptors(control[:controlLen])}
+		m := message{fds: platform.Descriptors(control[:controlLen])}
 		if json.Unmarshal(packet[:n], &m) != nil {
 			m.discard()
 			return

@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"dfs/internal/platform"
 )
 
 // LongRoundTrip is the round-trip time from which a server counts as distant. Below it, the server
@@ -30,8 +30,8 @@ func isNear(conn net.Conn) (near bool) {
 		return false
 	}
 	_ = raw.Control(func(fd uintptr) { // after a failure the distance is unknown
-		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
-		near = err == nil && time.Duration(info.Rtt)*time.Microsecond < LongRoundTrip
+		roundTrip, err := platform.RoundTrip(fd)
+		near = err == nil && roundTrip < LongRoundTrip
 	})
 	return near
 }

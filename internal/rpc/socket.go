@@ -5,11 +5,9 @@ import (
 	"net"
 	"os"
 	"syscall"
-	"unsafe"
-
-	"golang.org/x/sys/unix"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/platform"
 	"dfs/internal/race"
 )
 
@@ -28,7 +26,7 @@ type socket struct {
 // needs the calls of package net, from which it learns that a read follows the peer's write.
 func newSocket(conn net.Conn) net.Conn {
 	tcp, ok := conn.(*net.TCPConn)
-	if !ok || race.Enabled {
+	if !ok || race.Enabled || !platform.Linux {
 		return conn
 	}
 	raw, err := tcp.SyscallConn()
@@ -44,7 +42,7 @@ func (s *socket) Read(p []byte) (n int, err error) {
 	}
 	var errno syscall.Errno
 	err = s.raw.Read(func(fd uintptr) bool {
-		n, errno = transfer(unix.SYS_READ, fd, p)
+		n, errno = platform.RawRead(fd, p)
 		return !dfserr.IsNotReady(errno)
 	})
 	if err == nil && errno == 0 && n == 0 {
@@ -58,25 +56,12 @@ func (s *socket) Write(p []byte) (n int, err error) {
 	err = s.raw.Write(func(fd uintptr) bool {
 		for errno = 0; errno == 0 && n < len(p); {
 			var sent int
-			sent, errno = transfer(unix.SYS_WRITE, fd, p[n:])
+			sent, errno = platform.RawWrite(fd, p[n:])
 			n += sent
 		}
 		return !dfserr.IsNotReady(errno)
 	})
 	return n, s.failure("write", errno, err)
-}
-
-// transfer makes one read or write call. p must not be empty.
-func transfer(call, fd uintptr, p []byte) (int, syscall.Errno) {
-	for {
-		n, _, errno := unix.RawSyscall(call, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)))
-		switch {
-		case errno == 0:
-			return int(n), 0
-		case !dfserr.IsInterrupted(errno):
-			return 0, errno
-		}
-	}
 }
 
 // failure returns the error that package net would report, or nil. waitErr is the error of the wait

@@ -7,10 +7,11 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/hashicorp/go-hclog"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/platform"
 )
 
 // TCP returns the real network. It listens on loopback only (CheckListenAddr) and dials directly,
@@ -31,7 +32,15 @@ func ForBulk(n Network) Network {
 	return n
 }
 
-type tcpNetwork struct{ anywhere, bulk bool }
+// ServerTCP is TCPForTLS if anywhere is set, and TCP otherwise. Its listeners SpareDescriptors.
+func ServerTCP(anywhere bool, log hclog.Logger) Network {
+	return tcpNetwork{anywhere: anywhere, log: log}
+}
+
+type tcpNetwork struct {
+	anywhere, bulk bool
+	log            hclog.Logger // set by ServerTCP
+}
 
 func (n tcpNetwork) Listen(ctx context.Context, addr string) (net.Listener, error) {
 	if err := CheckListenAddr(addr); err != nil && !n.anywhere {
@@ -43,6 +52,9 @@ func (n tcpNetwork) Listen(ctx context.Context, addr string) (net.Listener, erro
 	lis, err := lc.Listen(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
+	}
+	if n.log != nil {
+		lis = SpareDescriptors(lis, n.log)
 	}
 	return socketListener{lis}, nil
 }
@@ -67,7 +79,7 @@ const maxUnsent = 512 * dfs.KiB
 // limitUnsent applies maxUnsent. A connection also works without it.
 func limitUnsent(conn net.Conn) {
 	if raw, err := conn.(*net.TCPConn).SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent) })
+		_ = raw.Control(func(fd uintptr) { platform.LimitUnsent(fd, maxUnsent) })
 	}
 }
 
@@ -95,9 +107,7 @@ func (n tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 func setUserTimeout(timeout time.Duration) func(network, address string, c syscall.RawConn) error {
 	return func(_, _ string, c syscall.RawConn) error {
 		var failed error
-		err := c.Control(func(fd uintptr) {
-			failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
-		})
+		err := c.Control(func(fd uintptr) { failed = platform.SetUserTimeout(fd, timeout) })
 		return errors.Join(err, failed)
 	}
 }

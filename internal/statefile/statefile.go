@@ -20,9 +20,8 @@ import (
 	"sync/atomic"
 	"unsafe"
 
-	"golang.org/x/sys/unix"
-
 	"dfs/internal/dfserr"
+	"dfs/internal/platform"
 )
 
 // Version is the format that this release writes. It covers the meaning of all tables.
@@ -59,11 +58,11 @@ type File struct {
 
 // Create returns an empty state file that can be passed to other processes by its Descriptor.
 func Create() (*File, error) {
-	fd, err := unix.MemfdCreate("dfs-mount-state", unix.MFD_CLOEXEC)
+	file, err := platform.MemoryFile("dfs-mount-state")
 	if err != nil {
 		return nil, fmt.Errorf("creating the mount's state file: %w", err)
 	}
-	f := &File{file: os.NewFile(uintptr(fd), "state file")}
+	f := &File{file: file}
 	if err := f.format(); err != nil {
 		return nil, errors.Join(fmt.Errorf("creating the mount's state file: %w", err), f.file.Close())
 	}
@@ -161,7 +160,7 @@ func (f *File) Unmap() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, s := range f.segments {
-		_ = unix.Munmap(bytesOf(s)) // It fails only for memory that is not mapped.
+		platform.Unmap(bytesOf(s))
 	}
 	f.header, f.segments, f.tables = nil, nil, nil
 }
@@ -191,7 +190,7 @@ func (f *File) growLocked() (*segment, error) {
 }
 
 func (f *File) mapNextLocked() (*segment, error) {
-	b, err := unix.Mmap(int(f.file.Fd()), int64(len(f.segments))*segmentBytes, segmentBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	b, err := platform.Map(f.file, int64(len(f.segments))*segmentBytes, segmentBytes)
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package suite
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,6 +9,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"dfs/internal/kernel"
+	"dfs/internal/platform"
 
 	"golang.org/x/sys/unix"
 )
@@ -22,6 +24,7 @@ const (
 	LargeFUSE  = "FUSE requests of 1 MiB (fs.fuse.max_pages_limit)"
 	Ext4       = "TMPDIR on ext4"
 	Xattrs     = "extended attributes in TMPDIR"
+	Native     = "a build without the tag portable"
 	GitHistory = "the git history of the last release"
 	Downloads  = "package registries" // never skips; the test keeps the machine's network
 )
@@ -56,14 +59,15 @@ func has(t testing.TB, need string) bool {
 		return unix.Statfs(os.TempDir(), &disk) == nil && disk.Type == unix.EXT4_SUPER_MAGIC
 	case Xattrs:
 		return unix.Setxattr(t.TempDir(), "user.probe", nil, 0) == nil
+	case Native:
+		return platform.Linux
 	case GitHistory:
 		return exec.Command("git", "-C", RootDir(t), "cat-file", "-e", lastRelease(t)).Run() == nil
 	case Downloads:
 		return true
 	}
-	if least := versionOf(need); least > 0 {
-		var kernel unix.Utsname
-		return unix.Uname(&kernel) == nil && versionOf("Linux "+unix.ByteSliceToString(kernel.Release[:])) >= least
+	if least, ok := strings.CutPrefix(need, "Linux "); ok {
+		return kernel.Running() >= kernel.Parse(least)
 	}
 	if filepath.IsAbs(need) {
 		found, _ := filepath.Glob(need)
@@ -71,15 +75,6 @@ func has(t testing.TB, need string) bool {
 	}
 	_, err := exec.LookPath(need)
 	return err == nil
-}
-
-// versionOf returns a number that orders Linux versions, and 0 for any other text.
-func versionOf(text string) int {
-	var major, minor int
-	if _, err := fmt.Sscanf(text, "Linux %d.%d", &major, &minor); err != nil {
-		return 0
-	}
-	return major<<16 | minor
 }
 
 // CanUnshare reports whether this process may create namespaces and mount. Root in a container

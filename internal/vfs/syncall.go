@@ -2,10 +2,11 @@ package vfs
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"sync"
 	"sync/atomic"
+
+	"dfs/internal/kernel"
 
 	"golang.org/x/sys/unix"
 )
@@ -82,16 +83,7 @@ func (s *syncer) close() error {
 	return errors.Join(errs...)
 }
 
-// syncfsReports reports whether syncfs returns all errors on this kernel.
-var syncfsReports = sync.OnceValue(func() bool {
-	var system unix.Utsname
-	return unix.Uname(&system) == nil && reportsAll(unix.ByteSliceToString(system.Release[:]))
-})
-
-// reportsAll is syncfsReports for a given Linux release. Linux reports page writeback errors since
-// 5.8, and the file system's own errors, from its journal or the disk's cache, since 5.17.
-func reportsAll(release string) bool {
-	var major, minor int
-	n, _ := fmt.Sscanf(release, "%d.%d", &major, &minor)
-	return n == 2 && (major > 5 || major == 5 && minor >= 17)
-}
+// syncfsReports reports whether syncfs returns all errors on this kernel. Linux reports page
+// writeback errors since 5.8, and the file system's own, from its journal or the disk's cache, since
+// 5.17.
+var syncfsReports = sync.OnceValue(func() bool { return kernel.Running() >= kernel.Parse("5.17") })

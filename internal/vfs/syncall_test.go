@@ -7,17 +7,6 @@ import (
 	"testing"
 )
 
-func TestReportsAll(t *testing.T) {
-	for release, want := range map[string]bool{
-		"5.4.0-216-generic": false, "5.8.0": false, "5.15.0-1084-aws": false, "5.16.20": false,
-		"5.17.0": true, "5.17-rc1": true, "6.1.0-18-amd64": true, "10.0": true, "4.18.0-553.el8": false, "": false,
-	} {
-		if got := reportsAll(release); got != want {
-			t.Errorf("Linux %q: %v", release, got)
-		}
-	}
-}
-
 // TestErrorOfSyncAll: the kernel reports a writeback error once per open file, but both of two
 // concurrent calls return it, and so does every later call.
 func TestErrorOfSyncAll(t *testing.T) {
