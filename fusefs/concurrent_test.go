@@ -223,8 +223,8 @@ func TestConcurrentProgramsOnExt4(t *testing.T) {
 // Reads returned overwritten bytes, and the zeros that pad the last page of a growing file.
 func TestConcurrentPrograms(t *testing.T) {
 	suite.Long(t)
-	suite.Need(t, "Linux 6.6")
-	a, _ := mountCluster(t)
-	b, _ := mountCluster(t)
+	suite.Need(t, "Linux 6.1")
+	a, _ := mountOf(t, masters(t), "whole_appends")
+	b, _ := mountOf(t, masters(t), "whole_appends")
 	newArena(t, a, b).run(t, suite.Length(t, 0, 8*time.Minute))
 }

@@ -6,6 +6,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
+	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -112,4 +114,43 @@ func hasPagesFrom(t *testing.T, fd int, off int64) bool {
 	var cached unix.Cachestat_t
 	must(t, unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off)}, &cached, 0))
 	return cached.Cache != 0
+}
+
+// Before Linux 6.6, a third of these lines were torn.
+func TestWholeAppends(t *testing.T) {
+	suite.Long(t)
+	const lines, length = 150, 1000
+	plain, _ := mountCluster(t)
+	name := filepath.Join(filepath.Base(freshDir(t, plain)), "log")
+	open := func(mount string) *os.File {
+		f, err := os.OpenFile(filepath.Join(mount, name), os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o644)
+		must(t, err)
+		t.Cleanup(func() { f.Close() })
+		return f
+	}
+	writers := map[string]*os.File{}
+	for _, letter := range []string{"a", "b"} {
+		mount, _ := mountOf(t, masters(t), "whole_appends")
+		writers[strings.Repeat(letter, length-1)+"\n"] = open(mount)
+	}
+	var wg sync.WaitGroup
+	for line, f := range writers {
+		wg.Go(func() {
+			for range lines {
+				if _, err := f.WriteString(line); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	// Without the option, every kernel can map an appending descriptor.
+	log, err := unix.Mmap(int(open(plain).Fd()), 0, 2*lines*length, unix.PROT_READ, unix.MAP_SHARED)
+	must(t, err)
+	defer unix.Munmap(log)
+	for line := range writers {
+		if whole := bytes.Count(log, []byte(line)); whole != lines {
+			t.Errorf("%d of a mount's %d lines are whole", whole, lines)
+		}
+	}
 }

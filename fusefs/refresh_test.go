@@ -134,6 +134,11 @@ func TestWritesBesideAMapping(t *testing.T) {
 	suite.Long(t)
 	other, _ := mountCluster(t)
 	mount, _ := mountCluster(t)
+	t.Run("shared", func(t *testing.T) { writeBesideAMapping(t, other, mount) })
+	t.Run("with write-back", func(t *testing.T) { writeBesideAMapping(t, mount, mount) })
+}
+
+func writeBesideAMapping(t *testing.T, other, mount string) {
 	remote, reader := sharedFile(t, other, mount, 20_000)
 	f, err := os.OpenFile(fmt.Sprint("/proc/self/fd/", reader), os.O_RDWR, 0)
 	must(t, err)
@@ -162,6 +167,8 @@ func TestWritesBesideAMapping(t *testing.T) {
 	done.Store(true)
 	wg.Wait()
 	must(t, errors.Join(err, f.Sync()))
+	must(t, unix.Madvise(page, unix.MADV_DONTNEED))
+	must(t, unix.Fadvise(reader, 0, 0, unix.FADV_DONTNEED))
 	_, err = remote.ReadAt(got, 1)
 	if n := bytes.Count(got, []byte("w")); n != len(got) {
 		t.Errorf("the file has %d of %d writes (%v)", n, len(got), err)

@@ -42,7 +42,9 @@ func newScene(t *testing.T, other string, options ...string) *scene {
 // cached names to expire.
 func runScenes(t *testing.T, cases map[string]func(*scene), options ...string) {
 	suite.Long(t)
-	suite.Need(t, "Linux 6.9")
+	if !slices.Contains(options, "no_resend") {
+		suite.Need(t, "Linux 6.9")
+	}
 	other, _ := mountCluster(t)
 	var all sync.WaitGroup
 	for name, run := range cases {

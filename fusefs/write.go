@@ -164,7 +164,9 @@ func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest)
 		data = data[:min(int64(len(data)), max(0, s.pages.MappedEnd(h.inode)-r.Offset))]
 	}
 	if at = r.Offset; w.append {
-		at, err = h.file.Append(ctx, data)
+		if at, err = h.file.Append(ctx, data); err == nil && !w.direct {
+			s.noteCachedAppend(h, r, at)
+		}
 	} else if len(data) > 0 {
 		err = h.file.WriteAt(ctx, data, at, w.writeBack)
 	}

@@ -75,7 +75,7 @@ func (e *Evictor) Run() {
 		}
 		if err := e.round(); err != nil && !errors.Is(err, dfserr.ErrClosed) && !e.warned {
 			e.warned = true
-			e.Log.Warn("the kernel caches more inodes than max_inodes, and the mount's memory may keep growing: eviction requires Linux 6.18 or mounting as root", "error", err)
+			e.Log.Warn("the kernel caches more inodes than max_inodes, and the mount's memory may keep growing: eviction requires Linux 6.18, or Linux 5.2 and mounting as root", "error", err)
 		}
 	}
 }

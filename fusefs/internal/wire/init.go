@@ -32,7 +32,7 @@ const (
 
 // The features that bazil cannot negotiate.
 const (
-	initMaxPages   InitFlags = 1 << 22 // Linux 4.20
+	InitMaxPages   InitFlags = 1 << 22 // Linux 4.20
 	initExt        InitFlags = 1 << 30 // the upper 32 flags follow in a second word
 	InitDirectMmap InitFlags = 1 << 36 // Linux 6.6
 	InitHasResend  InitFlags = 1 << 39 // Linux 6.9
@@ -43,7 +43,7 @@ const (
 // The minor versions of protocol 7 that this package speaks.
 const oldestMinor, newestMinor = 17, 33
 
-// defaultMaxPages is the kernel's limit on the pages of a request without initMaxPages.
+// defaultMaxPages is the kernel's limit on the pages of a request without InitMaxPages.
 const defaultMaxPages = 32
 
 // InitSize is the size of the buffer into which the INIT request is read (FUSE_MIN_READ_BUFFER).
@@ -89,9 +89,9 @@ func AnswerInit(request []byte, want InitConfig) (reply []byte, n Negotiated, er
 	if offered&initExt != 0 {
 		offered |= InitFlags(ne.Uint32(body[16:])) << 32
 	}
-	flags := offered & (want.Flags | initExt | initMaxPages)
+	flags := offered & (want.Flags | initExt | InitMaxPages)
 	maxWrite, maxPages := min(MaxData, defaultMaxPages*want.PageSize), 0
-	if flags&initMaxPages != 0 {
+	if flags&InitMaxPages != 0 {
 		// An unaligned buffer spans one more page. The kernel silently lowers the number to
 		// fs.fuse.max_pages_limit, and then sends smaller requests.
 		maxWrite, maxPages = MaxData, MaxData/want.PageSize+1

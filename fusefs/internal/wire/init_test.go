@@ -19,11 +19,11 @@ func TestAnswerInit(t *testing.T) {
 		flags              InitFlags
 		maxWrite, maxPages int
 	}{
-		{"a current kernel", 45, all, 4096, wanted | initExt | initMaxPages, dfs.MiB, 257},
-		{"large pages", 45, all, 65536, wanted | initExt | initMaxPages, dfs.MiB, 17},
-		{"no second word of flags", 31, all &^ initExt, 4096, InitAsyncRead | initMaxPages, dfs.MiB, 257},
-		{"no large requests", 27, initMaxPages - 1, 4096, InitAsyncRead, 128 * dfs.KiB, 0},
-		{"no large requests, but large pages", 27, initMaxPages - 1, 65536, InitAsyncRead, dfs.MiB, 0},
+		{"a current kernel", 45, all, 4096, wanted | initExt | InitMaxPages, dfs.MiB, 257},
+		{"large pages", 45, all, 65536, wanted | initExt | InitMaxPages, dfs.MiB, 17},
+		{"no second word of flags", 31, all &^ initExt, 4096, InitAsyncRead | InitMaxPages, dfs.MiB, 257},
+		{"no large requests", 27, InitMaxPages - 1, 4096, InitAsyncRead, 128 * dfs.KiB, 0},
+		{"no large requests, but large pages", 27, InitMaxPages - 1, 65536, InitAsyncRead, dfs.MiB, 0},
 		{name: "too old", minor: 16},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -29,6 +29,7 @@ var MountOptionHelp = []struct{ Name, Usage string }{
 	{"acl, noacl", "with acl, the default, programs can read and set POSIX ACLs, and the kernel enforces them; noacl speeds up access to other users' files and directories, and the masters still enforce ACLs"},
 	{"local_locks", "keep file locks in the local kernel, where other mounts do not see them"},
 	{"direct_io", "bypass the page cache and write-back of data, for files that grow while several machines use them; small reads and writes are slower, and shared mappings require Linux 6.6 or later"},
+	{"whole_appends", "before Linux 6.6, keep other machines from tearing the appends to a file that is also open for reading, as with \"a+\"; such a descriptor then cannot be mapped shared; later kernels need no option"},
 	{"no_local_reads", "disable local (short-circuit) reads, and use sockets even for chunkservers on this machine"},
 	{"rack=NAME", "set the rack of a machine that runs no chunkserver; reads and writes prefer chunkservers in that rack"},
 	{"sync", "disable write-back of data, so that each write waits for the replicas; implies dirsync; by default, the mount waits at fsync, at close, and when another client accesses the file"},
@@ -134,6 +135,8 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 		m.Opts.ACL = name == "acl"
 	case "local_locks":
 		m.Opts.LocalLocks = true
+	case "whole_appends":
+		m.Opts.WholeAppends = true
 	case "direct_io":
 		m.Opts.DirectIO = true
 	case "no_local_reads":

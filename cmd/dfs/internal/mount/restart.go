@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,6 +27,8 @@ type runningMount struct {
 	Version   string `json:"version"`
 	GuardPID  int    `json:"guard_pid"`
 	WorkerPID int    `json:"worker_pid"`
+
+	KernelLacks []string `json:"kernel_lacks,omitempty"`
 }
 
 // manage runs --restart and --status, which concern a running mount.
@@ -48,7 +51,7 @@ func manage(cmd *cobra.Command, env *cli.Env, args []string, restart, status, as
 	if err != nil {
 		return err
 	}
-	shown := runningMount{Dir: dir, Version: s.Version, GuardPID: s.Guard.PID, WorkerPID: s.PID}
+	shown := runningMount{Dir: dir, Version: s.Version, GuardPID: s.Guard.PID, WorkerPID: s.PID, KernelLacks: s.KernelLacks}
 	verb := "is served by"
 	if restart {
 		next, err := mountguard.Restart(cmd.Context(), s.Guard, env.RunDir)
@@ -69,6 +72,9 @@ func manage(cmd *cobra.Command, env *cli.Env, args []string, restart, status, as
 		return nil
 	}
 	_, err = fmt.Fprintf(env.Out, "%s %s dfs %s (worker %d, guard %d)\n", wording.Quote(dir), verb, shown.Version, shown.WorkerPID, shown.GuardPID)
+	if err == nil && status && len(s.KernelLacks) > 0 {
+		_, err = fmt.Fprintf(env.Out, "This kernel lacks:\n  %s\n", strings.Join(s.KernelLacks, "\n  "))
+	}
 	return err
 }
 

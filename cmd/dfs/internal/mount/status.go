@@ -22,6 +22,8 @@ type mountStatus struct {
 	PID     int                `json:"pid,omitempty"` // of the worker
 	Version string             `json:"version,omitempty"`
 	Trouble string             `json:"trouble,omitempty"` // why it cannot serve now; empty if it can
+
+	KernelLacks []string `json:"kernel_lacks,omitempty"`
 }
 
 // status implements fusefs.Options.Status.
@@ -38,7 +40,7 @@ func (a *ActiveMount) status(m *Args) []byte {
 	if w := m.Opts.Worker; w != nil {
 		s.Guard, s.PID, s.Version, s.Trouble = w.Guard, os.Getpid(), m.version, "this mount is starting"
 		if held := a.held.Load(); held != nil {
-			s.Trouble = ""
+			s.Trouble, s.KernelLacks = "", held.KernelLacks()
 			s.LostFiles += held.LostFiles()
 			if why := a.trouble.Load(); why != nil {
 				s.Trouble = (*why)[:min(len(*why), maxStatusText)]
