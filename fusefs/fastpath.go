@@ -75,25 +75,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		}
 		s.sendError(r, errno(err))
 	case *fuse.WriteRequest:
-		var h *fileHandle
-		if h, err = s.file(r.Handle); err != nil || len(r.Data) > maxFastWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack {
-			return false
-		}
-		kind = opWrite
-		w := s.describeWrite(h, r, r.Offset)
-		s.pages.Writing(w)
-		started := s.saved.requests.Add(uint64(r.ID))
-		taken, outcome := h.file.WriteNow(r.Data, r.Offset)
-		if !taken {
-			s.saved.requests.Remove(started)
-			return false
-		}
-		if rest := s.restOfWrite(w, outcome); rest != nil {
-			s.finishWrite(ctx, r, begun, started, rest)
-			return true
-		}
-		s.wrote(r)
-		s.saved.requests.Remove(started)
+		return s.fastWrite(ctx, r, begun)
 	default:
 		return false
 	}
@@ -101,25 +83,53 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 	return true
 }
 
+// fastWrite is fastPath for a WRITE. Its steps are those of writeAndDrop.
+func (s *Server) fastWrite(ctx context.Context, r *fuse.WriteRequest, begun time.Time) bool {
+	h, err := s.file(r.Handle)
+	if err != nil || len(r.Data) > maxFastWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack {
+		return false
+	}
+	endOverlay := s.pages.BeginOverlay(h.inode, r.Offset, r.Data)
+	if s.mappedWrites.Load() > 0 {
+		endOverlay()
+		return false
+	}
+	w := s.describeWrite(h, r, r.Offset)
+	s.pages.Writing(w)
+	started := s.saved.requests.Add(uint64(r.ID))
+	taken, outcome := h.file.WriteNow(r.Data, r.Offset)
+	if !taken {
+		endOverlay()
+		s.saved.requests.Remove(started)
+		return false
+	}
+	if rest := s.restOfWrite(r, w, outcome); rest != nil {
+		s.finishWrite(ctx, r, begun, started, func(ctx context.Context) error {
+			defer endOverlay()
+			return rest(ctx)
+		})
+		return true
+	}
+	endOverlay()
+	s.wrote(r)
+	s.saved.requests.Remove(started)
+	s.stats.count(opWrite, time.Since(begun), nil)
+	return true
+}
+
 // restOfWrite returns what the reply to a cached write must wait for, or nil. outcome is the result
 // of File.WriteNow.
-func (s *Server) restOfWrite(w kcache.Write, outcome func(context.Context) error) func(context.Context) error {
-	if outcome != nil {
-		return func(ctx context.Context) error {
-			if err := outcome(ctx); err != nil {
-				return err
-			}
-			s.finishPages(ctx, w, s.pages.Stored(w, s.backend.Lease(w.Inode)))
-			return nil
-		}
-	}
-	drop := s.pages.Stored(w, s.backend.Lease(w.Inode))
-	if drop.Empty() {
-		s.pages.Wrote(w)
-		return nil
+func (s *Server) restOfWrite(r *fuse.WriteRequest, w kcache.Write, outcome func(context.Context) error) func(context.Context) error {
+	if outcome == nil {
+		return s.stored(r, w)
 	}
 	return func(ctx context.Context) error {
-		s.finishPages(ctx, w, drop)
+		if err := outcome(ctx); err != nil {
+			return err
+		}
+		if rest := s.stored(r, w); rest != nil {
+			return rest(ctx)
+		}
 		return nil
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -124,6 +126,7 @@ func newerCases() []posixCase {
 			}
 		}},
 		{"statx/the birth time stays", func(p *posix) {
+			suite.Need(p, "Linux 6.6")
 			p.file("f", "x")
 			born := p.statx("f")
 			p.equal(born.Mask&unix.STATX_BTIME, uint32(unix.STATX_BTIME))

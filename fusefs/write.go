@@ -61,51 +61,58 @@ func (s *Server) writeFile(ctx context.Context, r *fuse.WriteRequest) error {
 // writeAndDrop carries out a WRITE, and leaves no page with older bytes.
 func (s *Server) writeAndDrop(ctx context.Context, h *fileHandle, r *fuse.WriteRequest) error {
 	if r.Flags&fuse.WriteCache != 0 {
+		s.mappedWrites.Add(1)
+		defer s.mappedWrites.Add(-1)
 		s.pages.Overlay(h.inode, r.Offset, r.Data)
 		_, err := s.write(ctx, h, r)
 		return err
 	}
-	mappable := s.pages.Mappable(h.inode) && r.FileFlags&syscall.O_APPEND == 0
-	if mappable {
+	if r.FileFlags&syscall.O_APPEND == 0 { // The kernel writes no page back beyond its old length.
 		defer s.pages.BeginOverlay(h.inode, r.Offset, r.Data)()
+	}
+	if s.mappedWrites.Load() > 0 {
+		reclaim := s.lendSlot()
 		s.awaitWriteBack(ctx, r)
+		reclaim()
 	}
 	at, err := s.write(ctx, h, r)
 	if err != nil {
 		return err
 	}
-	w := s.describeWrite(h, r, at)
-	drop := s.pages.Stored(w, s.backend.Lease(h.inode))
+	if rest := s.stored(r, s.describeWrite(h, r, at)); rest != nil {
+		defer s.lendSlot()()
+		return rest(ctx)
+	}
+	return nil
+}
+
+// stored records that the backend has a write. If pages must be dropped before the reply, it returns
+// the function for that, which must run without a slot.
+func (s *Server) stored(r *fuse.WriteRequest, w kcache.Write) (rest func(context.Context) error) {
+	drop := s.pages.Stored(w, s.backend.Lease(w.Inode))
 	if drop.Empty() {
 		s.pages.Wrote(w)
 		return nil
 	}
-	reclaim := s.lendSlot()
-	s.finishPages(ctx, w, drop)
-	if mappable { // The drop may have started a write-back.
-		bounded, cancel := context.WithTimeout(ctx, deadlockTimeout)
-		defer cancel()
-		_ = s.drain(bounded, h.inode) // The write is stored, and must not fail.
+	return func(ctx context.Context) error {
+		s.dropDuringChange(ctx, w.Inode, drop, !w.Direct)
+		s.pages.Wrote(w)
+		if r.FileFlags&syscall.O_APPEND == 0 && s.pages.Mappable(w.Inode) { // The drop may have started a write-back.
+			bounded, cancel := context.WithTimeout(ctx, deadlockTimeout)
+			defer cancel()
+			_ = s.drain(bounded, w.Inode) // The write is stored, and must not fail.
+		}
+		s.awaitWriteBack(ctx, r)
+		return nil
 	}
-	reclaim()
-	s.awaitWriteBack(ctx, r)
-	return nil
 }
 
-// awaitWriteBack waits for the WRITEs of mapped pages that overlap another one. The request must
-// hold a slot.
+// awaitWriteBack waits for the WRITEs of mapped pages that overlap another one.
 func (s *Server) awaitWriteBack(ctx context.Context, r *fuse.WriteRequest) {
-	defer s.lendSlot()()
 	_ = s.awaitRunning(ctx, func(request any) bool { // It fails only if the program was killed.
 		w, ok := request.(*fuse.WriteRequest)
 		return ok && w.Node == r.Node && w.Flags&fuse.WriteCache != 0 && w.Offset < spanOf(r).To && r.Offset < spanOf(w).To
 	})
-}
-
-// finishPages drops the pages that kcache.Pages.Stored has returned for a write.
-func (s *Server) finishPages(ctx context.Context, w kcache.Write, drop kcache.Span) {
-	s.dropDuringChange(ctx, w.Inode, drop, !w.Direct)
-	s.pages.Wrote(w)
 }
 
 // describeWrite returns what kcache.Pages needs to know about a WRITE whose bytes go to an offset.

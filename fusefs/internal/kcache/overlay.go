@@ -15,9 +15,12 @@ type overlay struct {
 	data []byte
 }
 
-// BeginOverlay records a write to a file that may be mapped. data must stay valid until end is
+// BeginOverlay records a write if its file may be mapped. data must stay valid until end is
 // called.
 func (p *Pages) BeginOverlay(inode dfs.InodeID, off int64, data []byte) (end func()) {
+	if !p.Mappable(inode) {
+		return func() {}
+	}
 	o := &overlay{off, data}
 	p.ifOpen(inode, func(f *pageFile) { f.overlays = append(f.overlays, o) })
 	return func() {
