@@ -5,6 +5,7 @@ GO       ?= go
 TOOLS    := bin/tools
 VERSION  ?= $(shell git describe --always --dirty 2>/dev/null || echo unknown)
 COMMIT   := $(shell git log -1 --format='-X main.commit=%H -X main.date=%cI' 2>/dev/null)
+STATIC   := bin/static/dfs-amd64 bin/static/dfs-arm64
 PREFIX   ?= /usr/local
 SOURCES   = $$(git ls-files -co --exclude-standard '*.go' | grep -v '\.pb\.go$$')
 AXE      := 4.14.1
@@ -28,8 +29,8 @@ install: build ## bin/dfs and its manual under PREFIX (/usr/local), and /sbin/mo
 
 hadoop: out/hadoop/dfs-hadoop.jar ## out/hadoop/dfs-hadoop.jar, the file system for Spark and Hadoop; it needs Maven and JDK 11 or later
 
-packages: build bin/static/dfs ## a deb and an rpm, with systemd units and the jar if it was built, and a container image, in out/packages
-	cd tools && $(GO) run ./packages -version '$(VERSION)'
+packages: $(STATIC) ## debs and rpms, with systemd units and the jar if it was built, and container images, for amd64 and arm64, in out/packages
+	cd tools && $(GO) run ./packages -version '$(VERSION)' $(STATIC:%=../%)
 
 demo: build ## a real cluster: store, kill a chunkserver and the leader mid-write, repair, read everything back
 	bin/dfs demo
@@ -95,11 +96,11 @@ gen: ## generate Go from proto/ (needs protoc), the reference pages and the aler
 clean: ## remove what make has built, and the recorded outcomes of tests
 	rm -rf bin out
 
-# The go command decides whether these two are up to date.
+# The go command decides whether these are up to date.
 bin/dfs:
 	$(GO) build -ldflags "-X main.version=$(VERSION) $(COMMIT)" -o $@ ./cmd/dfs
-bin/static/dfs:
-	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=auto -ldflags "-s -w -X main.version=$(VERSION)" -o $@ ./cmd/dfs
+bin/static/dfs $(STATIC):
+	CGO_ENABLED=0 GOARCH=$(word 2,$(subst -, ,$@)) $(GO) build -trimpath -buildvcs=auto -ldflags "-s -w -X main.version=$(VERSION)" -o $@ ./cmd/dfs
 
 $(TOOLS)/csi-sanity: tools/csi-sanity/go.mod
 	cd tools/csi-sanity && $(GO) build -o ../../$@ github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity
@@ -115,6 +116,6 @@ out/axe/axe.js: Makefile
 	tar -xOzf $(@D)/axe-core-$(AXE).tgz package/axe.min.js >$@.new
 	echo '$(AXE_SUM)  $@.new' | sha256sum --check --quiet && mv $@.new $@
 
-.PHONY: help build install hadoop packages demo $(TIERS) sim interop bench lint fmt gen clean bin/dfs bin/static/dfs
+.PHONY: help build install hadoop packages demo $(TIERS) sim interop bench lint fmt gen clean bin/dfs bin/static/dfs $(STATIC)
 
 -include tools/former-targets.mk

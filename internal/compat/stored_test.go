@@ -78,6 +78,17 @@ type opened struct {
 	c       *client.Client
 }
 
+// unpackRelease copies a release's directories to where start expects them.
+func unpackRelease(ctx context.Context, t *testing.T, r release) *opened {
+	o := &opened{t: t, ctx: ctx, release: r, dir: suite.SocketDir(t)}
+	o.must(unpack(r.archive, o.dir))
+	o.must(os.Rename(filepath.Join(o.dir, "master1"), filepath.Join(o.dir, "master")))
+	for i := range 3 {
+		o.must(os.Rename(filepath.Join(o.dir, fmt.Sprintf("chunkserver%d", i+1)), filepath.Join(o.dir, fmt.Sprintf("chunkserver-%d", i))))
+	}
+	return o
+}
+
 // start brings the cluster up. Sessions of clients that are gone end after ttl.
 func (o *opened) start(ttl time.Duration, masters int) {
 	o.t.Helper()
@@ -145,13 +156,7 @@ func TestStored(t *testing.T) {
 			onlyCopy(t, r.name)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
-			o := &opened{t: t, ctx: ctx, release: r, dir: suite.SocketDir(t)}
-			o.must(unpack(r.archive, o.dir))
-			o.must(os.Rename(filepath.Join(o.dir, "master1"), filepath.Join(o.dir, "master")))
-			for i := range 3 {
-				o.must(os.Rename(filepath.Join(o.dir, fmt.Sprintf("chunkserver%d", i+1)), filepath.Join(o.dir, fmt.Sprintf("chunkserver-%d", i))))
-			}
-
+			o := unpackRelease(ctx, t, r)
 			o.start(time.Hour, 1)
 			o.mustHave("at first", r.tree, runningDir)
 			o.checkRunning()

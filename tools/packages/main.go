@@ -1,6 +1,6 @@
-// Packages builds a deb and an rpm from a dfs binary. They contain the command, its mount helper,
-// systemd units and their users, the manual, and shell completion. Installing them starts nothing.
-// Packages also builds a container image from a static build of the same binary.
+// Packages builds a deb, an rpm and a container image from each static dfs binary among its
+// arguments. The packages contain the command, its mount helper, systemd units and their users, the
+// manual, and shell completion. Installing them starts nothing.
 package main
 
 import (
@@ -22,42 +22,50 @@ import (
 const description = "Distributed file system: master, chunkserver, gateway, mount and shell in one binary"
 
 func main() {
-	binary := flag.String("binary", "../bin/dfs", "path of the dfs binary")
-	static := flag.String("static", "../bin/static/dfs", "path of the statically linked dfs binary, for the container image")
 	jar := flag.String("jar", "../out/hadoop/dfs-hadoop.jar", "path of the Hadoop adapter, which is left out if it does not exist")
 	version := flag.String("version", "0", "version of the binaries")
 	out := flag.String("out", "../out/packages", "output directory")
 	onlyImage := flag.Bool("only-image", false, "build no deb and no rpm")
 	flag.Parse()
-	if *onlyImage {
-		*binary = ""
-	}
-	if err := build(*binary, *static, *jar, *version, *out); err != nil {
+	if err := build(flag.Args(), *jar, release(*version), *out, *onlyImage); err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
 		os.Exit(1)
 	}
 }
 
-// build writes the image of the static binary and, unless binary is "", the deb and the rpm.
-func build(binary, static, jar, version, out string) error {
+func build(binaries []string, jar, version, out string, onlyImage bool) error {
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
-	version = release(version)
-	if binary != "" {
-		if err := systemPackages(binary, jar, version, out); err != nil {
+	byArch := map[string]string{}
+	for _, binary := range binaries {
+		built, err := readBuild(binary)
+		if err != nil {
+			return err
+		}
+		byArch[built.arch] = binary
+	}
+	native := byArch[runtime.GOARCH]
+	if native == "" {
+		return fmt.Errorf("name a binary for %s too, because it has to print the manual", runtime.GOARCH)
+	}
+	for arch, binary := range byArch {
+		data, err := image(binary, version) // It refuses a binary that is not static.
+		if err != nil {
+			return fmt.Errorf("image: %w", err)
+		}
+		name := filepath.Join(out, fmt.Sprintf("dfs_%s_%s.oci.tar", version, arch))
+		if err := os.WriteFile(name, data, 0o644); err != nil {
+			return err
+		}
+		fmt.Println(name)
+		if onlyImage {
+			continue
+		}
+		if err := systemPackages(binary, arch, native, jar, version, out); err != nil {
 			return err
 		}
 	}
-	data, err := image(static, version)
-	if err != nil {
-		return fmt.Errorf("image: %w", err)
-	}
-	name := filepath.Join(out, fmt.Sprintf("dfs_%s_%s.oci.tar", version, runtime.GOARCH))
-	if err := os.WriteFile(name, data, 0o644); err != nil {
-		return err
-	}
-	fmt.Println(name)
 	return nil
 }
 
@@ -87,8 +95,8 @@ var printed = map[string]string{
 	"man mount.dfs.8": "/usr/share/man/man8/mount.dfs.8.gz",
 }
 
-// systemPackages makes the deb and the rpm.
-func systemPackages(binary, jar, version, out string) error {
+// systemPackages makes the deb and the rpm of a binary. native is one that runs on this machine.
+func systemPackages(binary, arch, native, jar, version, out string) error {
 	contents := files.Contents{
 		{Source: binary, Destination: "/usr/bin/dfs", FileInfo: &files.ContentFileInfo{Mode: 0o755}},
 		{Source: "/usr/bin/dfs", Destination: "/usr/sbin/mount.dfs", Type: files.TypeSymlink},
@@ -110,7 +118,7 @@ func systemPackages(binary, jar, version, out string) error {
 	}
 	defer os.RemoveAll(dir)
 	for words, path := range printed {
-		text, err := exec.Command(binary, strings.Fields(words)...).Output()
+		text, err := exec.Command(native, strings.Fields(words)...).Output()
 		if err == nil && strings.HasSuffix(path, ".gz") {
 			text, err = compress(text, gzip.BestCompression)
 		}
@@ -124,7 +132,7 @@ func systemPackages(binary, jar, version, out string) error {
 		contents = append(contents, &files.Content{Source: name, Destination: path})
 	}
 	info := nfpm.Info{
-		Name: "dfs", Arch: runtime.GOARCH, Platform: "linux", Version: version, VersionSchema: "none", Section: "net", Maintainer: "dfs", Description: description,
+		Name: "dfs", Arch: arch, Platform: "linux", Version: version, VersionSchema: "none", Section: "net", Maintainer: "dfs", Description: description,
 		Overridables: nfpm.Overridables{
 			Contents: contents, Recommends: []string{"fuse3"}, Scripts: nfpm.Scripts{PostInstall: "packages/files/postinstall"},
 		},

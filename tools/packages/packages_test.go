@@ -270,10 +270,10 @@ func testDeb(t *testing.T, program string) {
 	if err := os.WriteFile(small, []byte("#!/bin/sh\nexec "+program+" \"$@\"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := systemPackages(small, small, release(testVersion), out); err != nil {
+	if err := systemPackages(small, "arm64", program, small, release(testVersion), out); err != nil {
 		t.Fatal(err)
 	}
-	debs, err := filepath.Glob(filepath.Join(out, "dfs_1.2.3+4.gabc_*.deb"))
+	debs, err := filepath.Glob(filepath.Join(out, "dfs_1.2.3+4.gabc_arm64.deb"))
 	if err != nil || len(debs) != 1 {
 		t.Fatalf("debs: %v, %v", debs, err)
 	}
