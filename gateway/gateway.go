@@ -25,6 +25,7 @@ import (
 	"dfs/gateway/webhdfs"
 	"dfs/internal/accounts"
 	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
 )
 
 // Patience is the timeout of a transfer that waits for an unresponsive cluster.
@@ -231,7 +232,7 @@ func (g *Gateway) open(ctx context.Context) (err error) {
 
 // accept serves the connections of a listener until the server is closed.
 func (g *Gateway) accept(ctx context.Context, server *http.Server, l net.Listener) {
-	l = shortQueues{l}
+	l = shortQueues{rpc.SpareDescriptors(l, g.cfg.Logger)}
 	if g.certificates != nil {
 		l = tls.NewListener(l, &tls.Config{
 			MinVersion: tls.VersionTLS12, GetCertificate: g.certificates.current,

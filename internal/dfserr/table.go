@@ -360,6 +360,12 @@ func IsAddressInUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) 
 // IsLocked reports whether err says that a non-blocking lock request found the lock held.
 func IsLocked(err error) bool { return errors.Is(err, syscall.EWOULDBLOCK) }
 
+// IsShortage reports whether err says that the process or the system is short of descriptors or
+// memory. The same call may succeed later.
+func IsShortage(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
+}
+
 // MentionsShortage reports whether err says that the process lacks space, memory, file descriptors
 // or write access. It searches the text, because Badger keeps only that of most causes.
 func MentionsShortage(err error) bool {

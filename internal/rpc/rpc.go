@@ -27,7 +27,7 @@
 //
 // Network abstracts sockets. TCP is the real network, and package memnet provides an
 // in-memory network with fault injection that works under testing/synctest. TCP is for unencrypted
-// servers, so it listens only on loopback. TCPForTLS is for TLS servers, and listens anywhere.
+// servers, so it listens only on loopback. ServerTCP lets TLS servers listen anywhere.
 //
 // # Call streams
 //

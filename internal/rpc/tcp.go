@@ -18,8 +18,11 @@ import (
 // without proxies.
 func TCP() Network { return tcpNetwork{} }
 
-// TCPForTLS is TCP for servers that encrypt: it listens on any address.
-func TCPForTLS() Network { return tcpNetwork{anywhere: true} }
+// ServerTCP is TCP for a server's process. Its listeners use SpareDescriptors, and take any address
+// if the server encrypts.
+func ServerTCP(encrypts bool, log hclog.Logger) Network {
+	return tcpNetwork{anywhere: encrypts, log: log}
+}
 
 // ForBulk returns n for transfers that would have to start again if their connection broke. Its TCP
 // connections wait DataPingTimeout for a peer that reads nothing. Other networks have no such
@@ -30,11 +33,6 @@ func ForBulk(n Network) Network {
 		return tcp
 	}
 	return n
-}
-
-// ServerTCP is TCPForTLS if anywhere is set, and TCP otherwise. Its listeners SpareDescriptors.
-func ServerTCP(anywhere bool, log hclog.Logger) Network {
-	return tcpNetwork{anywhere: anywhere, log: log}
 }
 
 type tcpNetwork struct {

@@ -17,7 +17,7 @@ func TestCached(t *testing.T) {
 		t.Fatal(err)
 	}
 	for n, want := range map[int64]bool{1: true, size - 5000: true, 100 * size: false} {
-		if got := Cached(&osFile{f}, 5000, n); got != want {
+		if got := Cached(&osFile{f: f}, 5000, n); got != want {
 			t.Errorf("Cached is %v for %d bytes", got, n)
 		}
 	}

@@ -122,7 +122,7 @@ func abbreviateMasters(all []client.MasterInfo) string {
 
 // masterSpaceAdvice returns the advice for the master at addr, whose disk is nearly full.
 func masterSpaceAdvice(addr string) Step {
-	const text = "A master needs 512 MiB of free space, and stops when its disk is full. Free up space on its disk."
+	const text = "A master needs 512 MiB of free space, and stops when its disk is full. Free up space on its disk, or inodes if 'df -i' shows few."
 	return orLocal(addr, Step{text, "df -h /var/lib/dfs/master"}, text)
 }
 

@@ -146,10 +146,13 @@ func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []St
 		return []Step{
 			{"Check how much data rebalancing would move.", "dfs admin rebalance --plan"},
 			{Text: "Rebalancing does not help if the chunkservers share a disk. In that case, free up space on " + host + "."},
+			{Text: inodesAdvice},
 		}
 	}
-	return []Step{{"The chunkserver accepts no new data. Check how much data rebalancing would move.", "dfs admin rebalance --plan"}}
+	return []Step{{"The chunkserver accepts no new data. Check how much data rebalancing would move.", "dfs admin rebalance --plan"}, {Text: inodesAdvice}}
 }
+
+const inodesAdvice = "Inodes count as space, so also check 'df -i' on its disks."
 
 // Operand returns the argument that identifies a chunkserver in commands: its address, or its id if
 // the address is missing or ambiguous.

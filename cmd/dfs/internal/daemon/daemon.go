@@ -156,9 +156,10 @@ func MasterCommand(env *cli.Env) *cobra.Command {
 			machine := machineMemory(os.DirFS("/"))
 			*settings = sizeMaster(*settings, l.Origin, machine)
 			logMemory(log, settings, machine)
-			limitMemory(cmd.Context(), env, settings.MemoryLimit)
 			raiseGCPercent(env)
 			raiseMaxProcs(env)
+			limitMemory(cmd.Context(), env, settings.MemoryLimit)
+			limitProcs(env)
 			settings.Configured, settings.Existing = l.ClusterSettings(), l.DirFromInit()
 			m, err := NewMaster(env, settings, log)
 			if err != nil {
@@ -174,7 +175,7 @@ func MasterCommand(env *cli.Env) *cobra.Command {
 
 // NewMaster constructs a master, and does not start it.
 func NewMaster(env *cli.Env, s *config.Master, log hclog.Logger) (Server, error) {
-	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure)
+	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure, log)
 	if err != nil {
 		return nil, err
 	}
@@ -225,6 +226,7 @@ func ChunkserverCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			adaptGCPercent(cmd.Context(), env)
+			FitRuntime(cmd.Context(), env, 0)
 			s, err := NewChunkserver(env, settings, log)
 			if err != nil {
 				return err
@@ -239,7 +241,7 @@ func ChunkserverCommand(env *cli.Env) *cobra.Command {
 
 // NewChunkserver opens the data directories, creating missing ones, and constructs the server.
 func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Server, error) {
-	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure)
+	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure, log)
 	if err != nil {
 		return nil, err
 	}
@@ -274,6 +276,7 @@ func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Serv
 		}
 		return nil, errors.Join(errs...)
 	}
+	calls := callsPerDisk(maxThreads(os.DirFS("/")), len(s.Dirs))
 	for _, dir := range s.Dirs {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return giveUp(fmt.Errorf("data directory: %w", err))
@@ -286,6 +289,7 @@ func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Serv
 		if err != nil {
 			return giveUp(fmt.Errorf("data directory: %w", err))
 		}
+		d.LimitCalls(calls)
 		opened = append(opened, d)
 		disks = append(disks, store.Disk{Name: dir, FS: d, Device: vfs.Device(dir), Unmounted: !cli.IsFileSystemRoot(dir)})
 	}
@@ -307,7 +311,7 @@ func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Serv
 		log.Warn("advertised address does not belong to this machine and may be unreachable; check the advertise setting", "advertise", advertise)
 	}
 	c, err := chunkserver.New(chunkserver.Config{
-		Spare: spare, DataConns: DataConns(),
+		Spare: spare, DataConns: DataConns(), MaxOpen: maxOpenLogs(),
 		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
 		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Class: s.Class, Reserve: int64(s.Reserve),
 		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: env.Version, Logger: log,
@@ -319,16 +323,16 @@ func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Serv
 }
 
 // networkOf returns the network on which a daemon listens and dials.
-func networkOf(listen, tlsDir, insecure string) (rpc.Network, error) {
+func networkOf(listen, tlsDir, insecure string, log hclog.Logger) (rpc.Network, error) {
 	if tlsDir == "" {
-		return rpc.TCP(), rpc.CheckListenAddr(listen)
+		return rpc.ServerTCP(false, log), rpc.CheckListenAddr(listen)
 	}
 	if insecure == "on" {
 		if err := rpc.CheckListenAddr(listen); err != nil {
 			return nil, fmt.Errorf("insecure is on: %w", err)
 		}
 	}
-	return rpc.TCPForTLS(), nil
+	return rpc.ServerTCP(true, log), nil
 }
 
 // localSocket returns the socket on which a chunkserver passes replica log descriptors to local

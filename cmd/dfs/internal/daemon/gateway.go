@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 
 	"github.com/hashicorp/go-hclog"
@@ -38,7 +39,11 @@ The gateway serves the users that its token allows: by default all except root (
 			if err != nil {
 				return err
 			}
+			if l.Origin["memory_limit"] == "default" {
+				settings.MemoryLimit = fitHeap(settings.MemoryLimit, machineMemory(os.DirFS("/")))
+			}
 			limitMemory(cmd.Context(), env, settings.MemoryLimit)
+			limitProcs(env)
 			g, err := NewGateway(cmd.Context(), env, settings, log)
 			if err != nil {
 				return err

@@ -15,8 +15,8 @@ import (
 const gcHeadroom = 512 * dfs.MiB
 
 // adaptGCPercent is raiseGCPercent for a chunkserver, whose live heap grows with its replicas. It
-// lowers the percentage as the heap grows, until ctx ends. A chunkserver has no memory limit,
-// because with enough replicas any fixed limit would make the collector run constantly.
+// lowers the percentage as the heap grows, until ctx ends. A chunkserver has no fixed memory limit,
+// because with enough replicas that would make the collector run constantly.
 func adaptGCPercent(ctx context.Context, env *cli.Env) {
 	if env.Getenv("GOGC") != "" {
 		return

@@ -23,6 +23,7 @@ func TestSizeMaster(t *testing.T) {
 		limits       master.Limits
 	}{
 		{"unknown machine", 0, "", "", 512 * mib, 96 * mib, least},
+		{"container", 256 * mib, "", "", 128 * mib, 32 * mib, least},
 		{"small machine", gib, "", "", 512 * mib, 96 * mib, least},
 		{"16 GiB", 16 * gib, "", "", 2 * gib, 128 * mib, for2GiB},
 		{"odd size", 16*gib + 12345, "", "", 2 * gib, 128 * mib, for2GiB},
@@ -71,6 +72,22 @@ func TestMachineMemory(t *testing.T) {
 		}
 		if got := machineMemory(root); got != c.want {
 			t.Errorf("%s: %d bytes, want %d", c.name, got, c.want)
+		}
+	}
+}
+
+func TestCallsPerDisk(t *testing.T) {
+	for _, c := range []struct {
+		ofUser, ofGroup string
+		disks, want     int
+	}{{"unlimited", "max", 10, 500}, {"1024", "max", 2, 64}, {"1024", "64", 1, 8}, {"unlimited", "64", 12, 2}} {
+		root := fstest.MapFS{
+			"proc/self/limits":         {Data: []byte("Max resident set 5 5 bytes\nMax processes   " + c.ofUser + " 9999 processes\n")},
+			"proc/self/cgroup":         {Data: []byte("0::/a\n")},
+			"sys/fs/cgroup/a/pids.max": {Data: []byte(c.ofGroup + "\n")},
+		}
+		if got := callsPerDisk(maxThreads(root), c.disks); got != c.want {
+			t.Errorf("%+v: %d", c, got)
 		}
 	}
 }

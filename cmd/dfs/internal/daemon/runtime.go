@@ -83,7 +83,7 @@ const mountMemory = 256 * dfs.MiB
 // it. With few CPUs this also makes the mount more efficient, because idle threads do not wake one
 // another.
 func TuneMountRuntime(ctx context.Context, env *cli.Env) {
-	limitMemory(ctx, env, mountMemory)
+	FitRuntime(ctx, env, mountMemory)
 	raiseGCPercent(env)
 	if env.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(1, runtime.GOMAXPROCS(0)/2))

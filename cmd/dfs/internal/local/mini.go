@@ -56,6 +56,7 @@ func MiniCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return cli.Usagef("mini: %v", err)
 			}
+			daemon.FitRuntime(cmd.Context(), env, 0)
 			m := &mini{env: env, dir: dir, mountDir: mountDir, log: log}
 			return m.run(cmd.Context(), reset, asJSON)
 		},

@@ -1,0 +1,64 @@
+package vfs
+
+import (
+	"errors"
+	"os"
+	"testing"
+	"testing/synctest"
+
+	"golang.org/x/sys/unix"
+
+	"dfs/internal/bubble"
+)
+
+func TestInodesCountAsSpace(t *testing.T) {
+	for _, c := range []struct {
+		inodes, freeInodes uint64
+		want               int64
+	}{{100, 90, 5000}, {100, 10, 1000}, {100, 0, 0}, {0, 0, 5000}} {
+		capacity, free := Space(&unix.Statfs_t{Bsize: 10, Blocks: 1000, Bavail: 500, Files: c.inodes, Ffree: c.freeInodes})
+		if capacity != 10_000 || free != c.want {
+			t.Errorf("%+v: %d of %d bytes are free", c, free, capacity)
+		}
+	}
+}
+
+func tempDisk(t *testing.T) *Disk {
+	d, err := OS(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { d.Close() })
+	return d
+}
+
+func TestSyncDirWithoutDescriptors(t *testing.T) {
+	d, synced := tempDisk(t), false
+	d.all.syncfs = func(*os.File) error { synced = true; return nil }
+	var limit unix.Rlimit
+	err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)
+	if err := errors.Join(err, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Max: limit.Max})); err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Setrlimit(unix.RLIMIT_NOFILE, &limit)
+	if err := d.SyncDir("."); err != nil || !synced {
+		t.Errorf("synced: %v, error: %v", synced, err)
+	}
+}
+
+func TestCallsWaitForTheLimit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		d := tempDisk(t)
+		d.LimitCalls(1)
+		d.calls.enter()
+		done := make(chan error, 1)
+		go func() { done <- WriteFile(d, "f", []byte("x"), 0o644) }()
+		if synctest.Wait(); len(done) > 0 {
+			t.Error("a second call has run")
+		}
+		d.calls.leave()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+}
