@@ -317,7 +317,8 @@ func Sentinel(err error) error {
 // IsRefused reports whether err says that the peer's machine answered a dial and nothing listened
 // there: ErrRefused, or the operating system's own error for it.
 func IsRefused(err error) bool {
-	return errors.Is(err, ErrRefused) || errors.Is(err, syscall.ECONNREFUSED)
+	const onWindows = syscall.Errno(10061) // WSAECONNREFUSED
+	return errors.Is(err, ErrRefused) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, onWindows)
 }
 
 // IsNotReady reports whether a system call on a non-blocking descriptor would have had to wait.
@@ -358,6 +359,12 @@ func IsAddressInUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) 
 
 // IsLocked reports whether err says that a non-blocking lock request found the lock held.
 func IsLocked(err error) bool { return errors.Is(err, syscall.EWOULDBLOCK) }
+
+// IsShortage reports whether err says that the process or the system is short of descriptors or
+// memory. The same call may succeed later.
+func IsShortage(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
+}
 
 // MentionsShortage reports whether err says that the process lacks space, memory, file descriptors
 // or write access. It searches the text, because Badger keeps only that of most causes.

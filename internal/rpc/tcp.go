@@ -7,19 +7,23 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/hashicorp/go-hclog"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/hosts"
+	"dfs/internal/platform"
 )
 
 // TCP returns the real network. It listens on loopback only (CheckListenAddr) and dials directly,
 // without proxies.
 func TCP() Network { return tcpNetwork{} }
 
-// TCPForTLS is TCP for servers that encrypt: it listens on any address.
-func TCPForTLS() Network { return tcpNetwork{anywhere: true} }
+// ServerTCP is TCP for a server's process. Its listeners use SpareDescriptors, and take any address
+// if the server encrypts.
+func ServerTCP(encrypts bool, log hclog.Logger) Network {
+	return tcpNetwork{anywhere: encrypts, log: log}
+}
 
 // ForBulk returns n for transfers that would have to start again if their connection broke. Its TCP
 // connections wait DataPingTimeout for a peer that reads nothing. Other networks have no such
@@ -32,7 +36,10 @@ func ForBulk(n Network) Network {
 	return n
 }
 
-type tcpNetwork struct{ anywhere, bulk bool }
+type tcpNetwork struct {
+	anywhere, bulk bool
+	log            hclog.Logger // set by ServerTCP
+}
 
 func (n tcpNetwork) Listen(ctx context.Context, addr string) (net.Listener, error) {
 	if err := CheckListenAddr(addr); err != nil && !n.anywhere {
@@ -44,6 +51,9 @@ func (n tcpNetwork) Listen(ctx context.Context, addr string) (net.Listener, erro
 	lis, err := hosts.Try(ctx, lc.Listen, "tcp", addr)
 	if err != nil {
 		return nil, err
+	}
+	if n.log != nil {
+		lis = SpareDescriptors(lis, n.log)
 	}
 	return socketListener{lis}, nil
 }
@@ -68,7 +78,7 @@ const maxUnsent = 512 * dfs.KiB
 // limitUnsent applies maxUnsent. A connection also works without it.
 func limitUnsent(conn net.Conn) {
 	if raw, err := conn.(*net.TCPConn).SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent) })
+		_ = raw.Control(func(fd uintptr) { platform.LimitUnsent(fd, maxUnsent) })
 	}
 }
 
@@ -96,9 +106,7 @@ func (n tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 func setUserTimeout(timeout time.Duration) func(network, address string, c syscall.RawConn) error {
 	return func(_, _ string, c syscall.RawConn) error {
 		var failed error
-		err := c.Control(func(fd uintptr) {
-			failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
-		})
+		err := c.Control(func(fd uintptr) { failed = platform.SetUserTimeout(fd, timeout) })
 		return errors.Join(err, failed)
 	}
 }
