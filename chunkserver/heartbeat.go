@@ -276,6 +276,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 			req.Disks = append(req.Disks, &dfsv1.DiskUsage{
 				Dir: d.Name, CapacityBytes: d.Capacity, FreeBytes: d.Free, Failed: d.Failed != nil, UsedBytes: d.Used, Degraded: &d.Degraded,
 				TakesUs: d.Takes.Microseconds(), Unmounted: d.Bare, ScrubOverdue: d.Failed == nil && s.counters.scrub.Overdue(d.Name),
+				InodesPercent: int32(d.InodesPercent),
 			})
 			req.Chunks += int64(d.Replicas)
 		}

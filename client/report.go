@@ -28,6 +28,7 @@ type ServerReport struct {
 	Class                string    // DefaultClass if it has been given none
 	Refusal              string    // if it is not live because its release is too old: what the leader has told it
 	SlowLink             string    // if its link is slow: how it compares with the other links
+	InodesPercent        int       // the highest share of used inodes among its disks whose blocks are less scarce
 }
 
 // SlowDisk is a disk whose latency is much higher than that of the others in the cluster.
@@ -187,12 +188,17 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 				Server: dfs.ServerID(s.GetServer()), Dir: d.GetDir(), Takes: time.Duration(d.GetTakesUs()) * time.Microsecond, Evidence: d.GetEvidence(),
 			})
 		}
+		inodesPercent := 0
+		for _, d := range s.GetDisks() {
+			inodesPercent = max(inodesPercent, int(d.GetInodesPercent()))
+		}
 		out.Servers = append(out.Servers, ServerReport{
 			Server: dfs.ServerID(s.GetServer()), Addr: s.GetAddr(), Rack: s.GetRack(), Class: dfs.ClassName(s.GetClass()), State: s.GetState(),
 			Capacity: s.GetCapacityBytes(), Used: s.GetUsedBytes(), Free: s.GetFreeBytes(), Chunks: s.GetChunks(),
 			LastHeartbeat: time.Duration(s.GetLastHeartbeatMsAgo()) * time.Millisecond, Software: s.GetVersion(), ReadOnly: s.GetReadOnly(),
 			FailedDisks: int(s.GetFailedDisks()), Draining: s.GetDraining(), ChunksLeft: s.GetChunksLeft(), Refusal: s.GetRefusal(),
 			BytesLeft: s.GetBytesLeft(), Load: serverLoadOf(s.GetLoad()), CertificateEnds: timeOrZero(s.GetCertificateEndsNs()), SlowLink: s.GetSlowLink(),
+			InodesPercent: inodesPercent,
 		})
 	}
 	return out, nil

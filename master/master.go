@@ -406,7 +406,7 @@ func (m *Master) openLog(ctx context.Context) error {
 	}
 	node, err := raftlog.Open(ctx, raftlog.Config{
 		FS: logFS, Dir: datadir.LogDir, ID: group.FormatID(m.dir.Identity.Node), Cluster: m.groupName(), Bind: m.group.RaftCandidates(),
-		Network: m.authority.RaftNetwork(m.cfg.Network), Address: m.group.RaftAddr, KnownIndex: m.group.RecordedIndex,
+		Network: m.authority.RaftNetwork(rpc.ForPeers(m.cfg.Network)), Address: m.group.RaftAddr, KnownIndex: m.group.RecordedIndex,
 		SnapshotNetwork: m.authority.RaftNetwork(rpc.ForBulk(m.cfg.Network)),
 		Bootstrap:       !m.dir.Identity.Joining(), FSM: m.fsm, State: m.db, OnLead: m.runTerm,
 		CheckSpace: m.space.CheckTemporary, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),

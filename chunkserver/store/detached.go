@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"dfs/internal/async"
+	"dfs/internal/vfs"
 )
 
 // Nothing can interrupt a call to a disk. Work that also serves other disks therefore makes such
@@ -45,6 +46,7 @@ func (d *disk) await(done <-chan struct{}) bool {
 type space struct {
 	capacity, free int64
 	err            error
+	inodesPercent  int
 }
 
 // usage is like FS.Usage, but returns the last result while a call is late. The first call has no
@@ -52,7 +54,7 @@ type space struct {
 func (d *disk) usage() (capacity, free int64, err error) {
 	measure := func() {
 		capacity, free, err := d.FS.Usage()
-		d.space.Store(&space{capacity, free, err})
+		d.space.Store(&space{capacity, free, err, vfs.InodesPercent(d.FS)})
 	}
 	if d.space.Load() == nil {
 		measure()

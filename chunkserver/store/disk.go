@@ -273,16 +273,21 @@ func (d *disk) tryAllocate(n int64) error {
 		if err != nil {
 			return err
 		}
-		if free < n && vfs.ShortOfInodes(d.FS) {
-			return dfserr.Errorf(dfserr.ErrNoSpace, "disk %s has no inodes free beyond its reserve", d.Name)
-		}
 		if free < n {
-			return dfserr.Errorf(dfserr.ErrNoSpace, "disk %s has %d bytes free beyond its reserve, %d are needed", d.Name, max(0, free), n)
+			return dfserr.Errorf(dfserr.ErrNoSpace, "disk %s has %d bytes free beyond its reserve, %d are needed%s", d.Name, max(0, free), n, d.inodesHint())
 		}
 		d.credit = min(free, spaceStep+n)
 	}
 	d.credit -= n
 	return nil
+}
+
+// inodesHint explains a lack of space that df does not show.
+func (d *disk) inodesHint() string {
+	if last := d.space.Load(); last != nil && last.inodesPercent >= maxInodesPercent {
+		return fmt.Sprintf(" (%d%% of the inodes of %s are used)", last.inodesPercent, d.Name)
+	}
+	return ""
 }
 
 // freeBeyond returns the free bytes beyond a reserve, negative when the reserve is in use.

@@ -21,6 +21,9 @@ const (
 	// spaceRetryInterval is how often it checks.
 	garbageWaitTimeout = 5 * time.Second
 	spaceRetryInterval = 20 * time.Millisecond
+	// maxInodesPercent is the share of used inodes from which no garbage is kept. Unlike its bytes, its
+	// inodes do not count as free.
+	maxInodesPercent = 50
 	// sweepStep is how many bytes of packed garbage are wiped at a time for a write that needs
 	// space.
 	sweepStep = 1 * dfs.MiB
@@ -196,7 +199,7 @@ func (s *Store) CollectGarbage(name string) {
 		if err != nil {
 			break
 		}
-		g := s.takeGarbage(d, free+d.packs.toWipeBytes.Load()-d.reserved() < DefaultReserve(capacity) || vfs.ShortOfInodes(d.FS))
+		g := s.takeGarbage(d, free+d.packs.toWipeBytes.Load()-d.reserved() < DefaultReserve(capacity) || vfs.InodesPercent(d.FS) >= maxInodesPercent)
 		if g == nil {
 			break
 		}

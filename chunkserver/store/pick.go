@@ -29,7 +29,7 @@ func (s *Store) pickDisk(need int64) (*disk, error) {
 	}
 	best := slices.MaxFunc(offers, func(a, b diskOffer) int { return cmp.Compare(a.free, b.free) })
 	if best.free < need {
-		return nil, dfserr.Errorf(dfserr.ErrNoSpace, "no disk has %d bytes free beyond its reserve", need)
+		return nil, dfserr.Errorf(dfserr.ErrNoSpace, "no disk has %d bytes free beyond its reserve%s", need, best.d.inodesHint())
 	}
 	offers = slices.DeleteFunc(offers, func(o diskOffer) bool { return o.free < need+ampleSpace })
 	if len(offers) == 0 {

@@ -76,9 +76,11 @@ func TestRefusedRemovalsAreRepeated(t *testing.T) {
 // fewInodes is a disk that is short of inodes while it has the log of chunk 2.
 type fewInodes struct{ vfs.FS }
 
-func (d fewInodes) ShortOfInodes() bool {
-	_, err := d.Stat(chunkFile(2))
-	return err == nil
+func (d fewInodes) InodesPercent() int {
+	if _, err := d.Stat(chunkFile(2)); err == nil {
+		return 90
+	}
+	return 10
 }
 
 func TestGarbageFreesInodes(t *testing.T) {
@@ -87,6 +89,9 @@ func TestGarbageFreesInodes(t *testing.T) {
 		for id := dfs.ChunkID(1); id <= 3; id++ {
 			filled(t, s, id, 1)
 			must(t, s.Discard(id, 1, time.Hour))
+		}
+		if u := s.Usage()[0]; u.InodesPercent != 90 {
+			t.Errorf("the disk reports %+v", u)
 		}
 		time.Sleep(minGarbageAge)
 		s.eachDisk(s.CollectGarbage)

@@ -49,8 +49,8 @@ const (
 
 	maxConns        = 64              // served concurrently; the rest wait in the listen queue
 	exchangeTimeout = 3 * time.Second // how long each side waits for the other
-	// maxPath is how long the name of a unix socket may be.
-	maxPath = 107
+	// MaxPath is how long the name of a unix socket may be.
+	MaxPath = 107
 )
 
 var magic = [4]byte{'d', 'f', 's', 'D'}
@@ -85,8 +85,8 @@ func Listen(path string, source Source) (*Server, error) {
 	// Bind under a temporary name and rename once the permissions are set, so that no other user
 	// ever connects.
 	fresh := path + ".new"
-	if len(fresh) > maxPath {
-		return nil, dfserr.Errorf(dfserr.ErrInvalid, "socket %s: the name is %d bytes long, at most %d are allowed", path, len(fresh), maxPath)
+	if len(fresh) > MaxPath {
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "socket %s: the name is %d bytes long, at most %d are allowed", path, len(fresh), MaxPath)
 	}
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -216,7 +216,7 @@ func (s *Server) serve(c *net.UnixConn) {
 // such log, ErrBusy if this process is out of descriptors, and ErrUnavailable if it gets no valid
 // answer.
 func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, log uint64) (*os.File, error) {
-	if len(path) > maxPath {
+	if len(path) > MaxPath {
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "socket %.200q", path)
 	}
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)

@@ -120,7 +120,7 @@ func TestTakesOver(t *testing.T) {
 }
 
 func TestPaths(t *testing.T) {
-	long := filepath.Join(t.TempDir(), strings.Repeat("x", maxPath))
+	long := filepath.Join(t.TempDir(), strings.Repeat("x", MaxPath))
 	if _, err := Listen(long, nil); !errors.Is(err, dfserr.ErrInvalid) {
 		t.Errorf("listen on a long path: %v", err)
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"dfs/internal/accounts"
+	"dfs/internal/async"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -70,7 +71,13 @@ func ServeLogins(ctx context.Context, network rpc.Network, dir, loginDir string,
 		return func() {}, err
 	}
 	removeStale(dir)
-	path := filepath.Join(dir, fmt.Sprintf("%s.%d-%s%s", m.Known(nil)[0], os.Getpid(), m.Holder.Identity().Cluster, socketSuffix))
+	var path string
+	for _, master := range m.Known(nil) { // a long host name may not fit
+		path = filepath.Join(dir, fmt.Sprintf("%s.%d-%s%s", master, os.Getpid(), m.Holder.Identity().Cluster, socketSuffix))
+		if len(path) <= fdpass.MaxPath {
+			break
+		}
+	}
 	lis, err := (&net.ListenConfig{}).Listen(ctx, "unix", path)
 	if err == nil {
 		err = os.Chmod(path, 0o666)
@@ -84,6 +91,9 @@ func ServeLogins(ctx context.Context, network rpc.Network, dir, loginDir string,
 	wg.Go(func() {
 		for {
 			conn, err := lis.Accept()
+			if dfserr.IsShortage(err) && async.Sleep(ctx, time.Second) == nil {
+				continue
+			}
 			if err != nil {
 				return
 			}

@@ -55,7 +55,7 @@ func mayImport() map[string][]string {
 		"internal/wording":     {},
 		"internal/planted":     {},
 		"internal/meter":       {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
-		"internal/join":        {"internal/platform", "proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc", "internal/fdpass", "internal/hosts", "internal/wording"},
+		"internal/join":        {"internal/async", "internal/platform", "proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc", "internal/fdpass", "internal/hosts", "internal/wording"},
 
 		"master/kv":                 {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":            {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},

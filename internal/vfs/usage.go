@@ -35,15 +35,20 @@ func blocksByInodes(st *unix.Statfs_t) uint64 {
 	return uint64(float64(st.Blocks) * float64(st.Ffree) / float64(st.Files))
 }
 
-// ShortOfInodes reports whether a file system has used half of its inodes, and a smaller share of
-// its blocks.
-func ShortOfInodes(fsys FS) bool {
-	counted, ok := fsys.(interface{ ShortOfInodes() bool })
-	return ok && counted.ShortOfInodes()
+// InodesPercent returns the share of a file system's inodes that are used, or 0 if its blocks are
+// scarcer.
+func InodesPercent(fsys FS) int {
+	if counted, ok := fsys.(interface{ InodesPercent() int }); ok {
+		return counted.InodesPercent()
+	}
+	return 0
 }
 
-// ShortOfInodes implements the function of that name.
-func (d *Disk) ShortOfInodes() bool {
+// InodesPercent implements the function of that name.
+func (d *Disk) InodesPercent() int {
 	st, err := d.statfs()
-	return err == nil && blocksByInodes(&st) < min(st.Bavail, st.Blocks/2)
+	if err != nil || blocksByInodes(&st) >= min(st.Bavail, st.Blocks) {
+		return 0
+	}
+	return int(100 - 100*float64(st.Ffree)/float64(st.Files))
 }

@@ -167,7 +167,7 @@ func (a *Service) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.
 		for _, d := range s.Disks {
 			r.Disks = append(r.Disks, &dfsv1.ServerReport_Disk{
 				Dir: d.Dir, CapacityBytes: d.Capacity, UsedBytes: d.Used, FreeBytes: d.Free, Failed: d.Failed, TakesUs: d.Takes.Microseconds(),
-				Unmounted: d.Unmounted, ScrubOverdue: d.ScrubOverdue,
+				Unmounted: d.Unmounted, ScrubOverdue: d.ScrubOverdue, InodesPercent: d.InodesPercent,
 			})
 		}
 		if t := loads[s.ID]; t != nil && s.State == cluster.Live {

@@ -110,6 +110,8 @@ type Disk struct {
 	Speed
 
 	ScrubOverdue bool
+	// InodesPercent is the share of used inodes, or 0 if the blocks are scarcer.
+	InodesPercent int32
 }
 
 // Hello is a chunkserver's registration.

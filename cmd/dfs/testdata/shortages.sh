@@ -9,7 +9,7 @@ head -c $((files * 8192)) /dev/urandom | split -b 8192 -a 4 - in/
 
 fail() { echo "$*" && exit 1; }
 eventually() { for _ in $(seq 600); do "$@" && return || sleep 0.5; done; fail "this has never held: $*"; }
-health_has() { [[ $("$dfs" admin health 2>&1) == *"$1"* ]]; }
+health_has() { [[ $("$dfs" admin health --json) == *"$1"* ]]; }
 
 descriptors() {
   ulimit -n 1024
@@ -20,7 +20,6 @@ descriptors() {
 }
 
 inodes() {
-  mkdir cluster
   "$dfs" local up --dir cluster
   "$dfs" local down --dir cluster
   for disk in cluster/chunkserver?; do

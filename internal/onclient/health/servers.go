@@ -40,7 +40,7 @@ func OutOfSpace(s client.ServerReport) bool {
 
 // NearlyFull reports whether a chunkserver still accepts new data but is close to full.
 func NearlyFull(s client.ServerReport) bool {
-	return !s.ReadOnly && !s.Draining && Full(s.Used, s.Free) >= FullWarning
+	return !s.ReadOnly && !s.Draining && max(Full(s.Used, s.Free), int64(s.InodesPercent)) >= FullWarning
 }
 
 // servers checks each chunkserver, and whether enough of them accept new data.
@@ -142,17 +142,16 @@ func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []St
 			"chown its directory to the chunkserver's user (dfs, with the packages), and start the chunkserver again.")}
 	case what == unrenewed:
 		return []Step{see("The certificate expires on " + s.CertificateEnds.UTC().Format(time.DateOnly) + ". The log on " + host + " shows why the renewal failed.")}
+	case s.InodesPercent >= FullWarning:
+		return []Step{{fmt.Sprintf("A disk on %s has used %d%% of its inodes. Find it, and delete small files or add a disk.", host, s.InodesPercent), "df -i"}}
 	case what == nearlyFull:
 		return []Step{
 			{"Check how much data rebalancing would move.", "dfs admin rebalance --plan"},
 			{Text: "Rebalancing does not help if the chunkservers share a disk. In that case, free up space on " + host + "."},
-			{Text: inodesAdvice},
 		}
 	}
-	return []Step{{"The chunkserver accepts no new data. Check how much data rebalancing would move.", "dfs admin rebalance --plan"}, {Text: inodesAdvice}}
+	return []Step{{"The chunkserver accepts no new data. Check how much data rebalancing would move.", "dfs admin rebalance --plan"}}
 }
-
-const inodesAdvice = "Inodes count as space, so also check 'df -i' on its disks."
 
 // Operand returns the argument that identifies a chunkserver in commands: its address, or its id if
 // the address is missing or ambiguous.

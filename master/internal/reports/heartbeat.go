@@ -288,7 +288,7 @@ func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
 	for _, d := range req.GetDisks() {
 		b.Disks = append(b.Disks, cluster.Disk{
 			Dir: d.GetDir(), Capacity: d.GetCapacityBytes(), Free: d.GetFreeBytes(), Used: d.GetUsedBytes(), Failed: d.GetFailed(),
-			Speed: speedOf(d, diskDegraded(d)), Unmounted: d.GetUnmounted(), ScrubOverdue: d.GetScrubOverdue(),
+			Speed: speedOf(d, diskDegraded(d)), Unmounted: d.GetUnmounted(), ScrubOverdue: d.GetScrubOverdue(), InodesPercent: d.GetInodesPercent(),
 		})
 	}
 	return b

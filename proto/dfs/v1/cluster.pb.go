@@ -555,6 +555,7 @@ type DiskUsage struct {
 	// The disk takes much longer than its past and its load explain. Release 0.5.0 does not set the field.
 	Degraded      *bool    `protobuf:"varint,33,opt,name=degraded,proto3,oneof" json:"degraded,omitempty"`
 	ActiveChunks  []uint64 `protobuf:"varint,34,rep,packed,name=active_chunks,json=activeChunks,proto3" json:"active_chunks,omitempty"` // if it is degraded: some of its chunks that clients are writing
+	InodesPercent int32    `protobuf:"varint,35,opt,name=inodes_percent,json=inodesPercent,proto3" json:"inodes_percent,omitempty"`     // the share of used inodes, if it exceeds that of the blocks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -657,6 +658,13 @@ func (x *DiskUsage) GetActiveChunks() []uint64 {
 		return x.ActiveChunks
 	}
 	return nil
+}
+
+func (x *DiskUsage) GetInodesPercent() int32 {
+	if x != nil {
+		return x.InodesPercent
+	}
+	return 0
 }
 
 // LinkUsage describes a chunkserver's link to other machines.
@@ -1888,7 +1896,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\x04R\tclusterId\"\x14\n" +
-	"\x12ReportListingReply\"\xcb\x02\n" +
+	"\x12ReportListingReply\"\xf2\x02\n" +
 	"\tDiskUsage\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12%\n" +
 	"\x0ecapacity_bytes\x18\x02 \x01(\x03R\rcapacityBytes\x12\x1d\n" +
@@ -1901,7 +1909,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\tunmounted\x18\x1f \x01(\bR\tunmounted\x12#\n" +
 	"\rscrub_overdue\x18  \x01(\bR\fscrubOverdue\x12\x1f\n" +
 	"\bdegraded\x18! \x01(\bH\x00R\bdegraded\x88\x01\x01\x12#\n" +
-	"\ractive_chunks\x18\" \x03(\x04R\factiveChunksB\v\n" +
+	"\ractive_chunks\x18\" \x03(\x04R\factiveChunks\x12%\n" +
+	"\x0einodes_percent\x18# \x01(\x05R\rinodesPercentB\v\n" +
 	"\t_degraded\"g\n" +
 	"\tLinkUsage\x12\x19\n" +
 	"\btakes_us\x18\x01 \x01(\x03R\atakesUs\x12\x1a\n" +
