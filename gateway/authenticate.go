@@ -89,7 +89,12 @@ func (g *Gateway) authenticateBrowser(r *http.Request) (*frontend.Principal, *cr
 		refused = proxyInBrowser()
 	case refused == nil:
 		g.credentials.keepSignIn(cred)
-		return g.credentials.principalOf(cred, cred.key), cred, nil
+		v, refused := g.credentials.principalOf(cred, cred.key)
+		if refused != nil {
+			g.credentials.release(cred)
+			return nil, nil, refused
+		}
+		return v, cred, nil
 	case refused.status != http.StatusUnauthorized:
 	case g.trusts(r):
 		return g.trustedPrincipal(g.cfg.Self), nil, nil
@@ -158,7 +163,10 @@ func notInUserName(c rune) bool {
 // keyPrincipal returns the principal of a key's owner. It ignores user.name, because Hadoop sends
 // the name of its local user there.
 func (g *Gateway) keyPrincipal(cred *credential, proof client.Proof, doas string) (*frontend.Principal, *refusal) {
-	v := g.credentials.principalOf(cred, cred.key)
+	v, refused := g.credentials.principalOf(cred, cred.key)
+	if refused != nil {
+		return nil, refused
+	}
 	if doas != "" {
 		if uid, known := g.cfg.Names.UID(doas); !known || uid != v.User.UID {
 			return nil, impersonationRefusal(g.cfg.Names.User(v.User.UID), doas, "this requires a proxy key, which an administrator creates with 'dfs key new --uids'")
@@ -185,7 +193,7 @@ func (g *Gateway) proxyPrincipal(cred *credential, params url.Values) (*frontend
 	case g.cfg.Cluster.CountsAs(client.Caller{UID: uid}).UID != uid:
 		return nil, impersonationRefusal(id, name, "this gateway does not serve that user")
 	}
-	return g.credentials.principalOf(cred, k), nil
+	return g.credentials.principalOf(cred, k)
 }
 
 // impersonationRefusal refuses to act for another user, with the message that HDFS uses.
@@ -202,7 +210,11 @@ func (g *Gateway) namedPrincipal(name string) (*frontend.Principal, *refusal) {
 		if who.UID, ok = g.cfg.Names.UID(name); !ok {
 			return nil, unauthorized("user.name %.100q does not exist on the gateway's machine: use an existing user name or a numeric uid", name)
 		}
-		if groups := g.cfg.Names.GroupsOf(who.UID); len(groups) > 0 {
+		groups, err := g.cfg.Names.Groups(who.UID)
+		if err != nil {
+			return nil, refusalOf(err)
+		}
+		if len(groups) > 0 {
 			who.GID, who.Groups = groups[0], groups[1:]
 		}
 	}

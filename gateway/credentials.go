@@ -211,23 +211,27 @@ func (cache *credentialCache) dropUnusedLocked(early bool) {
 
 // principalOf returns a principal for a credential. k is the credential's key, narrowed to one
 // user.
-func (cache *credentialCache) principalOf(cred *credential, k client.Key) *frontend.Principal {
+func (cache *credentialCache) principalOf(cred *credential, k client.Key) (*frontend.Principal, *refusal) {
 	cache.mu.Lock()
 	v, known := cred.principals[k.UID]
 	cache.mu.Unlock()
 	if known {
-		return &v
+		return &v, nil
+	}
+	groups, err := cache.names.Groups(k.UID) // may query a directory service
+	if err != nil {
+		return nil, refusalOf(err)
 	}
 	v = frontend.Principal{
 		Key: cmp.Or(k.Of, k.ID), Path: cmp.Or(k.Path, "/"), ReadOnly: k.ReadOnly,
 		Confirmed: func(ctx context.Context) error { return cache.awaitConfirmed(ctx, cred) },
 	}
-	v.FS, v.User = cache.master.As(k, cache.names.GroupsOf(k.UID)) // may query a directory service
+	v.FS, v.User = cache.master.As(k, groups)
 	v.Scope = fmt.Sprint(v.Key, v.User.UID, v.User.GID, v.User.Groups)
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	cred.principals[k.UID] = v
-	return &v
+	return &v, nil
 }
 
 // awaitConfirmed waits until a master has confirmed the credential within the last confirmedFor.

@@ -164,7 +164,11 @@ func (g *Gateway) serveS3(x *exchange, r *http.Request) {
 		q.Refuse(err)
 		return
 	}
-	v := g.credentials.principalOf(cred, cred.key)
+	v, refused := g.credentials.principalOf(cred, cred.key)
+	if refused != nil {
+		q.Refuse(refused.forS3())
+		return
+	}
 	g.recordPrincipal(x, v)
 	v.Base, v.Scheduler = url.URL{Scheme: g.scheme(), Host: r.Host}, g.scheduler
 	r, over := cancelWith(cred.alive, x.ResponseWriter, r)

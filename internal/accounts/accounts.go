@@ -3,13 +3,18 @@
 package accounts
 
 import (
+	"errors"
+	"fmt"
 	"os/user"
 	"strconv"
 	"sync"
 	"time"
+
+	"dfs/internal/dfserr"
 )
 
-// Directory is a machine's account database. Any error means that the account does not exist.
+// Directory is a machine's account database. Any error but ErrUnavailable means that the account
+// does not exist.
 type Directory interface {
 	UserByID(id string) (*user.User, error)
 	UserByName(name string) (*user.User, error)
@@ -109,24 +114,34 @@ func (n *Names) Home(uid uint32) string {
 	return u.HomeDir
 }
 
-// GroupsOf returns a user's current groups, the primary group first. It returns nil for an id
-// without an account.
-func (n *Names) GroupsOf(uid uint32) []uint32 {
+// Groups returns a user's current groups, the primary group first, or nil for an id without an
+// account. It fails rather than return too few, because a group can also deny access.
+func (n *Names) Groups(uid uint32) ([]uint32, error) {
+	var ids []string
 	u, err := n.dir.UserByID(format(uid))
-	if err != nil {
-		return nil
+	if err == nil {
+		ids, err = n.dir.GroupsOf(u)
+		ids = append([]string{u.Gid}, ids...)
 	}
-	primary, ok := parse(u.Gid)
-	if !ok {
-		return nil
+	if errors.Is(err, dfserr.ErrUnavailable) {
+		return nil, fmt.Errorf("cannot look up the groups of user %d; check the directory service: %v", uid, err)
 	}
-	groups := []uint32{primary}
-	ids, _ := n.dir.GroupsOf(u) // ignoring an error is safe: fewer groups grant less access
-	for _, id := range ids {
-		if g, ok := parse(id); ok && g != primary {
+	var groups []uint32
+	for i, id := range ids {
+		g, ok := parse(id)
+		if !ok && i == 0 {
+			break
+		}
+		if ok && (i == 0 || g != groups[0]) {
 			groups = append(groups, g)
 		}
 	}
+	return groups, nil
+}
+
+// GroupsOf is Groups for callers that treat an error like a missing account.
+func (n *Names) GroupsOf(uid uint32) []uint32 {
+	groups, _ := n.Groups(uid)
 	return groups
 }
 

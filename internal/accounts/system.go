@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode"
 
+	"dfs/internal/dfserr"
 	"dfs/internal/nss"
 )
 
@@ -18,20 +19,19 @@ import (
 // reads only /etc/passwd and /etc/group. If the machine has other account sources, such as LDAP,
 // system also runs getent and id.
 type system struct {
-	// run returns a program's first line of output, or "" if it fails. It is nil if the machine
-	// uses only the files.
-	run func(program string, args ...string) string
+	// run is nss.Run, or nil if the machine uses only the files.
+	run func(program string, args ...string) (string, error)
 
 	mu    sync.Mutex
-	since time.Time         // guarded by mu: when lines was last cleared
-	lines map[string]string // guarded by mu: cached output, by command
+	since time.Time                         // guarded by mu: when runs was last cleared
+	runs  map[string]func() (string, error) // guarded by mu: by command; each waits for its output
 }
 
 // System returns a Names for this machine's accounts.
 func System() *Names {
 	s := &system{}
 	if conf, _ := os.ReadFile("/etc/nsswitch.conf"); usesNameService(string(conf)) { // without this file, only the local files are used
-		s.run = firstLine
+		s.run = nss.Run
 	}
 	return New(s)
 }
@@ -52,36 +52,42 @@ func usesNameService(conf string) bool {
 	return false
 }
 
-func firstLine(program string, args ...string) string {
-	line, _, _ := strings.Cut(nss.Run(program, args...), "\n")
-	return line
-}
-
-// runCached calls run, or returns the cached output of a recent identical command.
-func (s *system) runCached(program, what, key string) string {
+// runCached returns the first line of a command's output. Concurrent and recent identical commands
+// share one run, unless it has failed.
+func (s *system) runCached(program, what, key string) (string, error) {
 	if s.run == nil {
-		return ""
+		return "", nil
 	}
 	command := program + " " + what + " " + key
 	s.mu.Lock()
 	if time.Since(s.since) > cacheTTL {
-		s.since, s.lines = time.Now(), map[string]string{}
+		s.since, s.runs = time.Now(), map[string]func() (string, error){}
 	}
-	line, ok := s.lines[command]
+	output := s.runs[command]
+	if output == nil {
+		output = sync.OnceValues(func() (string, error) { return s.run(program, what, "--", key) })
+		s.runs[command] = output
+	}
 	s.mu.Unlock()
-	if !ok {
-		line = s.run(program, what, "--", key)
+	text, err := output()
+	if err != nil {
 		s.mu.Lock()
-		s.lines[command] = line
-		s.mu.Unlock()
+		defer s.mu.Unlock()
+		delete(s.runs, command)
+		return "", dfserr.Errorf(dfserr.ErrUnavailable, "%q: %v", command, err)
 	}
-	return line
+	line, _, _ := strings.Cut(text, "\n")
+	return line, nil
 }
 
 // entry returns an account's name, password, id and at least one more field. getent treats a
 // numeric name as an id, and may return other names in a different spelling.
 func (s *system) entry(database, key string, byName bool) ([]string, error) {
-	fields := strings.Split(s.runCached("getent", database, key), ":")
+	line, err := s.runCached("getent", database, key)
+	if err != nil {
+		return nil, err
+	}
+	fields := strings.Split(line, ":")
 	if len(fields) < 4 || byName && fields[0] != key && !strings.ContainsFunc(key, unicode.IsLetter) {
 		return nil, fs.ErrNotExist
 	}
@@ -95,9 +101,12 @@ func (s *system) user(inFiles func(string) (*user.User, error), key string, byNa
 	if err == nil && (u.Uid != strconv.Itoa(os.Getuid()) || s.run == nil || inPasswd(u)) {
 		return u, nil
 	}
-	fields, missing := s.entry("passwd", key, byName)
-	if missing != nil {
-		return u, err
+	if dfserr.IsShortage(err) {
+		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "%v", err)
+	}
+	fields, err := s.entry("passwd", key, byName)
+	if err != nil {
+		return nil, err
 	}
 	u = &user.User{Username: fields[0], Uid: fields[2], Gid: fields[3]}
 	if len(fields) > 5 {
@@ -141,8 +150,12 @@ func (s *system) GroupByName(name string) (*user.Group, error) {
 }
 
 func (s *system) GroupsOf(u *user.User) ([]string, error) {
-	if ids := strings.Fields(s.runCached("id", "-G", u.Username)); len(ids) > 0 {
-		return ids, nil
+	if line, err := s.runCached("id", "-G", u.Username); line != "" || err != nil {
+		return strings.Fields(line), err
 	}
-	return u.GroupIds()
+	ids, err := u.GroupIds()
+	if dfserr.IsShortage(err) {
+		err = dfserr.Errorf(dfserr.ErrUnavailable, "%v", err)
+	}
+	return ids, err
 }

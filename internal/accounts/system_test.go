@@ -28,14 +28,14 @@ func TestBeyondFiles(t *testing.T) {
 func TestAccountsOnAServer(t *testing.T) {
 	const ann, crew = "ann@corp:*:7100001:7100513:Ann:/home/ann:/bin/sh", "crew@corp:*:7100600:ann@corp"
 	asked := map[string]int{}
-	n := New(&system{run: func(program string, args ...string) string {
+	n := New(&system{run: func(program string, args ...string) (string, error) {
 		command := program + " " + strings.Join(args, " ")
 		asked[command]++
 		return map[string]string{
 			"getent passwd -- 7100001": ann, "getent passwd -- ANN@corp": ann,
 			"getent group -- 7100600": crew, "getent group -- crew@corp": crew,
 			"id -G -- ann@corp": "7100513 7100600",
-		}[command]
+		}[command], nil
 	}})
 	for _, c := range []struct{ got, want string }{
 		{n.User(7100001), "ann@corp"},
@@ -58,11 +58,32 @@ func TestAccountsOnAServer(t *testing.T) {
 // TestOwnAccountIgnoresEnvironment: in a static binary, os/user names the process's own user after
 // $USER if /etc/passwd lacks that user.
 func TestOwnAccountIgnoresEnvironment(t *testing.T) {
-	s := &system{run: func(string, ...string) string { return `CORP\bob:*:3000000000:513::/home/CORP/bob:/bin/sh` }}
+	s := &system{run: func(string, ...string) (string, error) {
+		return `CORP\bob:*:3000000000:513::/home/CORP/bob:/bin/sh`, nil
+	}}
 	guess := func(name string) (*user.User, error) {
 		return &user.User{Username: name, Uid: strconv.Itoa(os.Getuid())}, nil
 	}
 	if u, err := s.user(guess, `corp\BOB`, true); err != nil || u.Uid != "3000000000" || u.HomeDir != "/home/CORP/bob" {
 		t.Errorf("got %+v, %v", u, err)
+	}
+}
+
+// A user whose lookup failed used to lose all groups, also one that an ACL denies.
+func TestFailedLookupOfGroups(t *testing.T) {
+	for _, failing := range []string{"getent", "id"} {
+		n := New(&system{run: func(program string, _ ...string) (string, error) {
+			if program == failing {
+				return "", os.ErrDeadlineExceeded
+			}
+			return map[string]string{"getent": "ann:*:7100001:513:", "id": "513 600"}[program], nil
+		}})
+		if groups, err := n.Groups(7100001); err == nil {
+			t.Errorf("without %s, the groups are %v", failing, groups)
+		}
+		failing = ""
+		if got := fmt.Sprint(n.Groups(7100001)); got != "[513 600] <nil>" {
+			t.Error("afterwards they are", got)
+		}
 	}
 }

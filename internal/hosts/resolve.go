@@ -33,7 +33,12 @@ type answer struct {
 	found   bool            // guarded by resolver.mu: the last finished run knew the host
 }
 
-var system = sync.OnceValue(func() *resolver { return &resolver{run: nss.Run, answers: map[string]*answer{}} })
+var system = sync.OnceValue(func() *resolver {
+	return &resolver{answers: map[string]*answer{}, run: func(program string, args ...string) string {
+		out, _ := nss.Run(program, args...) // The caller gets the error of Go's resolver.
+		return out
+	}}
+})
 
 // Try calls open, which dials or listens, with addr. If Go cannot resolve the host, Try calls open
 // with each address that 'getent ahosts' prints, until one works.

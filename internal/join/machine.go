@@ -196,8 +196,8 @@ func peer(conn *net.UnixConn) (uid uint32, groups []uint32, err error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	others := slices.DeleteFunc(accounts.System().GroupsOf(uid), func(g uint32) bool { return g == gid })
-	return uid, append([]uint32{gid}, others...), nil
+	others, err := accounts.System().Groups(uid)
+	return uid, append([]uint32{gid}, slices.DeleteFunc(others, func(g uint32) bool { return g == gid })...), err
 }
 
 // FromMachine returns a membership that a local mount issues to this user for the cluster, or nil

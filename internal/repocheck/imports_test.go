@@ -50,7 +50,7 @@ func mayImport() map[string][]string {
 		"internal/logfile":     {},
 		"internal/nss":         {},
 		"internal/hosts":       {"internal/nss"},
-		"internal/accounts":    {"internal/nss"},
+		"internal/accounts":    {"internal/dfserr", "internal/nss"},
 		"internal/hadoop":      {},
 		"internal/wording":     {},
 		"internal/planted":     {},

@@ -268,7 +268,11 @@ func uidRange(text string) (first, last uint32, ok bool) {
 func lookupUser(name string) (client.Caller, error) {
 	names := accounts.System()
 	if uid, ok := names.UID(name); ok {
-		if groups := names.GroupsOf(uid); len(groups) > 0 {
+		groups, err := names.Groups(uid)
+		if err != nil {
+			return client.Caller{}, err
+		}
+		if len(groups) > 0 {
 			return client.Caller{UID: uid, GID: groups[0], Groups: groups[1:]}, nil
 		}
 	}

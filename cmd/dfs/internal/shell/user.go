@@ -36,10 +36,11 @@ func (sh *Shell) configure() (err error) {
 		return nil
 	}
 	env.IDs = cli.Identity{UID: uid, GID: auth.Nobody}
-	if groups := env.Names.GroupsOf(uid); groups != nil {
+	groups, err := env.Names.Groups(uid)
+	if groups != nil {
 		env.IDs.GID, env.IDs.Groups = groups[0], groups[1:]
 	}
-	return nil
+	return err
 }
 
 // checkUser returns an error if the cluster would replace the user in userVariable by another one.
