@@ -254,6 +254,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	}
 	now := h.unsynced[:min(len(h.unsynced), reportBatch)]
 	h.unsynced = h.unsynced[len(now):]
+	short := rpc.ShortOfDescriptors()
 	req := &dfsv1.HeartbeatRequest{Number: number, Settling: !s.disksSynced.Load() || len(h.unsynced) > 0, Unsynced: now, Switched: h.switched.Load()}
 	if number == 1 {
 		req.Server, req.ClusterId, req.Addr, req.Rack = uint64(s.ID()), uint64(s.clusterID()), s.Addr(), s.cfg.Rack
@@ -265,6 +266,9 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	}
 	if st := s.storeIfOpen(); st != nil {
 		req.Noted = uint64(st.MinMasterIndex())
+		if short {
+			st.CloseUnused()
+		}
 		req.DisksPresent = st.DisksPresent()
 		req.Budgets = uint32(st.Budgets())
 		req.ReportOutdated = h.losses.due(st.LostLogs(), number == 1)
@@ -284,6 +288,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 		h.addEvidence(req)
 	}
 	s.addMetrics(req)
+	req.Load.ShortOfDescriptors = short
 	b := beat{sentAt: s.boot.Now(), renewed: s.leases(), disks: len(req.Disks) > 0}
 	for _, c := range b.renewed {
 		req.RenewLeases = append(req.RenewLeases, uint64(c.id))

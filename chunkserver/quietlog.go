@@ -17,8 +17,8 @@ const quietWindow = time.Minute
 
 // quietLog keeps a failed disk or a shortage, which fails every request, from flooding the log. It
 // limits all lines while a local disk has failed, and always those that carry a shortage or any
-// server's ErrDiskFailed. It logs each message once in a quietWindow, so that a new condition always
-// appears. It demotes the rest to debug level; the message's next line reports their count.
+// server's ErrDiskFailed. It logs each message once in a quietWindow, so that a new condition
+// always appears. It demotes the rest to debug level; the message's next line reports their count.
 type quietLog struct {
 	hclog.Logger
 	diskFailed func() bool // must not block or log

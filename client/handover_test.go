@@ -7,12 +7,14 @@ import (
 	"dfs/client"
 	"dfs/client/internal/fake"
 	"dfs/internal/statefile"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // TestHandoverWithOlderMasters: the fake master knows no heirs. A restart is refused while a file
 // has a lock. After a crash that file fails, and the others are fenced and continue.
 func TestHandoverWithOlderMasters(t *testing.T) {
+	suite.Need(t, suite.Native)
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		ctx, state := t.Context(), must[*client.StateFile](t)(statefile.Create())
 		before := b.TotalCalls()

@@ -29,6 +29,7 @@ type ServerReport struct {
 	Refusal              string    // if it is not live because its release is too old: what the leader has told it
 	SlowLink             string    // if its link is slow: how it compares with the other links
 	InodesPercent        int       // the highest share of used inodes among its disks whose blocks are less scarce
+	ShortOfDescriptors   bool      // it has too many open files, and refuses new connections
 }
 
 // SlowDisk is a disk whose latency is much higher than that of the others in the cluster.
@@ -198,7 +199,7 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 			LastHeartbeat: time.Duration(s.GetLastHeartbeatMsAgo()) * time.Millisecond, Software: s.GetVersion(), ReadOnly: s.GetReadOnly(),
 			FailedDisks: int(s.GetFailedDisks()), Draining: s.GetDraining(), ChunksLeft: s.GetChunksLeft(), Refusal: s.GetRefusal(),
 			BytesLeft: s.GetBytesLeft(), Load: serverLoadOf(s.GetLoad()), CertificateEnds: timeOrZero(s.GetCertificateEndsNs()), SlowLink: s.GetSlowLink(),
-			InodesPercent: inodesPercent,
+			InodesPercent: inodesPercent, ShortOfDescriptors: s.GetLoad().GetShortOfDescriptors(),
 		})
 	}
 	return out, nil

@@ -13,8 +13,8 @@ import (
 	"dfs/internal/kernel"
 )
 
-// KernelLacks names the features that the mount lacks on this kernel, each with the version of Linux
-// that has it.
+// KernelLacks names the features that the mount lacks on this kernel, each with the version of
+// Linux that has it.
 func (m *Mount) KernelLacks() []string { return slices.Clone(m.lacks) }
 
 // noteLacks records and logs those features. The ones after Linux 6.9 are not worth a warning.
@@ -52,11 +52,12 @@ func kernelLacks(running kernel.Version, flags wire.InitFlags) (lacks []string) 
 	return lacks
 }
 
-// appendEnd is where a handle's last cached append has ended, as the kernel sees it and in the file.
+// appendEnd is where a handle's last cached append has ended, as the kernel sees it and in the
+// file.
 type appendEnd struct{ inKernel, inFile int64 }
 
-// noteCachedAppend warns if another client has appended between two WRITEs that meet at the end of a
-// page. The kernel splits a cached write there, and does not say whether it has.
+// noteCachedAppend warns if another client has appended between two WRITEs that meet at the end of
+// a page. The kernel splits a cached write there, and does not say whether it has.
 func (s *Server) noteCachedAppend(h *fileHandle, r *fuse.WriteRequest, at int64) {
 	last := h.appendEnd.Swap(&appendEnd{spanOf(r).To, at + int64(len(r.Data))})
 	if last == nil || last.inKernel != r.Offset || last.inFile == at || r.Offset%int64(os.Getpagesize()) != 0 {

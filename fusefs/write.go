@@ -86,8 +86,8 @@ func (s *Server) writeAndDrop(ctx context.Context, h *fileHandle, r *fuse.WriteR
 	return nil
 }
 
-// stored records that the backend has a write. If pages must be dropped before the reply, it returns
-// the function for that, which must run without a slot.
+// stored records that the backend has a write. If pages must be dropped before the reply, it
+// returns the function for that, which must run without a slot.
 func (s *Server) stored(r *fuse.WriteRequest, w kcache.Write) (rest func(context.Context) error) {
 	drop := s.pages.Stored(w, s.backend.Lease(w.Inode))
 	if drop.Empty() {

@@ -373,7 +373,7 @@ func (m *Master) logFS() (vfs.FS, error) {
 	if err != nil {
 		return nil, fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
 	}
-	return disk, nil
+	return vfs.Patient{Disk: disk}, nil
 }
 
 // removeUnfinished removes the partial files that a full disk may have left, before free space is

@@ -111,6 +111,13 @@ groups:
         annotations:
           summary: "{{ $value }} chunkservers are at least 85% full."
           description: "Run 'dfs admin rebalance --plan'."
+      - alert: DfsChunkserverOpenFiles
+        expr: max(dfs_master_health_finding{finding="open-files"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} chunkservers have too many open files, and refuse new connections."
+          description: "Raise their limit with 'ulimit -n' or LimitNOFILE, and restart them."
       - alert: DfsCertificateRenewalOverdue
         expr: max(dfs_master_health_finding{finding="certificates"}) > 0
         for: 1h

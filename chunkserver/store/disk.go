@@ -135,9 +135,9 @@ func (r *Replica) abandon() {
 	r.setBytes(0)
 }
 
-// markFailed takes the disk out of service after an error that leaves its contents unknown. All other
-// errors go to classify. There is no retry: a failed fsync marks the pages clean, so a second one could succeed without the data being on
-// disk.
+// markFailed takes the disk out of service after an error that leaves its contents unknown. All
+// other errors go to classify. There is no retry: a failed fsync marks the pages clean, so a second
+// one could succeed without the data being on disk.
 func (d *disk) markFailed(what string, cause error) error {
 	d.errors.Add(1)
 	err := dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s: %s: %v", d.Name, what, cause)
@@ -154,8 +154,8 @@ func (d *disk) markFailed(what string, cause error) error {
 	return err
 }
 
-// classify converts the error of an operation that has changed nothing, or was undone. A shortage of
-// space, inodes, descriptors or memory leaves the disk in service, and any other error fails it.
+// classify converts the error of an operation that has changed nothing, or was undone. A shortage
+// of space, inodes, descriptors or memory leaves the disk in service, and any other error fails it.
 func (d *disk) classify(what string, err error) error {
 	switch {
 	case err == nil:

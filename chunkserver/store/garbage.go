@@ -21,8 +21,8 @@ const (
 	// spaceRetryInterval is how often it checks.
 	garbageWaitTimeout = 5 * time.Second
 	spaceRetryInterval = 20 * time.Millisecond
-	// maxInodesPercent is the share of used inodes from which no garbage is kept. Unlike its bytes, its
-	// inodes do not count as free.
+	// maxInodesPercent is the share of used inodes from which no garbage is kept. Unlike its bytes,
+	// its inodes do not count as free.
 	maxInodesPercent = 50
 	// sweepStep is how many bytes of packed garbage are wiped at a time for a write that needs
 	// space.

@@ -228,6 +228,8 @@ func diskError(disk Disk, what string, err error) error {
 			"cannot %s disk %s (%v): mount the disk read-write, and chown the directory to the chunkserver's user", what, disk.Name, err)
 	case vfs.IsNoSpace(err):
 		return dfserr.Errorf(dfserr.ErrNoSpace, "cannot %s disk %s", what, disk.Name)
+	case dfserr.IsShortage(err):
+		return dfserr.Errorf(dfserr.ErrBusy, "cannot %s disk %s: %v", what, disk.Name, err)
 	}
 	return dfserr.Errorf(dfserr.ErrDiskFailed, "cannot %s disk %s (%v): check the disk, or remove it from the configuration", what, disk.Name, err)
 }

@@ -232,10 +232,8 @@ func (s *Store) crowdedLocked() bool { return len(s.open) > s.opts.MaxOpen-s.opt
 func (s *Store) evict() {
 	for {
 		s.mu.Lock()
-		if few := s.opts.MaxOpen / 8; few > 0 && s.crowdedLocked() && !s.closing && !s.closed {
-			s.closing = true
-			s.wg.Add(1)
-			go s.closeEarly(s.opts.MaxOpen - 2*few)
+		if few := s.opts.MaxOpen / 8; few > 0 && s.crowdedLocked() {
+			s.startClosingLocked(s.opts.MaxOpen - 2*few)
 		}
 		victim := s.victimLocked(s.opts.MaxOpen)
 		s.mu.Unlock()
@@ -243,6 +241,21 @@ func (s *Store) evict() {
 			return
 		}
 		victim.onDisk().await(s.detach(victim.closeIdle))
+	}
+}
+
+// CloseUnused starts to close the logs that are not in use, to free their descriptors.
+func (s *Store) CloseUnused() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.startClosingLocked(0)
+}
+
+func (s *Store) startClosingLocked(limit int) {
+	if !s.closing && !s.closed {
+		s.closing = true
+		s.wg.Add(1)
+		go s.closeEarly(limit)
 	}
 }
 

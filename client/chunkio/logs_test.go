@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/fdpass"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -56,6 +57,7 @@ func logsOf(t *testing.T) (*IO, *server) {
 }
 
 func TestLogs(t *testing.T) {
+	suite.Need(t, suite.Native)
 	x, s := logsOf(t)
 	ctx := context.Background()
 	get := func(log uint64) *os.File {

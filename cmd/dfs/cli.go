@@ -43,7 +43,7 @@ var (
 func processEnviron() *cli.Env {
 	env := &cli.Env{
 		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, ErrIsTerminal: cli.IsTerminal(os.Stderr), OutIsTerminal: cli.IsTerminal(os.Stdout), Columns: cli.HelpWidth,
-		Lookup: os.LookupEnv, Now: time.Now, Zone: time.Local, Names: accounts.System(), Dial: cli.Dial, Version: version,
+		Lookup: os.LookupEnv, Now: time.Now, Zone: time.Local, Names: accounts.System(), Dial: cli.Dial, Version: version, Memory: daemon.Memory,
 	}
 	env.IDs = cli.Identity{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
 	if groups, err := os.Getgroups(); err == nil {

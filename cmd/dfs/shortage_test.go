@@ -11,7 +11,7 @@ import (
 func TestShortages(t *testing.T) {
 	suite.Later(t)
 	suite.NoRace(t)
-	suite.Need(t, suite.FUSE, "ip", "unshare")
+	suite.Need(t, suite.FUSE, "ip", "prlimit", "unshare")
 	program := suite.Program(t)
 	for _, shortage := range []string{"descriptors", "inodes"} {
 		t.Run(shortage, func(t *testing.T) {

@@ -3,6 +3,7 @@ package frontend
 import (
 	"context"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -56,10 +57,10 @@ type Scheduler struct {
 // class is a group of transfers that compete for the same slots. Every change ends with
 // dispatchLocked, so no transfer waits while there is a slot that it may take.
 type class struct {
-	userSlots, totalSlots          int // limits
-	users                          map[uint32]*share
-	open, slots, pipelined, direct int
-	resuming, arriving             []*transfer // queues for a slot; resuming has priority
+	userSlots, totalSlots, pipelines int // limits
+	users                            map[uint32]*share
+	open, slots, pipelined, direct   int
+	resuming, arriving               []*transfer // queues for a slot; resuming has priority
 }
 
 // share is one user's usage in a class.
@@ -68,12 +69,19 @@ type share struct {
 	inFlight    chan struct{} // semaphore for I/O to the cluster
 }
 
-// NewScheduler returns a Scheduler with the default limits.
-func NewScheduler() *Scheduler {
+// NewScheduler returns a Scheduler whose limits fit the runtime's memory limit.
+func NewScheduler() *Scheduler { return schedulerFor(debug.SetMemoryLimit(-1)) }
+
+// schedulerFor lowers the limits in proportion if the heap may not reach its usual size.
+func schedulerFor(heapBytes int64) *Scheduler {
+	const usual = 256 * dfs.MiB
+	fit := func(n int64) int { return int(max(1, n*min(heapBytes, usual)/usual)) }
+	newClass := func(userSlots, totalSlots int64) class {
+		return class{userSlots: fit(userSlots), totalSlots: fit(totalSlots), pipelines: fit(maxPipelined), users: map[uint32]*share{}}
+	}
 	return &Scheduler{
-		pieces:  sync.Pool{New: func() any { return new(piece) }},
-		small:   class{userSlots: userSmallSlots, totalSlots: totalSmallSlots, users: map[uint32]*share{}},
-		streams: class{userSlots: userStreamSlots, totalSlots: totalStreamSlots, users: map[uint32]*share{}},
+		pieces: sync.Pool{New: func() any { return new(piece) }},
+		small:  newClass(userSmallSlots, totalSmallSlots), streams: newClass(userStreamSlots, totalStreamSlots),
 	}
 }
 
@@ -249,7 +257,7 @@ func (s *Scheduler) Transfers() (n int, changed <-chan struct{}) {
 func (tr *transfer) tryPipeline() bool {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	tr.setPipelinedLocked(tr.serialFor == 0 && tr.share.slots <= guaranteedSlots && (tr.isPipelined || tr.class.pipelined < maxPipelined))
+	tr.setPipelinedLocked(tr.serialFor == 0 && tr.share.slots <= guaranteedSlots && (tr.isPipelined || tr.class.pipelined < tr.class.pipelines))
 	return tr.isPipelined
 }
 

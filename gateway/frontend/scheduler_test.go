@@ -69,3 +69,17 @@ func TestSchedulerFairness(t *testing.T) {
 		wantEmpty(t, scheduler)
 	})
 }
+
+// A gateway with 128 MiB was killed by 300 uploads.
+func TestSlotsFitASmallHeap(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const heap = 64 << 20
+		scheduler := schedulerFor(heap)
+		for held := 0; held <= heap/2; held += pieceBytes {
+			if _, err := scheduler.enter(t.Context(), 1, -1); err != nil {
+				return
+			}
+		}
+		t.Error("one user's transfers hold more than half of the heap")
+	})
+}

@@ -21,6 +21,7 @@ import (
 
 // TestStoredOnARM64 serves the stored clusters with the packaged arm64 binary, under qemu-user.
 func TestStoredOnARM64(t *testing.T) {
+	suite.Long(t)
 	suite.Later(t)
 	suite.NoRace(t)
 	suite.Need(t, "qemu-aarch64")

@@ -96,6 +96,7 @@ func TestFindAnsweringCluster(t *testing.T) {
 // TestNeverOpenUnasked: an unencrypted server cannot make a program that has a login drop
 // encryption. Only the user can, by starting such a cluster, and only while it runs.
 func TestNeverOpenUnasked(t *testing.T) {
+	suite.Need(t, suite.Native)
 	dir, address := t.TempDir(), serve(t, nil)
 	keep(t, dir, membership(t, 1, address), 0)
 	login := func() *join.Membership {

@@ -45,6 +45,7 @@ func serveMembers(t *testing.T, ca *auth.CA) (masters []string) {
 // TestUsersOfAMachine: each user of a logged-in machine gets a certificate for that user only, and
 // can renew it.
 func TestUsersOfAMachine(t *testing.T) {
+	suite.Need(t, suite.Native)
 	ca := authority(t, 1)
 	masters := serveMembers(t, ca)
 
@@ -101,6 +102,7 @@ func TestUsersOfAMachine(t *testing.T) {
 // TestOversizedRequest: a mount does not buffer an oversized request on its login socket, because
 // it serves every user of the machine.
 func TestOversizedRequest(t *testing.T) {
+	suite.Need(t, suite.Native)
 	ca := authority(t, 1)
 	machine, err := ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1, Users: auth.AllButRoot().String()}, time.Now(), time.Hour)
 	if err != nil {
@@ -150,6 +152,7 @@ func TestOversizedRequest(t *testing.T) {
 // TestStrictUmask: users can reach the socket of a mount that root started with a restrictive
 // umask.
 func TestStrictUmask(t *testing.T) {
+	suite.Need(t, suite.Native)
 	ca := authority(t, 1)
 	machine, err := ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1, Users: auth.AllButRoot().String()}, time.Now(), time.Hour)
 	if err != nil {
@@ -178,6 +181,7 @@ func TestStrictUmask(t *testing.T) {
 // TestUserAfterNewLogin: a user's long-running program keeps its access when the machine logs in
 // again for a wider range of users. The same holds when the user's groups change.
 func TestUserAfterNewLogin(t *testing.T) {
+	suite.Need(t, suite.Native)
 	ca := authority(t, 1)
 	masters := serveMembers(t, ca)
 	run, login := suite.SocketDir(t), suite.SocketDir(t)
@@ -210,6 +214,7 @@ func TestUserAfterNewLogin(t *testing.T) {
 // TestOldLoginWhereTheMachineHasMounted: a user's login to a former cluster does not block access
 // to the cluster that now has its address and that root has mounted.
 func TestOldLoginWhereTheMachineHasMounted(t *testing.T) {
+	suite.Need(t, suite.Native)
 	ca := authority(t, 1)
 	masters := serveMembers(t, ca)
 	run, login, own := suite.SocketDir(t), suite.SocketDir(t), suite.SocketDir(t)

@@ -48,7 +48,7 @@ func (r *Resolver) NoLeader(last error) error {
 	}
 	switch {
 	case leader != "":
-		text += fmt.Sprintf(". The others follow %s: check the network between it and this machine", leader)
+		text += fmt.Sprintf(". The others follow %s: check the network between it and this machine, and its log", leader)
 	case len(silent) > 0:
 		text += ". A quorum needs two of the three masters: start a missing one"
 	default:

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -79,6 +81,7 @@ func TestSocketErrors(t *testing.T) {
 
 // TestAcceptedSocketHasUserTimeout checks that the kernel passes the listener's timeout on.
 func TestAcceptedSocketHasUserTimeout(t *testing.T) {
+	suite.Need(t, suite.Native)
 	lis, err := TCP().Listen(t.Context(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -101,6 +104,7 @@ func TestAcceptedSocketHasUserTimeout(t *testing.T) {
 
 // The timeout also ends a write to a peer that is alive but reads nothing.
 func TestDialledSocketHasUserTimeout(t *testing.T) {
+	suite.Need(t, suite.Native)
 	lis, err := TCP().Listen(t.Context(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -2,10 +2,12 @@ package rpc
 
 import (
 	"net"
+	"os"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
+	"dfs/internal/dfserr"
 	"dfs/internal/platform"
 )
 
@@ -14,6 +16,18 @@ import (
 func SpareDescriptors(lis net.Listener, log hclog.Logger) net.Listener {
 	return &sparingListener{Listener: lis, log: log, limit: platform.MaxDescriptors}
 }
+
+// ShortOfDescriptors reports whether such listeners are refusing connections.
+func ShortOfDescriptors() bool {
+	f, err := os.Open(os.DevNull)
+	if err != nil {
+		return dfserr.IsShortage(err)
+	}
+	defer f.Close()
+	return inLastQuarter(int(f.Fd()), platform.MaxDescriptors())
+}
+
+func inLastQuarter(fd, limit int) bool { return fd >= limit-limit/4 }
 
 type sparingListener struct {
 	net.Listener
@@ -32,7 +46,7 @@ func (l *sparingListener) Accept() (net.Conn, error) {
 		if raw, err := conn.(*net.TCPConn).SyscallConn(); err == nil {
 			_ = raw.Control(func(fd uintptr) { used = int(fd) }) // The kernel assigns the lowest free number.
 		}
-		if used < limit-limit/4 {
+		if !inLastQuarter(used, limit) {
 			return conn, nil
 		}
 		if time.Since(l.warnedAt) >= time.Minute {

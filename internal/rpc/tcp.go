@@ -36,8 +36,8 @@ func ForBulk(n Network) Network {
 	return n
 }
 
-// ForPeers returns n for a listener that may use the spared descriptors, so that many clients cannot
-// prevent an election.
+// ForPeers returns n for a listener that may use the spared descriptors, so that many clients
+// cannot prevent an election.
 func ForPeers(n Network) Network {
 	if tcp, ok := n.(tcpNetwork); ok {
 		tcp.log = nil

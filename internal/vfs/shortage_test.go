@@ -5,6 +5,7 @@ import (
 	"os"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -59,6 +60,26 @@ func TestCallsWaitForTheLimit(t *testing.T) {
 		d.calls.leave()
 		if err := <-done; err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestPatiently(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			lasts     time.Duration
+			err, want error
+		}{{time.Second, unix.EMFILE, nil}, {time.Hour, unix.EMFILE, unix.EMFILE}, {time.Second, unix.EIO, unix.EIO}} {
+			began := time.Now()
+			_, err := Patiently(func() (any, error) {
+				if time.Since(began) < c.lasts {
+					return nil, c.err
+				}
+				return nil, nil
+			})
+			if !errors.Is(err, c.want) {
+				t.Errorf("%v: %v", c, err)
+			}
 		}
 	})
 }

@@ -84,6 +84,6 @@ func (s *syncer) close() error {
 }
 
 // syncfsReports reports whether syncfs returns all errors on this kernel. Linux reports page
-// writeback errors since 5.8, and the file system's own, from its journal or the disk's cache, since
-// 5.17.
+// writeback errors since 5.8, and the file system's own, from its journal or the disk's cache,
+// since 5.17.
 var syncfsReports = sync.OnceValue(func() bool { return kernel.Running() >= kernel.Parse("5.17") })

@@ -21,8 +21,8 @@ func (d *Disk) statfs() (st unix.Statfs_t, err error) {
 	return st, nil
 }
 
-// Space returns the bytes of a file system. Inodes count as space: a file system that has a tenth of
-// its inodes left has at most a tenth of its bytes free.
+// Space returns the bytes of a file system. Inodes count as space: a file system that has a tenth
+// of its inodes left has at most a tenth of its bytes free.
 func Space(st *unix.Statfs_t) (capacity, free int64) {
 	unit := int64(cmp.Or(st.Frsize, st.Bsize))
 	return int64(st.Blocks) * unit, int64(min(st.Bavail, blocksByInodes(st))) * unit
@@ -46,8 +46,13 @@ func InodesPercent(fsys FS) int {
 
 // InodesPercent implements the function of that name.
 func (d *Disk) InodesPercent() int {
-	st, err := d.statfs()
-	if err != nil || blocksByInodes(&st) >= min(st.Bavail, st.Blocks) {
+	st, _ := d.statfs() // It is zero after an error.
+	return InodesPercentOf(&st)
+}
+
+// InodesPercentOf is InodesPercent for a result of statfs.
+func InodesPercentOf(st *unix.Statfs_t) int {
+	if blocksByInodes(st) >= min(st.Bavail, st.Blocks) {
 		return 0
 	}
 	return int(100 - 100*float64(st.Ffree)/float64(st.Files))

@@ -173,7 +173,7 @@ func (a *Service) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.
 		if t := loads[s.ID]; t != nil && s.State == cluster.Live {
 			all = append(all, t)
 			r.Load = &dfsv1.Load{
-				Read: t.GetRead(), Written: t.GetWritten(), Stored: t.GetStored(), Copied: t.GetCopied(),
+				Read: t.GetRead(), Written: t.GetWritten(), Stored: t.GetStored(), Copied: t.GetCopied(), ShortOfDescriptors: t.GetShortOfDescriptors(),
 				SmallWrites: t.GetSmallWrites(), SmallWriteMedianNs: t.GetSmallWriteMedianNs(), SmallWriteP99Ns: t.GetSmallWriteP99Ns(),
 			}
 		}

@@ -92,7 +92,7 @@ func writeDurable(dir, name string, content []byte) error {
 
 // syncPath fsyncs a file or a directory.
 func syncPath(path string) error {
-	f, err := os.Open(path)
+	f, err := vfs.Patiently(func() (*os.File, error) { return os.Open(path) })
 	if err != nil {
 		return fmt.Errorf("sync: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/dgraph-io/badger/v4"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
 )
 
 // openGeneration opens the Badger directory at path and checks that it has lost no synced data and
@@ -151,7 +152,7 @@ func checkRecords(bdb *badger.DB, synced appliedRecord) (newestRec appliedRecord
 // has become a table, which Badger syncs before it removes the file. Badger's own Sync would cover
 // only the active memtable, and block reads and writes until the disk has finished.
 func syncGeneration(g *generation) error {
-	entries, err := os.ReadDir(g.path)
+	entries, err := vfs.Patiently(func() ([]fs.DirEntry, error) { return os.ReadDir(g.path) })
 	for _, e := range entries {
 		if err == nil && filepath.Ext(e.Name()) == ".mem" {
 			if err = syncPath(filepath.Join(g.path, e.Name())); errors.Is(err, fs.ErrNotExist) {

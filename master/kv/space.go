@@ -218,6 +218,9 @@ func (s *Space) Free() int64 {
 
 // advice tells the operator what to delete to free space, if there is anything.
 func (s *Space) advice() string {
+	if st := new(unix.Statfs_t); unix.Statfs(s.dir, st) == nil && vfs.InodesPercentOf(st) >= 80 {
+		return fmt.Sprintf(" (inodes count as space, and %d%% are used: see 'df -i', and delete other files on that disk)", vfs.InodesPercentOf(st))
+	}
 	for _, name := range append([]string{ballastFile}, s.opts.Spare...) {
 		if path := filepath.Join(s.dir, name); exists(path) {
 			return fmt.Sprintf(" (delete %s, which holds no data that is in use)", path)

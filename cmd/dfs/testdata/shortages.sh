@@ -10,6 +10,7 @@ head -c $((files * 8192)) /dev/urandom | split -b 8192 -a 4 - in/
 fail() { echo "$*" && exit 1; }
 eventually() { for _ in $(seq 600); do "$@" && return || sleep 0.5; done; fail "this has never held: $*"; }
 health_has() { [[ $("$dfs" admin health --json) == *"$1"* ]]; }
+health_lacks() { ! health_has "$1"; }
 
 descriptors() {
   ulimit -n 1024
@@ -17,6 +18,12 @@ descriptors() {
   "$dfs" put in /in
   "$dfs" get /in out
   diff -r in out
+  # A server that has none left closes its idle logs, and health names one for which that is not enough.
+  pid=$("$dfs" local status --dir cluster | awk '$1 == "chunkserver1" {print $4}')
+  prlimit --pid "$pid" --nofile=10:
+  eventually health_has open-files
+  prlimit --pid "$pid" --nofile=100:
+  eventually health_lacks open-files
 }
 
 inodes() {

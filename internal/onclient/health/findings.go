@@ -29,6 +29,7 @@ const (
 	disksFailed
 	serversFull
 	serversFillingUp
+	fewDescriptors
 	certificatesOverdue
 	disksSlow
 	linksSlow
@@ -118,6 +119,11 @@ func Findings() []Finding {
 			"chunkservers-full", Warning, "DfsChunkserverFull", "5m",
 			"{{ $value }} chunkservers are full and accept no new data.",
 			"Run 'dfs admin rebalance --plan'.",
+		},
+		fewDescriptors: {
+			"open-files", Warning, "DfsChunkserverOpenFiles", "1m",
+			"{{ $value }} chunkservers have too many open files, and refuse new connections.",
+			"Raise their limit with 'ulimit -n' or LimitNOFILE, and restart them.",
 		},
 		serversFillingUp: {
 			"chunkservers-filling-up", Warning, "DfsChunkserverFillingUp", "15m",

@@ -46,6 +46,7 @@ func TestEveryFinding(t *testing.T) {
 		serversDown:         func(c *staged) { c.Servers[0].State = "away" },
 		disksFailed:         func(c *staged) { c.Servers[0].FailedDisks = 1 },
 		serversFull:         func(c *staged) { c.Servers[0].ReadOnly = true },
+		fewDescriptors:      func(c *staged) { c.Servers[0].ShortOfDescriptors = true },
 		serversFillingUp:    func(c *staged) { c.Servers[0].Used, c.Servers[0].Free = 85, 15 },
 		certificatesOverdue: func(c *staged) { c.Servers[0].CertificateEnds = c.now.AddDate(0, 0, 13) },
 		linksSlow:           func(c *staged) { c.Servers[0].SlowLink = "it takes long" },

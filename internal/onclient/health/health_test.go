@@ -53,6 +53,7 @@ func TestCommands(t *testing.T) {
 		},
 		"a certificate is due": {func(c *cluster) { c.Servers[0].CertificateEnds = today.AddDate(0, 0, 29) }, OK, nil},
 		"a certificate ends":   {func(c *cluster) { c.Servers[0].CertificateEnds = today.AddDate(0, 0, 3) }, Warning, []string{"journalctl -u dfs-chunkserver -n 50"}},
+		"too many open files":  {func(c *cluster) { c.Servers[0].ShortOfDescriptors = true }, Warning, []string{"", "systemctl restart dfs-chunkserver"}},
 		"one has few inodes":   {func(c *cluster) { c.Servers[0].InodesPercent = 90 }, Warning, []string{"df -i"}},
 		"one is nearly full":   {func(c *cluster) { c.Servers[0].Used, c.Servers[0].Free = 97, 3 }, Warning, []string{"dfs admin rebalance --plan", ""}},
 		"all are filling up": {

@@ -20,6 +20,7 @@ const (
 	failedDisks = "with failed disks"
 	full        = "full"
 	nearlyFull  = "nearly full"
+	manyFiles   = "with too many open files"
 	unrenewed   = "with an overdue certificate renewal"
 )
 
@@ -94,6 +95,9 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 		if NearlyFull(s) && v.Full < FullWarning && !classIsFillingUp(r, s.Class) { // otherwise a wider warning covers it
 			record(nearlyFull, s)
 		}
+		if s.ShortOfDescriptors {
+			record(manyFiles, s)
+		}
 		if Unrenewed(s, now) {
 			record(unrenewed, s)
 		}
@@ -108,10 +112,15 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 		{failedDisks, disksFailed},
 		{full, serversFull},
 		{nearlyFull, serversFillingUp},
+		{manyFiles, fewDescriptors},
 		{unrenewed, certificatesOverdue},
 	} {
 		if at := addrs[p.what]; len(at) > 0 {
-			v.add(p.is, int64(len(at)), fmt.Sprintf("%s %s (%s)", wording.Count(len(at), "chunkserver"), p.what, abbreviate(at)), "",
+			what := p.what
+			if (what == full || what == nearlyFull) && first[what].InodesPercent >= FullWarning {
+				what += " for lack of inodes"
+			}
+			v.add(p.is, int64(len(at)), fmt.Sprintf("%s %s (%s)", wording.Count(len(at), "chunkserver"), what, abbreviate(at)), "",
 				adviceFor(r, p.what, first[p.what])...)
 		}
 	}
@@ -140,6 +149,8 @@ func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []St
 		return []Step{see("The cluster repairs the affected replicas automatically. The log on " + host + " names the disk. " +
 			"Unless 'dfs admin fsck /' says to leave it in place, stop the chunkserver, replace the disk with an empty one, " +
 			"chown its directory to the chunkserver's user (dfs, with the packages), and start the chunkserver again.")}
+	case what == manyFiles:
+		return []Step{{Text: "The chunkserver refuses new connections. Raise its limit with 'ulimit -n' or LimitNOFILE."}, start}
 	case what == unrenewed:
 		return []Step{see("The certificate expires on " + s.CertificateEnds.UTC().Format(time.DateOnly) + ". The log on " + host + " shows why the renewal failed.")}
 	case s.InodesPercent >= FullWarning:

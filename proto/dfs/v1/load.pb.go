@@ -9,11 +9,12 @@
 package dfsv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -38,11 +39,12 @@ type Load struct {
 	SmallWriteP99Ns    int64                  `protobuf:"varint,9,opt,name=small_write_p99_ns,json=smallWriteP99Ns,proto3" json:"small_write_p99_ns,omitempty"`
 	// Latency histogram of small writes, without trailing zeros. The buckets end at 10, 15, 20, 25, 30, 40, 50, 75,
 	// 100, 150 … microseconds, up to 100 s.
-	SmallWriteBuckets []float64       `protobuf:"fixed64,10,rep,packed,name=small_write_buckets,json=smallWriteBuckets,proto3" json:"small_write_buckets,omitempty"`
-	Refused           []*Load_Refusal `protobuf:"bytes,11,rep,name=refused,proto3" json:"refused,omitempty"` // the most frequent first
-	Clients           []*Load_Client  `protobuf:"bytes,12,rep,name=clients,proto3" json:"clients,omitempty"` // the busiest first
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	SmallWriteBuckets  []float64       `protobuf:"fixed64,10,rep,packed,name=small_write_buckets,json=smallWriteBuckets,proto3" json:"small_write_buckets,omitempty"`
+	Refused            []*Load_Refusal `protobuf:"bytes,11,rep,name=refused,proto3" json:"refused,omitempty"`                                                    // the most frequent first
+	Clients            []*Load_Client  `protobuf:"bytes,12,rep,name=clients,proto3" json:"clients,omitempty"`                                                    // the busiest first
+	ShortOfDescriptors bool            `protobuf:"varint,13,opt,name=short_of_descriptors,json=shortOfDescriptors,proto3" json:"short_of_descriptors,omitempty"` // the server refuses new connections
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Load) Reset() {
@@ -157,6 +159,13 @@ func (x *Load) GetClients() []*Load_Client {
 		return x.Clients
 	}
 	return nil
+}
+
+func (x *Load) GetShortOfDescriptors() bool {
+	if x != nil {
+		return x.ShortOfDescriptors
+	}
+	return false
 }
 
 // DayUsed is the space that the replicas on all live chunkservers used at one instant.
@@ -344,7 +353,7 @@ var File_dfs_v1_load_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_load_proto_rawDesc = "" +
 	"\n" +
-	"\x11dfs/v1/load.proto\x12\x06dfs.v1\"\xd5\x04\n" +
+	"\x11dfs/v1/load.proto\x12\x06dfs.v1\"\x87\x05\n" +
 	"\x04Load\x12\x12\n" +
 	"\x04read\x18\x01 \x01(\x01R\x04read\x12\x18\n" +
 	"\awritten\x18\x02 \x01(\x01R\awritten\x12\x16\n" +
@@ -358,7 +367,8 @@ const file_dfs_v1_load_proto_rawDesc = "" +
 	"\x13small_write_buckets\x18\n" +
 	" \x03(\x01R\x11smallWriteBuckets\x12.\n" +
 	"\arefused\x18\v \x03(\v2\x14.dfs.v1.Load.RefusalR\arefused\x12-\n" +
-	"\aclients\x18\f \x03(\v2\x13.dfs.v1.Load.ClientR\aclients\x1aK\n" +
+	"\aclients\x18\f \x03(\v2\x13.dfs.v1.Load.ClientR\aclients\x120\n" +
+	"\x14short_of_descriptors\x18\r \x01(\bR\x12shortOfDescriptors\x1aK\n" +
 	"\aRefusal\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x12\n" +
 	"\x04rate\x18\x02 \x01(\x01R\x04rate\x12\x14\n" +

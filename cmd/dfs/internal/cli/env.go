@@ -12,6 +12,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/accounts"
+	"dfs/internal/conf"
 )
 
 // Env is a command's view of its process. Tests construct their own.
@@ -32,6 +33,8 @@ type Env struct {
 	Dial          func(ctx context.Context, where Target) (*client.Client, error)
 	// WrapAdmin, if not nil, replaces the administrative calls of a shell's client, in tests.
 	WrapAdmin func(*client.Client) ClusterAdmin
+	// Memory, if not nil, returns the bytes that the process may use, or 0 if that is unknown.
+	Memory func() conf.Size
 	// Version is the version of this program.
 	Version string
 	// ConfigDir holds the user's logins and the record of the current cluster.

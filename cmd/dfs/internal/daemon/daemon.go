@@ -154,7 +154,7 @@ func MasterCommand(env *cli.Env) *cobra.Command {
 			if settings.Listen, err = choosePort(cmd.Context(), log, settings.Listen, l.Origin["listen"] == "default"); err != nil {
 				return err
 			}
-			machine := machineMemory(os.DirFS("/"))
+			machine := Memory()
 			*settings = sizeMaster(*settings, l.Origin, machine)
 			logMemory(log, settings, machine)
 			raiseGCPercent(env)
@@ -361,6 +361,7 @@ func Serve(ctx context.Context, s Server, version string, log hclog.Logger) erro
 		return err
 	}
 	log.Info("serving", "address", s.Addr(), "version", version, "pid", os.Getpid())
+	defer WatchDescriptors(ctx, log)()
 	err := s.Wait(ctx)
 	if err != nil {
 		log.Error("stopping because of a failure", "error", err)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/hashicorp/go-hclog"
@@ -40,7 +39,7 @@ The gateway serves the users that its token allows: by default all except root (
 				return err
 			}
 			if l.Origin["memory_limit"] == "default" {
-				settings.MemoryLimit = fitHeap(settings.MemoryLimit, machineMemory(os.DirFS("/")))
+				settings.MemoryLimit = fitHeap(settings.MemoryLimit, Memory())
 			}
 			limitMemory(cmd.Context(), env, settings.MemoryLimit)
 			limitProcs(env)

@@ -11,12 +11,17 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"dfs/chunkserver/store"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/async"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
 	"dfs/internal/platform"
+	"dfs/internal/rpc"
 )
 
 // This file reads the limits of the process (docs/admin/sizing.md). In each function, root is the
@@ -44,8 +49,8 @@ func lowest(limits []int64) (least int64) {
 	return least
 }
 
-// numberAfter returns the number that follows a label in a file. It returns 0 for a missing file, and
-// for a word such as "max".
+// numberAfter returns the number that follows a label in a file. It returns 0 for a missing file,
+// and for a word such as "max".
 func numberAfter(root fs.FS, name, label string) (n int64) {
 	text, _ := fs.ReadFile(root, name)
 	_, rest, _ := strings.Cut(string(text), label)
@@ -75,8 +80,8 @@ func cgroupLimits(root fs.FS, controller string, files ...string) (limits []int6
 	return limits
 }
 
-// limitShare is the part of the descriptors or threads that one use may take, as a divisor. It leaves
-// enough for the three chunkservers and the master of `dfs mini`.
+// limitShare is the part of the descriptors or threads that one use may take, as a divisor. It
+// leaves enough for the three chunkservers and the master of `dfs mini`.
 const limitShare = 8
 
 // maxOpenLogs returns how many unused logs a chunkserver keeps open.
@@ -92,7 +97,7 @@ func callsPerDisk(threads, disks int) int {
 // FitRuntime keeps Go's runtime within the limits of the process, until ctx ends. heap is the soft
 // limit of the heap on a large machine, or 0 for none.
 func FitRuntime(ctx context.Context, env *cli.Env, heap conf.Size) {
-	limitMemory(ctx, env, fitHeap(heap, machineMemory(os.DirFS("/"))))
+	limitMemory(ctx, env, fitHeap(heap, Memory()))
 	limitProcs(env)
 }
 
@@ -107,3 +112,21 @@ func limitProcs(env *cli.Env) {
 		runtime.GOMAXPROCS(max(1, threads/limitShare))
 	}
 }
+
+// WatchDescriptors warns once a minute while the process is short of descriptors, until stop is
+// called. Dials and accepts only try again then.
+func WatchDescriptors(ctx context.Context, log hclog.Logger) (stop func()) {
+	ctx, stop = context.WithCancel(ctx)
+	go func() {
+		for async.Sleep(ctx, 5*time.Second) == nil {
+			if rpc.ShortOfDescriptors() {
+				log.Warn("too many open files. Raise the limit with 'ulimit -n' or LimitNOFILE", "limit", platform.MaxDescriptors())
+				_ = async.Sleep(ctx, time.Minute) // The loop sees the error.
+			}
+		}
+	}()
+	return stop
+}
+
+// Memory returns the bytes that this process may use, or 0 if that is unknown.
+func Memory() conf.Size { return machineMemory(os.DirFS("/")) }

@@ -49,4 +49,7 @@ func logMemory(log hclog.Logger, s *config.Master, machineBytes conf.Size) {
 	limits := master.LimitsFor(int64(s.HeapBudget))
 	log.Info("memory limits", "machine_bytes", int64(machineBytes), "memory_limit", int64(s.MemoryLimit), "cache_size", int64(s.CacheSize),
 		"max_leases", limits.Leases, "max_delegations", limits.Delegations, "max_sessions_per_login", limits.Sessions)
+	if machineBytes > 0 && machineBytes < 512*dfs.MiB {
+		log.Warn("a master needs 512 MiB of memory, and may be killed under load with less", "machine_bytes", int64(machineBytes))
+	}
 }

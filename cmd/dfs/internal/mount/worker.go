@@ -40,6 +40,7 @@ func work(ctx context.Context, env *cli.Env, w *mountguard.Worker) (err error) {
 	if m.Opts.Logger, err = m.logger(logTo); err != nil {
 		return err
 	}
+	defer daemon.WatchDescriptors(ctx, m.Opts.Logger)()
 	m.Opts.Worker, m.version = w, env.Version
 	if w.Role == mountguard.Standby {
 		if err := checkOutside(m.Dir, logTo); err != nil {
