@@ -297,8 +297,11 @@ func (d *disk) freeBeyond(reserve int64) (int64, error) {
 
 func (d *disk) freeBy(usage func() (capacity, free int64, err error), reserve int64) (int64, error) {
 	_, free, err := usage()
-	if err != nil {
-		return 0, dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s: free space: %v", d.Name, err)
+	switch { // classify would take d.mu, which some callers hold.
+	case dfserr.IsShortage(err) || vfs.IsNoSpace(err):
+		return 0, dfserr.Errorf(dfserr.ErrBusy, "disk %s: free space: %v", d.Name, err)
+	case err != nil:
+		return 0, d.markFailed("free space", err)
 	}
 	return free - reserve, nil
 }

@@ -100,3 +100,17 @@ func TestGarbageFreesInodes(t *testing.T) {
 		}
 	})
 }
+
+// A disk that cannot tell its free space must not pass for a full one until the next heartbeat.
+func TestUnknownFreeSpace(t *testing.T) {
+	for cause, fails := range map[error]bool{syscall.EIO: true, syscall.ENOMEM: false} {
+		bubble.Test(t, func(t *testing.T) {
+			in := vfstest.NewInject(formatted(t, vfstest.NewMem()))
+			s := openStore(t, in, testOptions())
+			in.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpUsage }, vfstest.Fault{Err: cause})
+			if room := s.MaxCopySize(1); room != 0 || s.HasFailedDisk() != fails {
+				t.Errorf("after %v, the disk has room for %d bytes, and failed is %v", cause, room, s.HasFailedDisk())
+			}
+		})
+	}
+}
