@@ -580,6 +580,7 @@ func TestFrozenMount(t *testing.T) {
 	must(frozen.cmd.Process.Signal(syscall.SIGSTOP))
 	resume := sync.OnceFunc(func() { frozen.cmd.Process.Signal(syscall.SIGCONT) })
 	defer resume()
+	eventually(t, "every thread has stopped", func() error { return threadsStopped(frozen.cmd.Process.Pid) })
 	// These calls start while the mount is frozen, and finish after it resumes.
 	type answer struct {
 		size int64

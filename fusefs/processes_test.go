@@ -230,6 +230,7 @@ func TestKill(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer cluster.cmd.Process.Signal(unix.SIGCONT)
+			eventually(t, "every thread has stopped", func() error { return threadsStopped(cluster.cmd.Process.Pid) })
 			tid := l.block("truncate f")
 			for l.state(tid) != "S" { // for the answer
 				runtime.Gosched()

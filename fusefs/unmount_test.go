@@ -54,6 +54,7 @@ func TestUnmountWaits(t *testing.T) {
 				if err := cluster.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 					t.Fatal(err)
 				}
+				eventually(t, "every thread has stopped", func() error { return threadsStopped(cluster.cmd.Process.Pid) })
 				thaw = time.AfterFunc(6*time.Second, func() { cluster.cmd.Process.Signal(syscall.SIGCONT) })
 				if err := os.Rename(old, renamed); err != nil {
 					t.Fatal(err)

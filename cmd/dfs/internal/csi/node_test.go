@@ -306,13 +306,15 @@ func TestFrozenMount(t *testing.T) {
 	old, next := r.request("old", r.id("a")), r.request("next", r.id("a"))
 	r.must(r.publish(old))
 	signalAll(r.mounted, syscall.SIGSTOP)
-	r.await("the mount to stop", func() bool {
-		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", r.mounted.Process.Pid))
-		return !slices.ContainsFunc(threads, func(name string) bool {
-			text, _ := os.ReadFile(name)
-			return !bytes.Contains(text, []byte(") T "))
+	for _, pid := range family(r.mounted.Process.Pid) {
+		r.await("the mount to stop", func() bool {
+			threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
+			return !slices.ContainsFunc(threads, func(name string) bool {
+				text, _ := os.ReadFile(name)
+				return !bytes.Contains(text, []byte(") T ")) && !bytes.Contains(text, []byte(") Z "))
+			})
 		})
-	})
+	}
 	r.n.timeout = 50 * time.Millisecond
 	for range 2 {
 		r.refuses("publishing", next, codes.Unavailable, "does not answer")
