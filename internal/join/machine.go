@@ -189,14 +189,19 @@ func certify(
 	return reply, m, err
 }
 
-// peer returns the user at the other end of a socket, and that user's groups on this machine. The
-// process's own group comes first.
+// peer returns the user at the other end of a socket, with the groups of the account and of the
+// process, to which systemd or a container may have given more. The process's own group comes first.
 func peer(conn *net.UnixConn) (uid uint32, groups []uint32, err error) {
 	uid, gid, err := platform.Peer(conn)
 	if err != nil {
 		return 0, nil, err
 	}
+	ofProcess, err := platform.PeerGroups(conn)
+	if err != nil {
+		return 0, nil, err
+	}
 	others, err := accounts.System().Groups(uid)
+	others = slices.Compact(slices.Sorted(slices.Values(append(others, ofProcess...))))
 	return uid, append([]uint32{gid}, slices.DeleteFunc(others, func(g uint32) bool { return g == gid })...), err
 }
 

@@ -113,6 +113,25 @@ func Peer(conn *net.UnixConn) (uid, gid uint32, err error) {
 	return cred.Uid, cred.Gid, nil
 }
 
+// PeerGroups returns the supplementary groups that the process at the other end had when it connected.
+func PeerGroups(conn *net.UnixConn) ([]uint32, error) {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return nil, err
+	}
+	groups := make([]uint32, 65536) // NGROUPS_MAX
+	size := uint32(4 * len(groups))
+	var errno syscall.Errno
+	err = raw.Control(func(fd uintptr) {
+		_, _, errno = unix.Syscall6(unix.SYS_GETSOCKOPT, fd, unix.SOL_SOCKET, unix.SO_PEERGROUPS,
+			uintptr(unsafe.Pointer(&groups[0])), uintptr(unsafe.Pointer(&size)), 0)
+	})
+	if err != nil || errno != 0 { // With room for all groups, only Linux before 4.13 refuses the call.
+		return nil, err
+	}
+	return groups[:size/4], nil
+}
+
 // Unlinked reports whether a file has been deleted or replaced, and takes space only because it is
 // open.
 func Unlinked(f *os.File) bool {

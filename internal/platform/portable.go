@@ -50,6 +50,9 @@ func Descriptors([]byte) []int { return nil }
 // Peer is unknown.
 func Peer(*net.UnixConn) (uid, gid uint32, err error) { return 0, 0, errors.ErrUnsupported }
 
+// PeerGroups is not supported.
+func PeerGroups(*net.UnixConn) ([]uint32, error) { return nil, errors.ErrUnsupported }
+
 // Unlinked concerns only passed descriptors.
 func Unlinked(*os.File) bool { return false }
 
