@@ -254,8 +254,7 @@ func (g *Gateway) URL() string {
 	if g.public != nil {
 		return g.public.String()
 	}
-	_, port, _ := net.SplitHostPort(g.Addr())
-	return g.scheme() + "://" + net.JoinHostPort(g.names()[0], port)
+	return g.scheme() + "://" + net.JoinHostPort(g.names()[0], portOf(g.Addr()))
 }
 
 func (g *Gateway) scheme() string {
@@ -276,11 +275,21 @@ func (g *Gateway) names() (names []string) {
 // hostOf returns the name at which clients reach a listen address.
 func hostOf(listen string) string {
 	host, _, _ := net.SplitHostPort(listen)
-	if host == "" || net.ParseIP(host).IsUnspecified() {
+	if isWildcard(listen) {
 		machine, _ := os.Hostname() // falls back to localhost
 		host = cmp.Or(machine, "localhost")
 	}
 	return host
+}
+
+func isWildcard(listen string) bool {
+	host, _, _ := net.SplitHostPort(listen)
+	return host == "" || net.ParseIP(host).IsUnspecified()
+}
+
+func portOf(addr string) string {
+	_, port, _ := net.SplitHostPort(addr)
+	return port
 }
 
 // CertificateEnds returns the expiry time of the certificate that a started gateway presents, or

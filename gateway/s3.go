@@ -101,14 +101,13 @@ func (g *Gateway) checkPublicBuckets() error {
 	return nil
 }
 
-// S3URL returns the S3 endpoint of a started gateway, or "" if it has none. It does not reflect a
-// reverse proxy.
+// S3URL returns the S3 endpoint of a started gateway, or "" if it has none. Its scheme and port are
+// the gateway's own, also behind a reverse proxy.
 func (g *Gateway) S3URL() string {
 	if g.s3Listener == nil {
 		return ""
 	}
-	_, port, _ := net.SplitHostPort(g.s3Listener.Addr().String())
-	return g.scheme() + "://" + net.JoinHostPort(g.s3Names()[0], port)
+	return g.scheme() + "://" + net.JoinHostPort(g.s3Names()[0], portOf(g.s3Listener.Addr().String()))
 }
 
 // s3Names returns the host names of the S3 endpoint. The first is the one to advertise.
@@ -118,6 +117,8 @@ func (g *Gateway) s3Names() []string {
 		return nil
 	case cfg.Domain != "":
 		return []string{cfg.Domain, "*." + cfg.Domain, hostOf(cfg.Listen)}
+	case g.public != nil && g.public.Port() == portOf(g.cfg.Listen) && isWildcard(cfg.Listen): // Another port is a proxy's.
+		return []string{g.public.Hostname(), hostOf(cfg.Listen)}
 	default:
 		return []string{hostOf(cfg.Listen)}
 	}

@@ -97,6 +97,24 @@ func (n *Names) UID(name string) (uid uint32, ok bool) {
 	return parse(name)
 }
 
+// Unavailable returns an error if the directory cannot say whether a user or a group exists.
+// It ignores empty names and numbers.
+func (n *Names) Unavailable(user, group string) error {
+	var userErr, groupErr error
+	if _, isID := parse(user); user != "" && !isID {
+		_, userErr = n.dir.UserByName(user)
+	}
+	if _, isID := parse(group); group != "" && !isID {
+		_, groupErr = n.dir.GroupByName(group)
+	}
+	for _, err := range []error{userErr, groupErr} {
+		if errors.Is(err, dfserr.ErrUnavailable) {
+			return fmt.Errorf("cannot look up the name; check the directory service, or use the numeric id: %v", err)
+		}
+	}
+	return nil
+}
+
 // GID returns the id of a group that is given by name or by number.
 func (n *Names) GID(name string) (gid uint32, ok bool) {
 	if g, err := n.dir.GroupByName(name); err == nil {

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,7 +45,19 @@ func (t Target) DialError(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		what = "no access to"
 	}
-	return fmt.Errorf("%s the cluster at %s (from %s): %w", what, strings.Join(t.Masters, ","), t.Source, err)
+	return fmt.Errorf("%s the cluster at %s (from %s): %w%s", what, strings.Join(t.Masters, ","), t.Source, err, t.bracketsHint())
+}
+
+// portInAddress matches an IPv6 address that got the default port, and whose last group may be a port.
+var portInAddress = regexp.MustCompile(`^\[(.*::.+):(\d{4})\]:` + DefaultMasterPort + `$`)
+
+func (t Target) bracketsHint() string {
+	for _, address := range t.Masters {
+		if m := portInAddress.FindStringSubmatch(address); m != nil {
+			return fmt.Sprintf("; if %s is the port, write [%s]:%[1]s", m[2], m[1])
+		}
+	}
+	return ""
 }
 
 // ErrNoCluster means that neither the command line nor the environment names a cluster.
@@ -151,7 +164,7 @@ func (env *Env) Unreachable(where Target, err error) error {
 	if !dfserr.IsRefused(err) {
 		return err
 	}
-	hint := ""
+	hint := where.bracketsHint()
 	if where.Source == env.CurrentFile() {
 		hint = "; start one with 'dfs mini' or 'dfs local up'"
 		if env.loggedIn(strings.Join(where.Masters, ",")) {

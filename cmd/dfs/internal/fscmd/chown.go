@@ -11,6 +11,9 @@ import (
 
 func runChown(ctx context.Context, sh *shell.Shell, args []string) error {
 	owner, group, _ := strings.Cut(strings.TrimSpace(args[0]), ":")
+	if err := sh.Env.Names.Unavailable(owner, group); err != nil {
+		return cli.WithPath(args[0], err)
+	}
 	if owner == "" && group == "" || malformed(owner, sh.Env.Names.UID) || malformed(group, sh.Env.Names.GID) {
 		return cli.Usagef("'%s' does not match expected pattern for [owner][:group].", args[0])
 	}
