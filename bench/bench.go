@@ -88,6 +88,7 @@ func main() {
 	serve := flag.String("serve", "", "used by -base: measure this row once for each line of input, and print the result")
 	plain := flag.Bool("plain", false, "measure a cluster with one master and no TLS, and add the rows that need one")
 	peers := flag.Bool("peers", false, "compare mounts of dfs with MooseFS and SeaweedFS, if their programs are in PATH")
+	systems := flag.String("systems", ".", "with -peers, regular expression that selects the systems; -base-dfs adds the system \"base\"")
 	hardDisks := flag.Bool("hard-disks", false, "like -peers, but on simulated hard disks, and with rows for those")
 	closed := flag.Bool("closed-files", false, "measure programs that write many files on simulated hard disks, beside ext4 and the base")
 	serveDisk := flag.String("serve-disk", "", "used by -hard-disks: simulate a disk whose blocks are in this file")
@@ -124,7 +125,7 @@ func main() {
 		case err != nil:
 			return err
 		case *peers || e.hardDisks:
-			return comparePeers(ctx, e, chosen, *jsonOut, *rounds)
+			return comparePeers(ctx, e, chosen, *systems, *jsonOut, *rounds)
 		case *base != "":
 			return compare(ctx, e, *base, chosen, *rounds, []string{
 				"-dir", *dir, "-mib", strconv.Itoa(*mib), "-files", strconv.Itoa(*files),

@@ -66,12 +66,18 @@ type env struct {
 	disks     []mountedDisk
 }
 
-func (e *env) start(ctx context.Context) error {
+func goRoot() (string, error) {
 	root, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {
-		return fmt.Errorf("go env GOROOT: %w", err)
+		return "", fmt.Errorf("go env GOROOT: %w", err)
 	}
-	e.tree = strings.TrimSpace(string(root))
+	return strings.TrimSpace(string(root)), nil
+}
+
+func (e *env) start(ctx context.Context) (err error) {
+	if e.tree, err = goRoot(); err != nil {
+		return err
+	}
 	if e.bin, err = filepath.Abs(e.bin); err != nil {
 		return err
 	}

@@ -69,10 +69,10 @@ func (e *env) syncDisks(ctx context.Context) error {
 	})
 }
 
-// coldRate evicts the files in dir and on the disks from the page cache, and returns amount divided
-// by the seconds that read takes.
+// coldRate replaces the mount, evicts the disks' files from the page cache, and returns amount
+// divided by the seconds that read takes.
 func (e *env) coldRate(ctx context.Context, dir string, amount int64, read func() error) (float64, error) {
-	err := errors.Join(e.syncDisks(ctx), evictTree(dir))
+	err := errors.Join(e.remount(ctx, dir), e.syncDisks(ctx))
 	for _, d := range e.disks {
 		err = errors.Join(err, evictTree(d.dir))
 	}

@@ -143,6 +143,28 @@ func (e *env) unmount() error {
 	return nil
 }
 
+// remount replaces the mount of dir, if it has one, because a mount keeps its own caches.
+func (e *env) remount(ctx context.Context, dir string) (err error) {
+	switch {
+	case !onFUSE(dir):
+	case e.cluster == nil:
+		err = e.respawnMount(ctx)
+	default:
+		if err = e.unmount(); err == nil {
+			err = e.ensureMount(ctx)
+		}
+	}
+	if err == nil {
+		_, err = os.Stat(dir) // A mount may appear before it serves.
+	}
+	return err
+}
+
+// makeCold replaces the mount of dir, and empties the kernel's caches.
+func (e *env) makeCold(ctx context.Context, dir string) error {
+	return errors.Join(e.remount(ctx, dir), dropCaches())
+}
+
 // mountPIDs returns the worker and the guard that the mount reports in .dfs/config, if there is a
 // mount. Release 0.4.0 reports no guard.
 func (e *env) mountPIDs() (pids []int) {
@@ -180,7 +202,7 @@ func randomOnFile(ctx context.Context, e *env, dir string, do func(f *os.File, p
 	if err := writeLocal(name, e.streamBytes); err != nil {
 		return 0, err
 	}
-	if err := dropCaches(); err != nil {
+	if err := e.makeCold(ctx, dir); err != nil {
 		return 0, err
 	}
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
@@ -299,7 +321,7 @@ func eachFile(n int, cold bool, do func(name string) error) work {
 			return 0, err
 		}
 		if cold {
-			if err := dropCaches(); err != nil {
+			if err := e.makeCold(ctx, dir); err != nil {
 				return 0, err
 			}
 		}
@@ -347,7 +369,7 @@ func listingCold(ctx context.Context, e *env, dir string) (float64, error) {
 	}); err != nil {
 		return 0, err
 	}
-	if err := dropCaches(); err != nil {
+	if err := e.makeCold(ctx, dir); err != nil {
 		return 0, err
 	}
 	cpu, began := e.cpuSeconds(), time.Now()

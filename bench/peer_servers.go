@@ -131,7 +131,7 @@ func (e *env) awaitPort(ctx context.Context, port int) error {
 // spawnMount runs a program that mounts e.dir/mnt, and waits for the mount.
 func (e *env) spawnMount(ctx context.Context, program string, args ...string) error {
 	mnt := filepath.Join(e.dir, "mnt")
-	if err := errors.Join(os.Mkdir(mnt, 0o755), e.spawn("client", nil, program, args...)); err != nil {
+	if err := errors.Join(os.MkdirAll(mnt, 0o755), e.spawn("client", nil, program, args...)); err != nil {
 		return err
 	}
 	return e.await(ctx, func() error {
@@ -140,6 +140,22 @@ func (e *env) spawnMount(ctx context.Context, program string, args ...string) er
 		}
 		return nil
 	})
+}
+
+// respawnMount unmounts another file system, deletes the mount's local cache, and mounts it again.
+func (e *env) respawnMount(ctx context.Context) error {
+	if err := e.await(ctx, func() error { return unix.Unmount(filepath.Join(e.dir, "mnt"), 0) }); err != nil {
+		return err
+	}
+	last := len(e.spawned) - 1
+	old := e.spawned[last]
+	e.spawned = e.spawned[:last]
+	_ = old.Process.Kill() // it may have exited
+	_ = old.Wait()
+	if err := os.RemoveAll(old.Dir); err != nil {
+		return err
+	}
+	return e.spawnMount(ctx, old.Args[0], old.Args[1:]...)
 }
 
 var mooseFSPrograms = []string{"mfsmaster", "mfschunkserver", "mfsmount", "mfssetgoal", "mfscheckfile"}

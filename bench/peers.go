@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -30,14 +31,22 @@ type contender struct {
 	env *env
 }
 
-func contenders() []*contender {
-	return []*contender{
+// contenders returns the systems whose names match. The earlier build in baseBin may be one.
+func contenders(names *regexp.Regexp, baseBin string) []*contender {
+	all := []*contender{
 		{name: "dfs", start: startDFS(recommended), onHardDisks: true},
 		{name: "dfs without TLS", start: startDFS(setup{threeMasters: true}), onHardDisks: true},
 		{name: "MooseFS", peer: true, programs: mooseFSPrograms, start: startMooseFS, onHardDisks: true},
 		{name: "SeaweedFS", peer: true, programs: []string{"weed"}, start: startSeaweedFS},
 		{name: "local disk", start: func(_ context.Context, e *env) (string, error) { return e.dir, nil }},
 	}
+	if baseBin != "" {
+		all = append(all, &contender{name: "base", onHardDisks: true, start: func(ctx context.Context, e *env) (string, error) {
+			e.bin = baseBin
+			return startDFS(recommended)(ctx, e)
+		}})
+	}
+	return slices.DeleteFunc(all, func(c *contender) bool { return !names.MatchString(c.name) })
 }
 
 func startDFS(s setup) func(context.Context, *env) (string, error) {
@@ -62,7 +71,7 @@ func peerRow(name, unit string, w work) row {
 
 // peerRows returns the rows of the comparison. Higher values are better in all of them.
 func peerRows() []row {
-	return []row{
+	return append([]row{
 		peerRow("stream: write until fsync", "MiB/s", writeUntilFsync(1)),
 		peerRow("stream: write until fsync, 4 streams", "MiB/s", writeUntilFsync(4)),
 		peerRow("stream: write until sync", "MiB/s", writeUntilSync(1)),
@@ -80,7 +89,7 @@ func peerRows() []row {
 		peerRow("small: readdir, cold", "/s", listingCold),
 		peerRow("small: write a 4 KiB file", "/s", creating(4*dfs.KiB)),
 		peerRow("small: read a 4 KiB file, cold", "/s", readingCold),
-	}
+	}, treeRows()...)
 }
 
 // writeUntilFsync is writeStreams, and keeps its unwritten data out of the next system's turn.
@@ -106,11 +115,19 @@ func writeUntilSync(n int) work {
 
 // comparePeers measures the rows on every system that is installed, and prints and saves the
 // results.
-func comparePeers(ctx context.Context, e *env, chosen []row, jsonOut string, rounds int) (err error) {
+func comparePeers(ctx context.Context, e *env, chosen []row, systems, jsonOut string, rounds int) (err error) {
 	if os.Getenv(isolatedVariable) == "" {
 		return rerunIsolated(ctx)
 	}
 	if err := setUpNetwork(ctx); err != nil {
+		return err
+	}
+	names, err := regexp.Compile(systems)
+	if err != nil {
+		return fmt.Errorf("-systems %q: %w", systems, err)
+	}
+	tree, err := goRoot()
+	if err != nil {
 		return err
 	}
 	dir, err := makeRunDir(e.dir, "_peers-")
@@ -119,7 +136,7 @@ func comparePeers(ctx context.Context, e *env, chosen []row, jsonOut string, rou
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	var running []*contender
-	for i, c := range contenders() {
+	for i, c := range contenders(names, e.baseBin) {
 		if e.hardDisks && !c.onHardDisks {
 			continue
 		}
@@ -127,7 +144,7 @@ func comparePeers(ctx context.Context, e *env, chosen []row, jsonOut string, rou
 			fmt.Fprintf(os.Stderr, "%s is skipped: %s is not in PATH\n", c.name, c.programs[missing])
 			continue
 		}
-		c.env = &env{bin: e.bin, dir: filepath.Join(dir, fmt.Sprint(i)), streamBytes: e.streamBytes, window: e.window, hardDisks: e.hardDisks}
+		c.env = &env{bin: e.bin, tree: tree, dir: filepath.Join(dir, fmt.Sprint(i)), streamBytes: e.streamBytes, window: e.window, hardDisks: e.hardDisks}
 		if err := os.Mkdir(c.env.dir, 0o755); err != nil {
 			return err
 		}
@@ -142,7 +159,7 @@ func comparePeers(ctx context.Context, e *env, chosen []row, jsonOut string, rou
 	for _, c := range running {
 		fmt.Fprintf(w, "\t%s", c.name)
 	}
-	fmt.Fprintln(w, "\tdfs / best peer\twithout TLS")
+	fmt.Fprintln(w, "\tfirst / best peer")
 	var all []result
 	for _, r := range chosen {
 		results, err := measureInTurns(ctx, running, r, rounds)
@@ -166,7 +183,7 @@ func notInPath(program string) bool {
 func measureInTurns(ctx context.Context, all []*contender, r row, rounds int) (results []result, _ error) {
 	values := make([][]float64, len(all))
 	for _, c := range all {
-		c.env.cpuPerGiB = nil
+		c.env.cpuPerGiB, c.env.cpuPerCall = nil, nil
 	}
 	for round := range rounds {
 		for turn := range all {
@@ -180,19 +197,21 @@ func measureInTurns(ctx context.Context, all []*contender, r row, rounds int) (r
 	}
 	for i, c := range all {
 		res := resultOf(r.name, r.unit, values[i])
-		res.System, res.CPUPerGiB = c.name, median(c.env.cpuPerGiB)
+		res.System, res.CPUPerGiB, res.CPUPerCall = c.name, median(c.env.cpuPerGiB), median(c.env.cpuPerCall)
 		results = append(results, res)
 	}
 	return results, nil
 }
 
-// peerCells returns each system's median, and the ratios of the first two systems to the best peer.
+// peerCells returns each system's median, and the ratio of the first system to the best peer.
 func peerCells(all []*contender, results []result) (cells []string) {
 	best := 0.0
 	for i, res := range results {
 		cell := fmt.Sprintf("%.0f", res.Value)
 		if res.CPUPerGiB > 0 {
-			cell += fmt.Sprintf(" (%.1f CPU s/GiB)", res.CPUPerGiB)
+			cell += fmt.Sprintf(" (%.2f CPU s/GiB)", res.CPUPerGiB)
+		} else if res.CPUPerCall > 0 {
+			cell += fmt.Sprintf(" (%.1f CPU µs)", res.CPUPerCall)
 		}
 		cells = append(cells, cell)
 		if all[i].peer {
@@ -200,7 +219,7 @@ func peerCells(all []*contender, results []result) (cells []string) {
 		}
 	}
 	if best == 0 {
-		return append(cells, "–", "–")
+		return append(cells, "–")
 	}
-	return append(cells, fmt.Sprintf("%.2f", results[0].Value/best), fmt.Sprintf("%.2f", results[1].Value/best))
+	return append(cells, fmt.Sprintf("%.2f", results[0].Value/best))
 }

@@ -27,19 +27,13 @@ type treeJob struct {
 }
 
 func perFileRows() []row {
-	const (
-		copyIt   = "cp -r $TREE/src/crypto tree"
-		pack     = "tar cf $HOME/crypto.tar -C $TREE/src/crypto ."
-		unpack   = "mkdir tree; tar xf $HOME/crypto.tar -C tree"
-		catFiles = "find tree -type f -exec cat {} + >/dev/null"
-	)
 	var rows []row
 	for _, j := range []treeJob{
-		{name: "cp -r of Go's src/crypto", timed: copyIt},
-		{name: "cp -r of Go's src/crypto, close=async", timed: copyIt, options: "close=async"},
-		{name: "tar x of Go's src/crypto", prepare: pack, timed: unpack},
-		{name: "tar x of Go's src/crypto, close=async", prepare: pack, timed: unpack, options: "close=async"},
-		{name: "cat of Go's src/crypto, new mount", prepare: copyIt, timed: catFiles},
+		{name: "cp -r of Go's src/crypto", timed: copyCrypto},
+		{name: "cp -r of Go's src/crypto, close=async", timed: copyCrypto, options: "close=async"},
+		{name: "tar x of Go's src/crypto", prepare: packCrypto, timed: unpackCrypto},
+		{name: "tar x of Go's src/crypto, close=async", prepare: packCrypto, timed: unpackCrypto, options: "close=async"},
+		{name: "cat of Go's src/crypto, new mount", prepare: copyCrypto, timed: catTree},
 		{name: "initdb", timed: initDB, needs: initDBProgram},
 	} {
 		rows = append(rows, row{name: "per file: " + j.name, unit: "s", lower: true, rounds: 3, run: j.onNewMount, base: onDisk(j.onDisk)})

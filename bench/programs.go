@@ -31,12 +31,16 @@ func deepStat(ctx context.Context, e *env, dir string) (float64, error) {
 // after returns a workload that runs the script first untimed, and then times the script timed.
 func after(first, timed string) work {
 	return func(ctx context.Context, e *env, dir string) (float64, error) {
-		vars := []string{"TREE=" + e.tree, "HOME=" + e.dir}
-		if _, err := script(ctx, dir, first, vars...); err != nil {
+		if _, err := e.script(ctx, dir, first); err != nil {
 			return 0, err
 		}
-		return script(ctx, dir, timed, vars...)
+		return e.script(ctx, dir, timed)
 	}
+}
+
+// script runs a script with Go's sources in $TREE, and a local $HOME. Seconds.
+func (e *env) script(ctx context.Context, dir, text string) (float64, error) {
+	return script(ctx, dir, text, "TREE="+e.tree, "HOME="+e.dir)
 }
 
 const initDBProgram = "/usr/lib/postgresql/*/bin/initdb"

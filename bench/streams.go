@@ -65,17 +65,20 @@ const (
 	cachedEverywhere
 )
 
-// readStreams reads n files at once. It keeps them beside dir for later rounds. MiB/s.
+// readStreams reads n files at once. It keeps cached ones beside dir for later rounds. MiB/s.
 func readStreams(n int, state cacheState) work {
-	return func(_ context.Context, e *env, dir string) (float64, error) {
-		all := func(do func(name string, size int64) error) error { return e.eachStream(filepath.Dir(dir), n, do) }
+	return func(ctx context.Context, e *env, dir string) (float64, error) {
+		if state != uncached { // A cold scan needs new files, because a server caches what is read again.
+			dir = filepath.Dir(dir)
+		}
+		all := func(do func(name string, size int64) error) error { return e.eachStream(dir, n, do) }
 		if err := all(writeIfMissing); err != nil {
 			return 0, err
 		}
 		var err error
 		switch state {
 		case uncached:
-			err = dropCaches()
+			err = e.makeCold(ctx, dir)
 		case cachedOnServers:
 			err = errors.Join(all(evictFromMount), all(readFileWhole), all(evictFromMount))
 		case cachedEverywhere:
