@@ -72,6 +72,7 @@ type disk struct {
 	packs    *packs
 	budget   *budget
 	latency  latencies
+	seeking  seekWatch
 	progress progress
 	syncs    meter.Histogram // latency of log syncs
 	errors   atomic.Int64    // failed operations, not counting shortages

@@ -97,8 +97,9 @@ func (r *Replica) setBytes(n int64) {
 // and mu both held, except for x.committed and x.pending, for which mu is enough; so holding either
 // makes the rest readable.
 type openLog struct {
-	r     *Replica
-	scans scanDetector
+	r        *Replica
+	scans    scanDetector
+	readOnce readOnce
 
 	compactMu async.Mutex // one compaction at a time; before all others
 	syncMu    async.Mutex // one fsync at a time

@@ -1,8 +1,10 @@
 package vfs
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -20,5 +22,21 @@ func TestCached(t *testing.T) {
 		if got := Cached(&osFile{f: f}, 5000, n); got != want {
 			t.Errorf("Cached is %v for %d bytes", got, n)
 		}
+	}
+}
+
+func TestDirectReadSeesUnsyncedBytesOfARemovedFile(t *testing.T) {
+	f, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if _, err := f.WriteAt([]byte("tail"), DirectAlign); err != nil || os.Remove(f.Name()) != nil {
+		t.Fatal("cannot prepare the file:", err)
+	}
+	p := make([]byte, 1<<20)
+	n, err := (&osFile{f: f}).ReadDirect(p, DirectAlign)
+	if !errors.Is(err, syscall.EINVAL) && string(p[:n]) != "tail" { // The file system may lack O_DIRECT.
+		t.Errorf("read %q: %v", p[:n], err)
 	}
 }
