@@ -17,9 +17,12 @@ type bufferedConn struct {
 	in *bufio.Reader
 
 	mu   sync.Mutex
-	held int    // guarded by mu: calls of batchingConn.Write in progress
-	out  []byte // guarded by mu: buffered output
+	held int     // guarded by mu: calls of batchingConn.Write in progress
+	out  *[]byte // guarded by mu: buffered output, from batches; nil if there is none
 }
+
+// batches has the output buffers, so that an idle connection holds none.
+var batches = sync.Pool{New: func() any { return new([]byte) }}
 
 // newBufferedConn returns a connection whose read buffer is small until readAhead is called.
 func newBufferedConn(c net.Conn) *bufferedConn {
@@ -37,7 +40,10 @@ func (c *bufferedConn) Write(p []byte) (int, error) {
 	if c.held == 0 {
 		return c.Conn.Write(p)
 	}
-	c.out = append(c.out, p...)
+	if c.out == nil {
+		c.out = batches.Get().(*[]byte)
+	}
+	*c.out = append(*c.out, p...)
 	return len(p), nil
 }
 
@@ -52,11 +58,13 @@ func (c *bufferedConn) release() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.held--
-	if len(c.out) == 0 {
+	if c.out == nil {
 		return nil
 	}
-	_, err := c.Conn.Write(c.out)
-	c.out = c.out[:0]
+	_, err := c.Conn.Write(*c.out)
+	*c.out = (*c.out)[:0]
+	batches.Put(c.out)
+	c.out = nil
 	return err
 }
 

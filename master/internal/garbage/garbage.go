@@ -114,7 +114,7 @@ func (w *garbageWalk) indexAgo(now time.Time, index dfs.Index, age time.Duration
 // cannot delay it.
 func (rm *Remover) garbageLoop(ctx context.Context) {
 	var w garbageWalk
-	for range replicaenv.Ticks(ctx, max(time.Millisecond, min(garbageEvery, rm.Settings().GarbageGrace))) {
+	for range replicaenv.Ticks(ctx, max(100*time.Millisecond, min(garbageEvery, rm.Settings().GarbageGrace))) {
 		if rm.Fleet.SafeMode().On {
 			continue
 		}
