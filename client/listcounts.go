@@ -2,7 +2,6 @@ package client
 
 import (
 	"cmp"
-	"strings"
 	"sync"
 
 	"dfs/internal/dfserr"
@@ -27,8 +26,12 @@ type listPosition struct {
 }
 
 // check counts the entries of the page that follows after. It returns ErrCorrupt if they end a
-// listing of an unchanged directory, and the sum is wrong.
-func (l *listCounts) check(after string, reply *dfsv1.ReadDirReply, entries []*FileInfo) error {
+// listing of an unchanged directory, and the sum is wrong, and ErrInvalid for a malformed page.
+func (l *listCounts) check(after string, reply *dfsv1.ReadDirReply) error {
+	if err := checkEntries(reply.GetEntries()); err != nil {
+		return err
+	}
+	names, sizes := reply.GetEntries().GetNames(), reply.GetEntries().GetNameBytes()
 	if reply.GetTotal() == 0 || after == "" && reply.GetEnd() { // the master checks a single page
 		return nil
 	}
@@ -37,13 +40,13 @@ func (l *listCounts) check(after string, reply *dfsv1.ReadDirReply, entries []*F
 	dir := reply.GetDir()
 	at := listPosition{dir.GetInode(), dir.GetSnapshot(), dir.GetVersion(), after}
 	before := cmp.Or(l.recent[at], l.older[at])
-	switch count := before + int64(len(entries)); {
+	switch count := before + int64(len(sizes)); {
 	case before == 0 && after != "":
-	case !reply.GetEnd() && len(entries) > 0:
+	case !reply.GetEnd() && len(sizes) > 0:
 		if l.recent == nil || len(l.recent) >= maxListPositions {
 			l.recent, l.older = map[listPosition]int64{}, l.recent
 		}
-		at.name = strings.Clone(entries[len(entries)-1].name) // it may share the memory of the whole page
+		at.name = string(names[len(names)-int(sizes[len(sizes)-1]):])
 		l.recent[at] = count
 	case count != reply.GetTotal():
 		return dfserr.Errorf(dfserr.ErrCorrupt,

@@ -146,7 +146,7 @@ func (c *Client) readDirPage(ctx context.Context, r *dfsv1.Ref, after []byte, li
 	}
 	entries, err := infosOf(reply.GetEntries(), nil)
 	if err == nil {
-		err = c.listCounts.check(string(after), reply, entries)
+		err = c.listCounts.check(string(after), reply)
 	}
 	return page{entries, reply.GetEnd() || len(entries) == 0, reply.GetIndex(), err}
 }

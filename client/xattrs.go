@@ -39,7 +39,7 @@ func (c *Client) ReadDirXattr(ctx context.Context, path, after string, limit int
 	})
 	entries, malformed := infosOf(reply.GetEntries(), nil)
 	values := reply.GetXattrValues()
-	if err = cmp.Or(err, malformed, c.listCounts.check(after, reply, entries)); err == nil && (len(values) <= min(len(entries), 1) || len(values) > len(entries)+1) {
+	if err = cmp.Or(err, malformed, c.listCounts.check(after, reply)); err == nil && (len(values) <= min(len(entries), 1) || len(values) > len(entries)+1) {
 		err = dfserr.Errorf(dfserr.ErrInvalid, "malformed directory page: %d entries, but %d attribute values", len(entries), len(values))
 	}
 	if err != nil {

@@ -2,7 +2,9 @@ package testcluster
 
 import (
 	"fmt"
+	"slices"
 	"testing"
+	"time"
 
 	"dfs/client"
 	"dfs/internal/dfs"
@@ -51,6 +53,57 @@ func TestReadNames(t *testing.T) {
 		w.must(other.Inodes().Rename(w.ctx, nobody, dir, []byte("f"), dir, []byte("a")))
 		want("a 100000, d 40000, true", true)
 		want("a 100000, d 40000, true", false)
+	})
+}
+
+// A large directory's first listing fetches few attributes, and the first lookup fetches a page.
+func TestLargeDirectoryIsSkimmed(t *testing.T) {
+	withSteps(t, false, func(w *stepCluster) {
+		const files = 600
+		name := func(i int) []byte { return fmt.Appendf(nil, "%03d", i) }
+		dir, err := w.a.Make(w.ctx, nobody, w.dir, []byte("large"), client.NewNode{Mode: namespace.TypeDir | 0o755})
+		w.must(err)
+		var want []string
+		for i := range files {
+			typ := []uint32{namespace.TypeRegular, namespace.TypeFifo}[i%2]
+			a, err := w.a.Make(w.ctx, nobody, dir.Inode, name(i), client.NewNode{Mode: typ | 0o644})
+			w.must(err)
+			want = append(want, fmt.Sprint(string(name(i)), a.Inode, typ))
+		}
+		for _, next := range []string{"lookup", "listing"} {
+			other, err := w.cl.Client(w.ctx, next)
+			w.must(err)
+			defer other.Close()
+			b := other.Inodes()
+			list := func() {
+				var got []string
+				_, end, err := b.ReadNames(w.ctx, nobody, dir.Inode, nil, 4096, func(name string, inode dfs.InodeID, typ uint32) {
+					got = append(got, fmt.Sprint(name, inode, typ))
+				})
+				if !end || !slices.Equal(got, want) {
+					w.t.Fatalf("the listing has %d entries, or wrong ones: %v", len(got), err)
+				}
+			}
+			known := func(i int) bool {
+				_, _, ok := b.LookupKnown(0, dir.Inode, name(i))
+				return ok
+			}
+			_, err = b.GetAttr(w.ctx, dir.Inode)
+			w.must(err)
+			time.Sleep(time.Second) // The cache becomes trusted.
+			if list(); !known(0) || known(files-1) {
+				w.t.Errorf("the first file is cached: %v, and the last: %v", known(0), known(files-1))
+			}
+			if next == "listing" {
+				list()
+			} else {
+				_, err = b.Lookup(w.ctx, nobody, dir.Inode, name(files-2))
+				w.must(err)
+			}
+			if !known(files-1) || !known(files) {
+				w.t.Errorf("after a %s, the last file is cached: %v, and an absent name: %v", next, known(files-1), known(files))
+			}
+		}
 	})
 }
 
