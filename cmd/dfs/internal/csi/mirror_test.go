@@ -51,7 +51,7 @@ func TestPromotedVolume(t *testing.T) {
 	r.must(second(r.admin.Stat(r.ctx, dataOf("a")+"/new")))
 
 	// The mirror copies no quota, but the controller finds the size in the volume's record.
-	r.ctl.sweep(r.ctx, r.ctl.store, true)
+	r.ctl.sweep(r.ctx, r.ctl.store)
 	r.expectSize("a", testSize)
 	r.expectFilled("after the promotion", "a")
 }

@@ -11,28 +11,28 @@ import (
 // This file repairs the volumes about which Kubernetes makes no call.
 
 const (
-	// sweepInterval is the pause before each sweep. By the first one, an upgrade has stopped the
-	// previous controller.
+	// sweepInterval is the pause before each sweep.
 	sweepInterval = time.Minute
 	// sweepPace is the pause after each volume, which bounds the load on the leader.
 	sweepPace = 100 * time.Millisecond
+	// abandonedAge is how long an unfinished volume is kept after its last attempt began. Until
+	// then, another controller may be copying it.
+	abandonedAge = 24 * time.Hour
 )
 
-// keepSwept sweeps until the controller is closed. It discards unfinished volumes only at first,
-// because later ones may be the work of its successor.
+// keepSwept sweeps until the controller is closed.
 func (c *controller) keepSwept(s *store) {
-	for discard := true; async.Sleep(c.life, sweepInterval) == nil; {
-		if c.sweep(c.life, s, discard) {
-			discard = false
-		}
+	for async.Sleep(c.life, sweepInterval) == nil {
+		c.sweep(c.life, s)
 	}
 }
 
-// sweep corrects the quota of each volume on which no call is working. It reports whether the
-// cluster has answered for all of them.
-func (c *controller) sweep(ctx context.Context, s *store, discard bool) bool {
+// sweep corrects the quota of each volume on which no call is working, and discards abandoned ones.
+func (c *controller) sweep(ctx context.Context, s *store) {
 	entries, err := s.c.ReadDir(ctx, path.Join(s.root, volumesDir))
-	complete := ignoreMissing(err) == nil
+	if ignoreMissing(err) != nil && ctx.Err() == nil {
+		c.log.Warn("cannot list the volumes", "error", plain(err))
+	}
 	for _, e := range entries {
 		volume := e.Name()
 		if !e.IsDir() || !isFileName(volume) {
@@ -43,23 +43,25 @@ func (c *controller) sweep(ctx context.Context, s *store, discard bool) bool {
 			continue
 		}
 		r, err := s.open(ctx, volume)
-		if discard && isNotFound(err) {
+		if isNotFound(err) {
 			err = s.discardUnfinished(ctx, volume, r)
 		}
 		if unlock(); async.Sleep(ctx, sweepPace) != nil {
-			return false
+			return
 		}
 		if err != nil && !isNotFound(err) {
 			c.log.Warn("cannot check a volume", "volume", volume, "error", plain(err))
-			complete = complete && !inDoubt(err)
 		}
 	}
-	return complete
 }
 
-// discardUnfinished removes what interrupted calls have left of a volume that has no data. If
-// Kubernetes still wants the volume, it repeats its call.
+// discardUnfinished removes what interrupted calls have left of a volume that has no data, once
+// that is old. If Kubernetes still wants the volume, it repeats its call.
 func (s *store) discardUnfinished(ctx context.Context, volume string, r volumeRecord) error {
+	dir, err := s.c.Lstat(ctx, s.dir(volume)) // each attempt adds a name to it
+	if err != nil || time.Since(dir.ModTime()) < abandonedAge {
+		return ignoreMissing(err)
+	}
 	entries, err := s.c.ReadDir(ctx, s.dir(volume))
 	if err != nil {
 		return ignoreMissing(err)

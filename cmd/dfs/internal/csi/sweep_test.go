@@ -27,6 +27,16 @@ func (r *rig) restart(faults rpc.FaultFunc) {
 // passSweep advances virtual time past the next sweep.
 func passSweep() { time.Sleep(sweepInterval + 5*time.Second) }
 
+// backdate makes it seem that the last work on each volume began that long ago.
+func (r *rig) backdate(age time.Duration) {
+	dir, then := path.Join(testRoot, volumesDir), time.Now().Add(-age)
+	entries, err := r.admin.ReadDir(r.ctx, dir)
+	r.must(err)
+	for _, e := range entries {
+		r.must(r.admin.Chtimes(r.ctx, path.Join(dir, e.Name()), then, then))
+	}
+}
+
 func adopting(method string) bool { return method == "AdoptChunks" }
 
 func TestSweepDiscardsAbandonedCopies(t *testing.T) {
@@ -42,6 +52,7 @@ func TestSweepDiscardsAbandonedCopies(t *testing.T) {
 		r.killAt(create(volumeRequest("restore", r.id("b", "s"))), adopting)
 		r.do(remove(a))
 		r.must(errors.Join(r.admin.RemoveAll(r.ctx, path.Dir(dataOf("removed"))), r.admin.Rename(r.ctx, dataOf("moved"), testRoot+"/aside")))
+		r.backdate(25 * time.Hour)
 		r.restart(nil)
 		passSweep()
 		r.expectLayout("after a restart", "b[data @s] moved[] @s")
@@ -51,6 +62,28 @@ func TestSweepDiscardsAbandonedCopies(t *testing.T) {
 		before := r.layout()
 		passSweep()
 		r.expectLayout("while a successor may be copying", before)
+		r.backdate(25 * time.Hour)
+		passSweep()
+		r.expectLayout("a day later", "b[data @s] moved[] @s")
+		r.expectFilled("a day later", "b")
+	})
+}
+
+func TestSweepSparesARecentAttempt(t *testing.T) {
+	inMemory(t, func(r *rig) {
+		r.do(create(volumeRequest("a", "")))
+		r.fill("a")
+		clone := create(volumeRequest("clone", r.id("a")))
+		r.killAt(clone, adopting)
+		r.backdate(25 * time.Hour)
+		r.killAt(clone, adopting)
+		before := r.layout()
+		r.restart(nil)
+		passSweep()
+		r.expectLayout("after a second attempt", before)
+		r.backdate(23 * time.Hour)
+		passSweep()
+		r.expectLayout("within a day", before)
 	})
 }
 
@@ -63,6 +96,7 @@ func TestSweepSparesARunningCopy(t *testing.T) {
 		h.set(func(_ int64, method string) rpc.Fault {
 			if adopting(method) {
 				h.at.Store(nil)
+				r.backdate(25 * time.Hour)
 				time.Sleep(3 * time.Second)
 			}
 			return rpc.Fault{}
