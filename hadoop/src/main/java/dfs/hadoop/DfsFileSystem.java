@@ -52,9 +52,11 @@ public final class DfsFileSystem extends FileSystem {
   }
 
   private static final String IGNORE_USER = "fs.dfs.ignore-hadoop-user";
+  private static final String UNSAFE_HBASE = "fs.dfs.unsafe-hbase-log";
   private static final List<String> CAPABILITIES = Arrays.asList(CommonPathCapabilities.FS_APPEND,
       CommonPathCapabilities.FS_TRUNCATE, CommonPathCapabilities.FS_PERMISSIONS);
 
+  private final Leftovers leftovers = new Leftovers();
   private URI uri;
   private volatile Path workingDirectory;
   private volatile Mount lastMount;
@@ -84,6 +86,21 @@ public final class DfsFileSystem extends FileSystem {
     } else if (!user.getShortUserName().equals(own) && !getConf().getBoolean(IGNORE_USER, false)) {
       throw new AccessControlException("dfs:// acts as the process's user " + own + ", not as "
           + user.getUserName() + "; to accept that, set " + IGNORE_USER + " to true");
+    }
+  }
+
+  /**
+   * HBase assumes that recovering a log stops its writer. Only the stack identifies HBase: other
+   * programs need hsync too, and may have HBase's settings or copy its files.
+   */
+  private void refuseHbaseLog(Path path) throws IOException {
+    for (StackTraceElement caller : new Throwable().getStackTrace()) {
+      if (caller.getClassName().startsWith("org.apache.hadoop.hbase.regionserver.wal.")
+          && !getConf().getBoolean(UNSAFE_HBASE, false)) {
+        throw new IOException("cannot write " + path + ": HBase is not supported, because dfs://"
+            + " cannot fence a log's former writer; to move existing tables away at the risk of"
+            + " losing writes, set " + UNSAFE_HBASE + " to true");
+      }
     }
   }
 
@@ -192,6 +209,7 @@ public final class DfsFileSystem extends FileSystem {
   private FSDataOutputStream write(Path path, FsPermission permission, EnumSet<CreateFlag> flags,
       boolean parents) throws IOException {
     CreateFlag.validate(flags);
+    refuseHbaseLog(path);
     statistics.incrementWriteOps(1);
     boolean overwrite = flags.contains(CreateFlag.OVERWRITE);
     boolean append = flags.contains(CreateFlag.APPEND);
@@ -287,6 +305,7 @@ public final class DfsFileSystem extends FileSystem {
             throw e;
           }
           Removal.tree(mount, entry);
+          leftovers.sweep(mount, entry.path.getParent(), getConf());
         }
         return true;
       });

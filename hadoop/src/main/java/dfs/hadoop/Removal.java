@@ -18,16 +18,18 @@ import org.apache.hadoop.security.AccessControlException;
 
 /** Deletes a tree, after checking that all of it can be deleted. It follows no links. */
 final class Removal {
+  /** This and a UUID name a tree while it is being deleted. */
+  static final String PREFIX = ".dfs-deleting-";
   /** Calls that are already inside the tree may still add files to it. */
   private static final int MAX_PASSES = 5;
 
   private Removal() {}
 
-  /** Takes a directory whose rmdir has failed only because it has entries. */
+  /** Takes a directory whose rmdir has failed only because it has entries, or a leftover. */
   static void tree(Mount mount, Entry top) throws IOException {
     check(mount, top);
     // Under its old name, another client could read or commit a half-deleted directory.
-    Path hidden = top.path.resolveSibling(".dfs-deleting-" + UUID.randomUUID());
+    Path hidden = top.path.resolveSibling(PREFIX + UUID.randomUUID());
     mount.rename(top.path, hidden, false);
     for (int pass = 1; ; pass++) {
       try (DirectoryStream<Path> dir = mount.entry(hidden).list()) {
