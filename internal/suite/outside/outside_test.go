@@ -51,7 +51,7 @@ func TestJobs(t *testing.T) {
 	suite.Soak(t)
 	suite.Need(t, suite.Downloads, suite.Root, suite.FUSE, "ip", "unshare", "nsenter", "setpriv", "python3", "javac", "mvn")
 	suite.Program(t)
-	suite.Run(t, "make", "interop", "ONLY=jobs", "STEPS=distcp move columns gateways locality tables")
+	suite.Run(t, "make", "interop", "ONLY=jobs", "STEPS=distcp move columns gateways locality tables yarn")
 }
 
 func TestAlertRules(t *testing.T) {

@@ -35,3 +35,11 @@ hadoop() (
 )
 
 hdfs() { hadoop "$@"; }
+
+yarn() (
+  declare -A classes=([resourcemanager]=server.resourcemanager.ResourceManager
+    [nodemanager]=server.nodemanager.NodeManager [logs]=client.cli.LogsCLI)
+  . "$HADOOP_CONF_DIR/hadoop-env.sh"
+  exec java --add-opens java.base/java.lang=ALL-UNNAMED -Dlog4j.configuration=yarn-log4j.properties \
+    -cp "$HADOOP_CONF_DIR:/usr/lib/jobs/yarn/*:$HADOOP_CLASSPATH" "org.apache.hadoop.yarn.${classes[$1]}" "${@:2}"
+)

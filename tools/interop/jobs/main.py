@@ -10,10 +10,11 @@ from hosts import LOGS
 from modes import distcp
 from move import move
 from spark import columns, gateways, locality, tables
+from yarn import yarn
 
 # The order matters: move revokes the key that distcp uses, and the repairs after the faults of
-# tables would disturb a measurement.
-STEPS = {step.__name__: step for step in (distcp, move, cpu, columns, gateways, locality, tables)}
+# tables would disturb a measurement. yarn changes the default file system.
+STEPS = {step.__name__: step for step in (distcp, move, cpu, columns, gateways, locality, tables, yarn)}
 
 selected = sys.argv[1:] or STEPS
 for name in selected:

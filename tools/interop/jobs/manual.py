@@ -23,12 +23,18 @@ class Page:
         self.remaining = {}  # the blocks under each heading that has not been followed yet
         for section in (ROOT / name).read_text().split("\n## "):
             self.remaining[section.partition("\n")[0]] = re.findall(r"^```(\w*)\n(.*?)^```", section, re.M | re.S)
+        self.headings = set(self.remaining)
 
     def follow(self, until=None):
         """Continues up to the section with that heading, or to the end."""
         headings = list(self.remaining)
-        for heading in headings[: headings.index(until)] if until else headings:
-            for language, text in self.remaining.pop(heading):
+        self.follow_sections(*headings[: headings.index(until)] if until else headings)
+
+    def follow_sections(self, *headings):
+        """Follows those of the sections that have not been followed yet."""
+        for heading in headings:
+            assert heading in self.headings, f"the page has no section {heading}"
+            for language, text in self.remaining.pop(heading, []):
                 if language == "console":
                     self._type(text)
                 else:

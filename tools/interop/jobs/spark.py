@@ -40,10 +40,17 @@ def random_rows(count, columns, tasks, key="id, "):
     return f"SELECT {key}{values} FROM range(0, {count}, 1, {tasks})"
 
 
+@cache
+def guide(cluster):
+    page = Page("docs/guide/hadoop.md", cluster)
+    page.follow(until="Spark's history server")
+    return page
+
+
 class Application:
     def __init__(self, cluster):
-        self.page = Page("docs/guide/hadoop.md", cluster)
-        self.page.follow()
+        self.page = guide(cluster)
+        self.page.follow_sections("A gateway on each worker", "S3A", "WebHDFS")
         driver, daemon = cluster.driver, "$SPARK_HOME/bin/spark-class org.apache.spark.deploy"
         driver.add("~/spark.conf", SETTINGS, USER)
         url = f"spark://{driver.address}:7077"
