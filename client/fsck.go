@@ -59,6 +59,9 @@ type FsckOptions struct {
 // ErrUnsupported if it has to continue with a leader of an earlier release.
 func (a Admin) Fsck(ctx context.Context, path string, o FsckOptions, each func(Finding) error) (*FsckTotals, error) {
 	r, err := ref(ctx, path, true)
+	if err == nil {
+		err = a.c.masters.Snapshots.TranslateRef(r)
+	}
 	if err != nil {
 		return nil, pathErr("fsck", path, err)
 	}

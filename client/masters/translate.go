@@ -75,6 +75,13 @@ func (s *Snapshots) translate(ctx context.Context, req any) (translation, error)
 	return t, failed
 }
 
+// TranslateRef converts a reference in place for a streaming call, which translate does not see.
+func (s *Snapshots) TranslateRef(ref *dfsv1.Ref) error {
+	live, v, err := s.origin(dfs.InodeID(ref.GetInode()))
+	ref.Inode, ref.Snapshot = live, v.snapshot
+	return err
+}
+
 // namesSnapshot reports whether a request has one of the client's numbers for inodes in snapshots.
 func namesSnapshot(req any) (found bool) {
 	method.Inodes(req, func(inode uint64, _ *uint64) { found = found || InSnapshot(dfs.InodeID(inode)) })
