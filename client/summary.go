@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"math"
 	"strings"
 	"sync"
 
@@ -51,14 +52,17 @@ func (s *Summary) add(a *Attr) {
 	}
 	s.Files++
 	if a.Mode.IsRegular() {
-		s.Length += a.Size
-		s.Space += a.Size * int64(max(1, a.Replication))
+		s.Length += min(a.Size, math.MaxInt64-s.Length) // a few sparse files can reach the limit
+		for range max(1, a.Replication) {
+			s.Space += min(a.Size, math.MaxInt64-s.Space)
+		}
 	}
 }
 
 // Sums returns the totals of a directory's tree in one call, whatever its size. If ok is false,
 // only Quota is set, and the tree must be walked: it has hard links, the cluster has not counted it
-// yet, or it is above the directory to which the client is confined.
+// yet, its sums have overflowed, or it is above the directory to which the client is
+// confined.
 func (c *Client) Sums(ctx context.Context, path string) (s Summary, ok bool, err error) {
 	r, err := ref(ctx, path, false)
 	if err != nil {
@@ -69,7 +73,7 @@ func (c *Client) Sums(ctx context.Context, path string) (s Summary, ok bool, err
 		err = nil
 	}
 	s = Summary{reply.GetDirectories(), reply.GetFiles(), reply.GetLength(), reply.GetSpace(), quotaOf(reply.GetQuota())}
-	return s, reply.GetExact(), pathErr("summary", path, err)
+	return s, reply.GetExact() && s.Length >= 0 && s.Space >= 0, pathErr("summary", path, err)
 }
 
 // SumOptions are the options of SumByWalk.
