@@ -13,6 +13,7 @@ import (
 	"dfs/client"
 	"dfs/internal/accounts"
 	"dfs/internal/conf"
+	"dfs/internal/dfs"
 )
 
 // Env is a command's view of its process. Tests construct their own.
@@ -106,3 +107,15 @@ func LogLevel(text string) (hclog.Level, error) {
 
 // ReadyPoll is how often a command looks whether a server or a port is ready.
 const ReadyPoll = 50 * time.Millisecond
+
+// FilesAtOnce returns how many files a copy may work on: most, unless their buffers would not fit
+// into the memory.
+func (env *Env) FilesAtOnce(most int) int {
+	const bytesPerFile = 32 * dfs.MiB
+	if env.Memory != nil {
+		if memory := env.Memory(); memory > 0 {
+			return min(most, max(1, int(memory/bytesPerFile)))
+		}
+	}
+	return most
+}

@@ -90,7 +90,7 @@ func (k Preserved) ModeOf(info SourceInfo) fs.FileMode {
 // context, which ends on a fatal error or in wait. upload means that the destination is the
 // cluster.
 func Start(ctx context.Context, sh *shell.Shell, keep Preserved, upload bool) (*Job, context.Context, error) {
-	workers := defaultThreads(sh.Env)
+	workers := sh.Env.FilesAtOnce(FilesInFlight)
 	if text, ok := sh.Opts["t"]; ok {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 || n > 256 {
@@ -119,17 +119,6 @@ func Start(ctx context.Context, sh *shell.Shell, keep Preserved, upload bool) (*
 		j.stallReporter.Go(func() { j.reportStalls(work) })
 	}
 	return j, work, nil
-}
-
-// defaultThreads is FilesInFlight, unless their buffers would not fit into the memory.
-func defaultThreads(env *cli.Env) int {
-	const bytesPerFile = 32 * dfs.MiB
-	if env.Memory != nil {
-		if memory := env.Memory(); memory > 0 {
-			return int(min(FilesInFlight, max(1, memory/bytesPerFile)))
-		}
-	}
-	return FilesInFlight
 }
 
 // Spawn copies one file in the group. It reports a failure of that file and lets the others
