@@ -38,16 +38,17 @@ type MirrorPair struct{ Own, Source Index }
 
 // Mirror describes one side of a mirror.
 type Mirror struct {
-	Path   string
-	Dir    InodeID
-	State  MirrorState
-	Source MirrorSource
-	Pair   MirrorPair
+	Path    string
+	Dir     InodeID
+	State   MirrorState
+	Source  MirrorSource
+	Pair    MirrorPair    // of the last complete round
+	Partial *PartialRound // nil unless a later round has left entries outdated
 	// Version changes with every step but FailMirrorRound. The calls that take a Mirror fail with
 	// ErrConflict if it is outdated.
 	Version Index
 
-	Unfinished bool  // the live tree is not the result of a complete round
+	Unfinished bool  // the live tree is not the result of a finished round
 	Target     Index // the source's snapshot that the unfinished round copies, or 0
 	Running    bool  // the session of the open round exists
 
@@ -64,6 +65,7 @@ type Mirror struct {
 // monitors get its lists.
 type MirrorReport struct {
 	Lagging, Stopped int64    // numbers of copies
+	Partial          int64    // the number of copies with outdated entries
 	Examples         []Mirror // some of those
 	OldSnapshots     int64    // snapshots that have waited for another cluster for more than a week
 	OldPaths         []string // some of those
@@ -77,7 +79,7 @@ func mirrorOf(info *dfsv1.MirrorInfo) Mirror {
 		Pair:   MirrorPair{Index(r.GetPair().GetOwn()), Index(r.GetPair().GetSource())}, Version: Index(r.GetVersion()),
 		Unfinished: r.GetUnfinished(), Target: Index(r.GetTarget()), Running: info.GetRunning(),
 		Lag: time.Duration(info.GetLagNs()), MaxLag: time.Duration(r.GetMaxLagNs()),
-		Failure: r.GetFailure(), Stopped: r.GetStopped(), Note: string(r.GetNote()),
+		Failure: r.GetFailure(), Stopped: r.GetStopped(), Note: string(r.GetNote()), Partial: partialRoundOf(r.GetPartial()),
 	}
 	if ns := r.GetSyncedNs(); ns != 0 {
 		m.Synced = time.Unix(0, ns)
@@ -93,7 +95,9 @@ func mirrorsOf(infos []*dfsv1.MirrorInfo) (list []Mirror) {
 }
 
 func mirrorReportOf(r *dfsv1.MirrorReport) MirrorReport {
-	out := MirrorReport{Lagging: r.GetLagging(), Stopped: r.GetStopped(), Examples: mirrorsOf(r.GetMirrors()), OldSnapshots: r.GetOldSnapshots()}
+	out := MirrorReport{
+		Lagging: r.GetLagging(), Stopped: r.GetStopped(), Partial: r.GetPartial(), Examples: mirrorsOf(r.GetMirrors()), OldSnapshots: r.GetOldSnapshots(),
+	}
 	for _, path := range r.GetOldPaths() {
 		out.OldPaths = append(out.OldPaths, string(path))
 	}
@@ -128,6 +132,8 @@ type AddMirrorOptions struct {
 	Pair   MirrorPair    // with Adopt: the base of the first round, if there is one
 	MaxLag time.Duration // health reports a greater lag; 0 means an hour
 	Note   string
+	// Partial is, with Adopt, a newer base than Pair. Earlier masters give ErrUnsupported.
+	Partial *PartialRound
 }
 
 // AddMirror makes a directory a copy. If it has no schedule, it gets 24 hourly and 30 daily
@@ -139,7 +145,7 @@ func (a Admin) AddMirror(ctx context.Context, dir string, o AddMirrorOptions) (M
 		Source: &dfsv1.MirrorSource{Address: []byte(o.Source.Address), Cluster: uint64(o.Source.Cluster), Directory: uint64(o.Source.Dir)},
 	}
 	if o.Adopt {
-		step.Kind = dfsv1.MirrorStep_ADOPT
+		step.Kind, step.Partial = dfsv1.MirrorStep_ADOPT, o.Partial.message()
 	}
 	if o.Adopt && o.Pair != (MirrorPair{}) {
 		step.Pair = &dfsv1.MirrorPair{Own: uint64(o.Pair.Own), Source: uint64(o.Pair.Source)}
@@ -178,7 +184,7 @@ func (a Admin) StopMirror(ctx context.Context, m Mirror, why string) error {
 }
 
 // PromoteMirror makes a copy or a demoted directory writable, and pauses the expiry rules in a
-// copy. The caller must first roll back an Unfinished copy; see OpenMirrorRound.
+// copy. The caller must first roll back an Unfinished or Partial copy; see OpenMirrorRound.
 func (a Admin) PromoteMirror(ctx context.Context, m Mirror) (Mirror, error) {
 	m, err := a.mirrorStep(ctx, "promote", m, &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_PROMOTE})
 	if err == nil {
@@ -194,7 +200,7 @@ func (a Admin) DemoteMirror(ctx context.Context, dir string) (Mirror, error) {
 }
 
 // RemoveMirror makes a directory an ordinary one. It deletes the snapshot of the pair, unless the
-// copy is Unfinished. Only Path, Dir and Kept of the result mean anything.
+// copy is Unfinished or Partial. Only Path, Dir and Kept of the result mean anything.
 func (a Admin) RemoveMirror(ctx context.Context, dir string) (Mirror, error) {
 	return a.mirrorStep(ctx, "remove mirror", Mirror{Path: dir}, &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_REMOVE})
 }
@@ -202,7 +208,12 @@ func (a Admin) RemoveMirror(ctx context.Context, dir string) (Mirror, error) {
 // mirrorStep returns the mirror after a step, or m with an error.
 func (a Admin) mirrorStep(ctx context.Context, op string, m Mirror, step *dfsv1.MirrorStep) (Mirror, error) {
 	defer a.c.masters.Snapshots.Doubt()
-	step.Version, step.Note = uint64(m.Version), []byte(m.Note)
+	if step.GetPartial() != nil { // an earlier leader would take the round for a complete one
+		if ok, err := a.c.hasLevel(ctx, partialFeature.level); !ok {
+			return m, explainedErr(op, m.Path, a.c.explainUnsupported(ctx, partialFeature, cmp.Or(err, ErrUnsupported)))
+		}
+	}
+	step.Version, step.Note, step.KnowsPartial = uint64(m.Version), []byte(m.Note), m.Partial != nil
 	if why, keep := step.GetReason(), 500; len(why) > dfs.KiB { // the cause follows a path, which can be long
 		step.Reason = why[:keep] + "..." + why[len(why)-keep:]
 	}

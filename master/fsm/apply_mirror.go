@@ -21,6 +21,7 @@ import (
 const (
 	stoppedToPromote = "a promotion has begun, and is not complete"
 	stoppedNoPair    = "the snapshot of its last complete round was deleted"
+	stoppedNoPartial = "the snapshot of its partial round was deleted"
 )
 
 // mirrorOp is one running MirrorCommand. Its Mirror is a copy of the record, which the step edits.
@@ -122,15 +123,16 @@ func (m *mirrorOp) protect(n *namespace.Inode) (err error) {
 }
 
 func (m *mirrorOp) becomeCopy(n *namespace.Inode) (err error) {
-	t, pair := m.t, m.step.GetPair()
+	t, pair, partial := m.t, m.step.GetPair(), proto.CloneOf(m.step.GetPartial())
 	if pair != nil {
-		s := t.snapshot(dfs.Index(pair.GetOwn()))
-		if s.Dir() != m.Dir || s.GetEveryNs() != 0 || pair.GetSource() == 0 {
-			return dfserr.Errorf(dfserr.ErrInvalid, "snapshot %d cannot be the base of this mirror", s.Index)
-		}
-		owned := proto.CloneOf(s.SnapshotRecord)
-		owned.Mirror, owned.Protected = "", true // the other site's login must no longer delete it
-		t.dirty.set(schema.AppendSnapshotKey(nil, s.Index), owned)
+		err = m.adoptPair(pair)
+	}
+	if partial != nil && err == nil {
+		partial.Undone = m.Partial.GetUndone() && m.partialSnapshot() == partial.GetPair().GetOwn()
+		err = m.adoptPair(partial.GetPair())
+	}
+	if err != nil {
+		return err
 	}
 	if pair.GetOwn() != m.GetPair().GetOwn() {
 		err = m.releasePair()
@@ -148,10 +150,22 @@ func (m *mirrorOp) becomeCopy(n *namespace.Inode) (err error) {
 		lagsSince = cmp.Or(m.SyncedNs, m.AddedNs)
 	}
 	m.MirrorRecord = &dfsv1.MirrorRecord{
-		State: dfsv1.MirrorRecord_COPY, Source: m.step.GetSource(), Pair: pair, Unfinished: true,
+		State: dfsv1.MirrorRecord_COPY, Source: m.step.GetSource(), Pair: pair, Partial: partial, Unfinished: true,
 		AddedNs: lagsSince, MaxLagNs: m.step.GetMaxLagNs(), Note: m.step.GetNote(),
 	}
 	return err
+}
+
+// adoptPair takes over the own snapshot of a pair.
+func (m *mirrorOp) adoptPair(pair *dfsv1.MirrorPair) error {
+	s := m.t.snapshot(dfs.Index(pair.GetOwn()))
+	if s.Dir() != m.Dir || s.GetEveryNs() != 0 || pair.GetSource() == 0 {
+		return dfserr.Errorf(dfserr.ErrInvalid, "snapshot %d cannot be the base of this mirror", s.Index)
+	}
+	owned := proto.CloneOf(s.SnapshotRecord)
+	owned.Mirror, owned.Protected = "", true // the other site's login must no longer delete it
+	m.t.dirty.set(schema.AppendSnapshotKey(nil, s.Index), owned)
+	return nil
 }
 
 // advance applies the steps that rely on what their sender has read of the record.
@@ -161,6 +175,8 @@ func (m *mirrorOp) advance() (err error) {
 		return nil
 	case m.Version != m.step.GetVersion():
 		return dfserr.Errorf(dfserr.ErrConflict, "another command has changed the mirror meanwhile")
+	case m.IsCopy() && m.Partial != nil && !m.step.GetKnowsPartial() && kind != dfsv1.MirrorStep_FAIL:
+		return dfserr.Errorf(dfserr.ErrInvalid, "the copy has outdated entries, which this version of dfs cannot handle: upgrade it")
 	case kind == dfsv1.MirrorStep_PROMOTE:
 		err = m.promote()
 	case !m.IsCopy():
@@ -175,8 +191,7 @@ func (m *mirrorOp) advance() (err error) {
 	case m.Session != uint64(m.env.Session) || m.Target == 0:
 		return dfserr.Errorf(dfserr.ErrConflict, "this client has no open round")
 	default:
-		m.SyncedNs, m.Note = m.TargetNs, m.step.GetNote()
-		err = m.finish(m.Target)
+		err = m.finish()
 	}
 	m.Version = uint64(m.t.index)
 	return err
@@ -188,10 +203,10 @@ func (m *mirrorOp) open() (err error) {
 	switch {
 	case target != 0 && m.Stopped != "":
 		return dfserr.Errorf(dfserr.ErrConflict, "the mirror is stopped: %s", m.Stopped)
-	case target == 0 && m.Pair == nil:
+	case target == 0 && m.Pair == nil && m.Partial == nil:
 		return dfserr.Errorf(dfserr.ErrInvalid, "the mirror has no complete round to return to; 'dfs mirror rm' makes the copy writable as it is")
 	case target == 0 && m.Stopped != stoppedToPromote:
-		if changed, _ := m.t.ChangedSince(dfs.Index(m.Pair.GetOwn())); changed {
+		if changed, _ := m.t.ChangedSince(dfs.Index(cmp.Or(m.partialSnapshot(), m.Pair.GetOwn()))); changed {
 			m.kept, err = m.take("before-promote")
 		}
 		m.Stopped = stoppedToPromote
@@ -216,10 +231,29 @@ func (m *mirrorOp) fenceRound() {
 	}
 }
 
-// finish closes the round, and pairs the live tree with one of the source's snapshots.
-func (m *mirrorOp) finish(source uint64) error {
-	m.Unfinished, m.Session, m.Target, m.TargetNs, m.Failure = false, 0, 0, 0, ""
-	if err := m.releasePair(); err != nil {
+// finish records the open round. A partial one leaves the last complete round as it is.
+func (m *mirrorOp) finish() error {
+	if !m.Partial.GetUndone() {
+		if err := m.deleteOwn(m.Partial.GetPair()); err != nil {
+			return err
+		}
+	}
+	m.Partial, m.Note = nil, m.step.GetNote()
+	outdated := m.step.GetPartial().GetOutdated()
+	if len(outdated) == 0 {
+		m.SyncedNs = m.TargetNs
+		return m.complete(m.Target)
+	}
+	m.Partial = &dfsv1.PartialRound{Pair: &dfsv1.MirrorPair{Own: uint64(m.t.index), Source: m.Target}, Outdated: outdated, SyncedNs: m.TargetNs}
+	m.closeRound()
+	_, err := m.take("partial")
+	return err
+}
+
+// complete closes the round, and pairs the live tree with one of the source's snapshots.
+func (m *mirrorOp) complete(source uint64) error {
+	m.closeRound()
+	if err := m.deleteOwn(m.Pair); err != nil {
 		return err
 	}
 	m.Pair = &dfsv1.MirrorPair{Own: uint64(m.t.index), Source: source}
@@ -227,15 +261,29 @@ func (m *mirrorOp) finish(source uint64) error {
 	return err
 }
 
+func (m *mirrorOp) closeRound() {
+	m.Unfinished, m.Session, m.Target, m.TargetNs, m.Failure = false, 0, 0, 0, ""
+}
+
 func (m *mirrorOp) promote() (err error) {
-	switch {
+	switch toPartial := m.step.GetPartial() != nil; {
 	case m.Source == nil: // it has never been a copy
 		m.Reset()
 		return nil
 	case m.Unfinished && (m.Session != uint64(m.env.Session) || m.Target != 0):
 		return dfserr.Errorf(dfserr.ErrConflict, "the copy has an unfinished round, which must be rolled back first")
+	case toPartial && m.Partial == nil:
+		return dfserr.Errorf(dfserr.ErrInvalid, "the copy has no partial round")
+	case toPartial:
+		m.fenceRound()
+		m.closeRound()
+	case m.IsCopy() && m.Partial != nil && (!m.Unfinished || m.Pair == nil):
+		return dfserr.Errorf(dfserr.ErrConflict, "the copy has outdated entries, and must first be rolled back to a complete round")
 	case m.Unfinished:
-		err = m.finish(m.Pair.GetSource())
+		if m.Partial != nil {
+			m.Partial.Undone = true
+		}
+		err = m.complete(m.Pair.GetSource())
 	}
 	m.pauseExpiry()
 	m.State, m.Stopped, m.Failure = dfsv1.MirrorRecord_PROMOTED, "", ""
@@ -255,11 +303,19 @@ func (m *mirrorOp) remove() error {
 
 // releasePair deletes the pair's snapshot, unless that may be the only consistent state.
 func (m *mirrorOp) releasePair() error {
-	if m.Pair == nil || m.Unfinished {
+	if m.Pair == nil || m.Unfinished || m.Partial != nil {
 		m.kept = m.t.snapshot(dfs.Index(m.Pair.GetOwn())).GetName()
 		return nil
 	}
-	return m.deleteSnapshot(&dfsv1.DeleteSnapshotCommand{Snapshot: m.Pair.GetOwn()})
+	return m.deleteOwn(m.Pair)
+}
+
+// deleteOwn deletes the own snapshot of a pair, which may be nil.
+func (m *mirrorOp) deleteOwn(pair *dfsv1.MirrorPair) error {
+	if pair == nil {
+		return nil
+	}
+	return m.deleteSnapshot(&dfsv1.DeleteSnapshotCommand{Snapshot: pair.GetOwn()})
 }
 
 // take takes a protected snapshot. A command can take only one.
@@ -289,15 +345,21 @@ func (m *mirrorOp) pauseExpiry() {
 	}
 }
 
-// unpair runs when a snapshot is deleted. A copy that loses the snapshot of its pair stops.
+// unpair runs when a snapshot is deleted. A copy that loses the snapshot of a pair stops.
 func (t *txn) unpair(s Snapshot) {
 	m := t.mirror(s.Dir())
-	if m.GetPair().GetOwn() != uint64(s.Index) {
+	if !m.uses(uint64(s.Index)) {
 		return
 	}
 	m.MirrorRecord = proto.CloneOf(m.MirrorRecord)
-	if m.Pair, m.Session, m.Version = nil, 0, uint64(t.index); m.IsCopy() {
-		m.Stopped = stoppedNoPair
+	why := stoppedNoPair
+	if m.partialSnapshot() == uint64(s.Index) {
+		m.Partial, m.Unfinished, why = nil, m.IsCopy(), stoppedNoPartial
+	} else {
+		m.Pair = nil
+	}
+	if m.Session, m.Version = 0, uint64(t.index); m.IsCopy() {
+		m.Stopped = why
 	}
 	t.setMirror(m)
 }

@@ -136,7 +136,7 @@ func (o op) renameSnapshot(r *dfsv1.RenameSnapshotCommand) error {
 	if err := o.t.checkSnapshotName(s.Dir(), r.GetName()); err != nil {
 		return err
 	}
-	if o.t.mirror(s.Dir()).GetPair().GetOwn() == r.GetSnapshot() {
+	if o.t.mirror(s.Dir()).uses(r.GetSnapshot()) {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "the snapshot belongs to a mirror, which would delete it under any name: take another one")
 	}
 	renamed := proto.CloneOf(s.SnapshotRecord)

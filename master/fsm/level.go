@@ -85,8 +85,10 @@ const (
 	LevelAdoptionKeepsLag = 23
 	// LevelPowerFailures marks the files that may have unsynced writes, and accepts their loss.
 	LevelPowerFailures = 24
+	// LevelPartialRounds added MirrorStep.partial and knows_partial, which no older log contains.
+	LevelPartialRounds = dfs.LevelPartialRounds
 	// Level is the highest apply level that this version supports.
-	Level = 24
+	Level = 25
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.

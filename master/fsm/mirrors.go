@@ -27,12 +27,21 @@ func (m Mirror) IsCopy() bool { return m.GetState() == dfsv1.MirrorRecord_COPY }
 // Protected reports whether the tree is closed to ordinary clients.
 func (m Mirror) Protected() bool { return m.IsCopy() || m.GetState() == dfsv1.MirrorRecord_DEMOTED }
 
+// partialSnapshot returns the snapshot of the partial round, or 0.
+func (m Mirror) partialSnapshot() uint64 { return m.GetPartial().GetPair().GetOwn() }
+
+// uses reports whether a snapshot is that of the last complete round or of the partial one.
+func (m Mirror) uses(snapshot uint64) bool {
+	return snapshot == m.GetPair().GetOwn() || snapshot == m.partialSnapshot()
+}
+
 // active reports whether the tree is protected or about to be. No two such trees overlap.
 func (m Mirror) active() bool { return m.Protected() || m.GetDraining() }
 
 func (m Mirror) errProtected() error {
 	if m.IsCopy() {
-		return dfserr.Errorf(dfserr.ErrReadOnly, "only a round of its mirror can change this copy, until an administrator runs 'dfs mirror promote'")
+		return dfserr.Errorf(dfserr.ErrReadOnly, "only a round of its mirror can change this copy: change the source instead, "+
+			"to which 'dfs sync -p' can bring files back from the copy's snapshots")
 	}
 	return dfserr.Errorf(dfserr.ErrReadOnly, "the directory is demoted, until an administrator runs 'dfs mirror promote'")
 }

@@ -313,3 +313,33 @@ func (s *countingStore) Get(key []byte) ([]byte, bool, error) {
 	}
 	return s.Store.Get(key)
 }
+
+func TestPartialRounds(t *testing.T) {
+	m := newMirrored(t)
+	outdated := &dfsv1.PartialRound{Outdated: []*dfsv1.OutdatedEntry{{Path: []byte("big")}}}
+	step := func(kind dfsv1.MirrorStep_Kind, target uint64, partial *dfsv1.PartialRound, want error) {
+		t.Helper()
+		cmd := mirrorCmd(m.top, kind, m.record().GetVersion(), target)
+		cmd.GetMirror().Step.Partial, cmd.GetMirror().Step.KnowsPartial = partial, true
+		m.want(kind.String(), m.run.send(cmd), want)
+	}
+	round := func(partial *dfsv1.PartialRound, snapshots string) {
+		t.Helper()
+		step(dfsv1.MirrorStep_OPEN, 101, nil, nil)
+		step(dfsv1.MirrorStep_FINISH, 0, partial, nil)
+		m.wantSnapshots(snapshots)
+	}
+	step(dfsv1.MirrorStep_PROMOTE, 0, outdated, dfserr.ErrInvalid)
+	round(outdated, "before-adopt mirror partial")
+	round(outdated, "before-adopt mirror partial")
+	for _, kind := range []dfsv1.MirrorStep_Kind{dfsv1.MirrorStep_OPEN, dfsv1.MirrorStep_STOP, dfsv1.MirrorStep_PROMOTE} {
+		m.step(m.run, kind, 102, dfserr.ErrInvalid) // as release 0.6.0 sends them
+	}
+	step(dfsv1.MirrorStep_PROMOTE, 0, nil, dfserr.ErrConflict)
+	round(nil, "before-adopt mirror")
+
+	round(outdated, "before-adopt mirror partial")
+	m.must(&dfsv1.Command{Op: &dfsv1.Command_DeleteSnapshot{DeleteSnapshot: &dfsv1.DeleteSnapshotCommand{Snapshot: m.record().partialSnapshot()}}})
+	m.step(m.run, dfsv1.MirrorStep_OPEN, 102, dfserr.ErrConflict)
+	m.step(m.run, dfsv1.MirrorStep_PROMOTE, 0, dfserr.ErrConflict) // the live tree is not the complete round
+}

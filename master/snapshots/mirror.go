@@ -19,8 +19,9 @@ import (
 // decides whether a step is allowed, so a retry gets the reply of its first attempt.
 
 const (
-	// maxStepBytes bounds a step, and with it a mirror's record.
-	maxStepBytes = 12 * dfs.KiB
+	// These bound the partial round in a step and the rest of it, and with them a mirror's record.
+	maxPartialBytes = 48 * dfs.KiB
+	maxStepBytes    = 12 * dfs.KiB
 	// These bound the two parts of protect.
 	recallTimeout = 30 * time.Minute
 	pauseTimeout  = 8 * time.Second
@@ -44,7 +45,8 @@ func (s *Service) ChangeMirror(ctx context.Context, r *dfsv1.ChangeMirrorRequest
 	res, err := s.commitStep(ctx, dir, before, stepCommand(h, dir, r.GetStep()))
 	s.purger.Wake()
 	async.Wake(s.scheduler.wake)
-	if err == nil && before.GetMirror().GetPair().GetOwn() != res.GetMirror().GetPair().GetOwn() {
+	was, now := before.GetMirror(), res.GetMirror()
+	if err == nil && (was.GetPair().GetOwn() != now.GetPair().GetOwn() || !proto.Equal(was.GetPartial().GetPair(), now.GetPartial().GetPair())) {
 		err = s.meta.RecallSnapshotNames(ctx)
 	}
 	if err == nil {
@@ -54,7 +56,7 @@ func (s *Service) ChangeMirror(ctx context.Context, r *dfsv1.ChangeMirrorRequest
 		return nil, err
 	}
 	defer v.Close()
-	info, err := s.describeMirror(v, fsm.Mirror{Dir: dir, MirrorRecord: res.GetMirror()})
+	info, err := s.describeMirror(v, fsm.Mirror{Dir: dir, MirrorRecord: now})
 	return &dfsv1.ChangeMirrorReply{Mirror: info, Kept: res.GetKept(), Index: res.GetIndex()}, err
 }
 
@@ -66,7 +68,11 @@ func (s *Service) checkStep(ctx context.Context, c *dfsv1.Caller, step *dfsv1.Mi
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can change a mirror")
 	case kind < dfsv1.MirrorStep_ADD || kind > dfsv1.MirrorStep_REMOVE:
 		return dfserr.Errorf(dfserr.ErrUnsupported, "step %d of a mirror", kind)
-	case proto.Size(step) > maxStepBytes:
+	case s.Level < fsm.LevelPartialRounds && (step.GetPartial() != nil || step.GetKnowsPartial()):
+		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support partial rounds")
+	case proto.Size(step.GetPartial()) > maxPartialBytes:
+		return dfserr.Errorf(dfserr.ErrTooBig, "too many entries are outdated: their list exceeds %d bytes", maxPartialBytes)
+	case proto.Size(step)-proto.Size(step.GetPartial()) > maxStepBytes:
 		return dfserr.Errorf(dfserr.ErrTooBig, "a mirror's step of %d bytes, the limit is %d", proto.Size(step), maxStepBytes)
 	case kind <= dfsv1.MirrorStep_ADOPT && (step.GetSource() == nil || step.GetMaxLagNs() <= 0):
 		return dfserr.Errorf(dfserr.ErrInvalid, "a mirror needs a source, and a positive limit on its lag")

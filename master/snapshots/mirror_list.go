@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"context"
 	"path"
+	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -40,12 +43,27 @@ func (s *Service) ListMirrors(ctx context.Context, r *dfsv1.ListMirrorsRequest) 
 	all, err := v.Mirrors()
 	reply := &dfsv1.ListMirrorsReply{}
 	for _, m := range all {
+		if only == 0 {
+			m = abridged(m)
+		}
 		if only == 0 || m.Dir == only {
 			info, failed := s.describeMirror(v, m)
 			reply.Mirrors, err = append(reply.Mirrors, info), cmp.Or(err, failed)
 		}
 	}
 	return reply, err
+}
+
+// abridged returns a mirror with only its first outdated entries, so that a list of all mirrors
+// fits into one reply.
+func abridged(m fsm.Mirror) fsm.Mirror {
+	const most = 4
+	if m.GetPartial() != nil {
+		m.MirrorRecord = proto.CloneOf(m.MirrorRecord)
+		short := slices.DeleteFunc(m.Partial.Outdated, func(e *dfsv1.OutdatedEntry) bool { return proto.Size(e) > dfs.KiB })
+		m.Partial.Outdated = short[:min(most, len(short))]
+	}
+	return m
 }
 
 // lagOf returns a copy's lag. A round that is dated in the future must not hide a dead timer.
@@ -72,7 +90,11 @@ func (s *Service) MirrorReport(v *fsm.View) (*dfsv1.MirrorReport, error) {
 	for _, m := range all {
 		if !m.IsCopy() {
 			forFailback[m.GetPair().GetOwn()] = true
+			forFailback[m.GetPartial().GetPair().GetOwn()] = true
 			continue
+		}
+		if m.GetPartial() != nil {
+			r.Partial++
 		}
 		lag := int64(s.lagOf(m))
 		switch r.Copies, r.LagNs = r.Copies+1, max(r.LagNs, lag); {
@@ -80,11 +102,11 @@ func (s *Service) MirrorReport(v *fsm.View) (*dfsv1.MirrorReport, error) {
 			r.Stopped++
 		case lag > m.GetMaxLagNs():
 			r.Lagging++
-		default:
+		case m.GetPartial() == nil:
 			continue
 		}
 		if len(r.Mirrors) < reportedFailures {
-			info, failed := s.describeMirror(v, m)
+			info, failed := s.describeMirror(v, abridged(m))
 			r.Mirrors, err = append(r.Mirrors, info), cmp.Or(err, failed)
 		}
 	}

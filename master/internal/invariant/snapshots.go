@@ -90,7 +90,8 @@ func (c *snapshotCheck) checkMirrors() {
 		d := value.(*dfsv1.DirectorySnapshots)
 		if m := d.GetMirror(); m != nil {
 			dirs = append(dirs, dir)
-			if !c.IsWithin(dfs.InodeID(dir), dfs.RootInode) || m.GetPair() != nil && !slices.Contains(d.GetSnapshots(), m.GetPair().GetOwn()) {
+			lost := func(p *dfsv1.MirrorPair) bool { return p != nil && !slices.Contains(d.GetSnapshots(), p.GetOwn()) }
+			if !c.IsWithin(dfs.InodeID(dir), dfs.RootInode) || lost(m.GetPair()) || lost(m.GetPartial().GetPair()) {
 				c.found("the mirror of directory %d has lost its directory or its snapshot", dir)
 			}
 			if m.GetSession() != 0 && !m.GetUnfinished() || m.GetUnfinished() && m.GetState() != dfsv1.MirrorRecord_COPY {

@@ -148,7 +148,7 @@ func (x MirrorStep_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MirrorStep_Kind.Descriptor instead.
 func (MirrorStep_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{3, 0}
+	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{5, 0}
 }
 
 // MirrorRecord is the part of a directory's u/ value that makes it one side of a mirror.
@@ -169,6 +169,7 @@ type MirrorRecord struct {
 	Failure       string                 `protobuf:"bytes,14,opt,name=failure,proto3" json:"failure,omitempty"`                      // why the last run failed
 	Stopped       string                 `protobuf:"bytes,15,opt,name=stopped,proto3" json:"stopped,omitempty"`                      // why no round may be opened
 	Note          []byte                 `protobuf:"bytes,16,opt,name=note,proto3" json:"note,omitempty"`                            // what one run leaves for the next
+	Partial       *PartialRound          `protobuf:"bytes,17,opt,name=partial,proto3" json:"partial,omitempty"`                      // absent unless the last finished round had outdated entries; from apply level 25
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -308,6 +309,143 @@ func (x *MirrorRecord) GetNote() []byte {
 	return nil
 }
 
+func (x *MirrorRecord) GetPartial() *PartialRound {
+	if x != nil {
+		return x.Partial
+	}
+	return nil
+}
+
+// PartialRound is a finished round whose snapshots are equal except at and below some paths.
+type PartialRound struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pair          *MirrorPair            `protobuf:"bytes,1,opt,name=pair,proto3" json:"pair,omitempty"`
+	Outdated      []*OutdatedEntry       `protobuf:"bytes,2,rep,name=outdated,proto3" json:"outdated,omitempty"`
+	SyncedNs      int64                  `protobuf:"varint,3,opt,name=synced_ns,json=syncedNs,proto3" json:"synced_ns,omitempty"` // its target_ns; 0 after an adoption
+	Undone        bool                   `protobuf:"varint,4,opt,name=undone,proto3" json:"undone,omitempty"`                     // a promotion has undone it, so no step deletes its snapshot
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartialRound) Reset() {
+	*x = PartialRound{}
+	mi := &file_dfs_v1_mirror_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartialRound) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartialRound) ProtoMessage() {}
+
+func (x *PartialRound) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_mirror_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartialRound.ProtoReflect.Descriptor instead.
+func (*PartialRound) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *PartialRound) GetPair() *MirrorPair {
+	if x != nil {
+		return x.Pair
+	}
+	return nil
+}
+
+func (x *PartialRound) GetOutdated() []*OutdatedEntry {
+	if x != nil {
+		return x.Outdated
+	}
+	return nil
+}
+
+func (x *PartialRound) GetSyncedNs() int64 {
+	if x != nil {
+		return x.SyncedNs
+	}
+	return 0
+}
+
+func (x *PartialRound) GetUndone() bool {
+	if x != nil {
+		return x.Undone
+	}
+	return false
+}
+
+// OutdatedEntry is a name that a round has not brought up to date. Paths are relative to the mirror.
+type OutdatedEntry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	KeptFor       []byte                 `protobuf:"bytes,3,opt,name=kept_for,json=keptFor,proto3" json:"kept_for,omitempty"` // set if path is only the former name of this entry, or of something below it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OutdatedEntry) Reset() {
+	*x = OutdatedEntry{}
+	mi := &file_dfs_v1_mirror_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OutdatedEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OutdatedEntry) ProtoMessage() {}
+
+func (x *OutdatedEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_mirror_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OutdatedEntry.ProtoReflect.Descriptor instead.
+func (*OutdatedEntry) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *OutdatedEntry) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *OutdatedEntry) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *OutdatedEntry) GetKeptFor() []byte {
+	if x != nil {
+		return x.KeptFor
+	}
+	return nil
+}
+
 // MirrorSource identifies the directory that a mirror copies.
 type MirrorSource struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -320,7 +458,7 @@ type MirrorSource struct {
 
 func (x *MirrorSource) Reset() {
 	*x = MirrorSource{}
-	mi := &file_dfs_v1_mirror_proto_msgTypes[1]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -332,7 +470,7 @@ func (x *MirrorSource) String() string {
 func (*MirrorSource) ProtoMessage() {}
 
 func (x *MirrorSource) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_mirror_proto_msgTypes[1]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -345,7 +483,7 @@ func (x *MirrorSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSource.ProtoReflect.Descriptor instead.
 func (*MirrorSource) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{1}
+	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *MirrorSource) GetAddress() []byte {
@@ -380,7 +518,7 @@ type MirrorPair struct {
 
 func (x *MirrorPair) Reset() {
 	*x = MirrorPair{}
-	mi := &file_dfs_v1_mirror_proto_msgTypes[2]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -392,7 +530,7 @@ func (x *MirrorPair) String() string {
 func (*MirrorPair) ProtoMessage() {}
 
 func (x *MirrorPair) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_mirror_proto_msgTypes[2]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -405,7 +543,7 @@ func (x *MirrorPair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorPair.ProtoReflect.Descriptor instead.
 func (*MirrorPair) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{2}
+	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *MirrorPair) GetOwn() uint64 {
@@ -424,23 +562,26 @@ func (x *MirrorPair) GetSource() uint64 {
 
 // MirrorStep is one change of a MirrorRecord.
 type MirrorStep struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          MirrorStep_Kind        `protobuf:"varint,1,opt,name=kind,proto3,enum=dfs.v1.MirrorStep_Kind" json:"kind,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`                              // from OPEN to PROMOTE: the step is refused with CONFLICT if the record has another
-	Source        *MirrorSource          `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`                                 // for ADD and ADOPT
-	MaxLagNs      int64                  `protobuf:"varint,4,opt,name=max_lag_ns,json=maxLagNs,proto3" json:"max_lag_ns,omitempty"`          // for ADD and ADOPT
-	Pair          *MirrorPair            `protobuf:"bytes,5,opt,name=pair,proto3" json:"pair,omitempty"`                                     // for ADOPT
-	Target        uint64                 `protobuf:"varint,6,opt,name=target,proto3" json:"target,omitempty"`                                // for OPEN
-	TargetAgeNs   int64                  `protobuf:"varint,7,opt,name=target_age_ns,json=targetAgeNs,proto3" json:"target_age_ns,omitempty"` // for OPEN: how long ago the run asked for the target
-	Reason        string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`                                 // for FAIL and STOP
-	Note          []byte                 `protobuf:"bytes,9,opt,name=note,proto3" json:"note,omitempty"`                                     // from ADD to FAIL
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Kind        MirrorStep_Kind        `protobuf:"varint,1,opt,name=kind,proto3,enum=dfs.v1.MirrorStep_Kind" json:"kind,omitempty"`
+	Version     uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`                              // from OPEN to PROMOTE: the step is refused with CONFLICT if the record has another
+	Source      *MirrorSource          `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`                                 // for ADD and ADOPT
+	MaxLagNs    int64                  `protobuf:"varint,4,opt,name=max_lag_ns,json=maxLagNs,proto3" json:"max_lag_ns,omitempty"`          // for ADD and ADOPT
+	Pair        *MirrorPair            `protobuf:"bytes,5,opt,name=pair,proto3" json:"pair,omitempty"`                                     // for ADOPT
+	Target      uint64                 `protobuf:"varint,6,opt,name=target,proto3" json:"target,omitempty"`                                // for OPEN
+	TargetAgeNs int64                  `protobuf:"varint,7,opt,name=target_age_ns,json=targetAgeNs,proto3" json:"target_age_ns,omitempty"` // for OPEN: how long ago the run asked for the target
+	Reason      string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`                                 // for FAIL and STOP
+	Note        []byte                 `protobuf:"bytes,9,opt,name=note,proto3" json:"note,omitempty"`                                     // from ADD to FAIL
+	// ADOPT takes its pair and its entries, and FINISH its entries. With PROMOTE it is empty, and chooses that round.
+	Partial       *PartialRound `protobuf:"bytes,10,opt,name=partial,proto3" json:"partial,omitempty"`
+	KnowsPartial  bool          `protobuf:"varint,11,opt,name=knows_partial,json=knowsPartial,proto3" json:"knows_partial,omitempty"` // the sender has seen the record's partial round, which release 0.6.0 cannot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MirrorStep) Reset() {
 	*x = MirrorStep{}
-	mi := &file_dfs_v1_mirror_proto_msgTypes[3]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -452,7 +593,7 @@ func (x *MirrorStep) String() string {
 func (*MirrorStep) ProtoMessage() {}
 
 func (x *MirrorStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_mirror_proto_msgTypes[3]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -465,7 +606,7 @@ func (x *MirrorStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorStep.ProtoReflect.Descriptor instead.
 func (*MirrorStep) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{3}
+	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *MirrorStep) GetKind() MirrorStep_Kind {
@@ -531,6 +672,20 @@ func (x *MirrorStep) GetNote() []byte {
 	return nil
 }
 
+func (x *MirrorStep) GetPartial() *PartialRound {
+	if x != nil {
+		return x.Partial
+	}
+	return nil
+}
+
+func (x *MirrorStep) GetKnowsPartial() bool {
+	if x != nil {
+		return x.KnowsPartial
+	}
+	return false
+}
+
 // MirrorCommand applies a step. The proposer pauses the tree's writers for each step that takes a snapshot or takes
 // away the right to write.
 type MirrorCommand struct {
@@ -543,7 +698,7 @@ type MirrorCommand struct {
 
 func (x *MirrorCommand) Reset() {
 	*x = MirrorCommand{}
-	mi := &file_dfs_v1_mirror_proto_msgTypes[4]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -555,7 +710,7 @@ func (x *MirrorCommand) String() string {
 func (*MirrorCommand) ProtoMessage() {}
 
 func (x *MirrorCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_mirror_proto_msgTypes[4]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -568,7 +723,7 @@ func (x *MirrorCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorCommand.ProtoReflect.Descriptor instead.
 func (*MirrorCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{4}
+	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *MirrorCommand) GetDirectory() uint64 {
@@ -599,7 +754,7 @@ type MirrorInfo struct {
 
 func (x *MirrorInfo) Reset() {
 	*x = MirrorInfo{}
-	mi := &file_dfs_v1_mirror_proto_msgTypes[5]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +766,7 @@ func (x *MirrorInfo) String() string {
 func (*MirrorInfo) ProtoMessage() {}
 
 func (x *MirrorInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_mirror_proto_msgTypes[5]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +779,7 @@ func (x *MirrorInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorInfo.ProtoReflect.Descriptor instead.
 func (*MirrorInfo) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{5}
+	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *MirrorInfo) GetPath() []byte {
@@ -672,7 +827,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_dfs_v1_mirror_proto_msgTypes[6]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -684,7 +839,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_mirror_proto_msgTypes[6]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -697,7 +852,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{6}
+	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListMirrorsRequest) GetCaller() *Caller {
@@ -723,7 +878,7 @@ type ListMirrorsReply struct {
 
 func (x *ListMirrorsReply) Reset() {
 	*x = ListMirrorsReply{}
-	mi := &file_dfs_v1_mirror_proto_msgTypes[7]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -735,7 +890,7 @@ func (x *ListMirrorsReply) String() string {
 func (*ListMirrorsReply) ProtoMessage() {}
 
 func (x *ListMirrorsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_mirror_proto_msgTypes[7]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -748,7 +903,7 @@ func (x *ListMirrorsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsReply.ProtoReflect.Descriptor instead.
 func (*ListMirrorsReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{7}
+	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListMirrorsReply) GetMirrors() []*MirrorInfo {
@@ -765,16 +920,17 @@ type MirrorReport struct {
 	Lagging       int64                  `protobuf:"varint,2,opt,name=lagging,proto3" json:"lagging,omitempty"` // The copies that are not stopped, and whose lag exceeds their limit.
 	Stopped       int64                  `protobuf:"varint,3,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	LagNs         int64                  `protobuf:"varint,4,opt,name=lag_ns,json=lagNs,proto3" json:"lag_ns,omitempty"`                      // The greatest lag.
-	Mirrors       []*MirrorInfo          `protobuf:"bytes,5,rep,name=mirrors,proto3" json:"mirrors,omitempty"`                                // Some of those that are lagging or stopped.
+	Mirrors       []*MirrorInfo          `protobuf:"bytes,5,rep,name=mirrors,proto3" json:"mirrors,omitempty"`                                // Some of those that are lagging, stopped or partial.
 	OldSnapshots  int64                  `protobuf:"varint,6,opt,name=old_snapshots,json=oldSnapshots,proto3" json:"old_snapshots,omitempty"` // The snapshots that mirrors in other clusters have long failed to replace.
 	OldPaths      [][]byte               `protobuf:"bytes,7,rep,name=old_paths,json=oldPaths,proto3" json:"old_paths,omitempty"`              // Some of them.
+	Partial       int64                  `protobuf:"varint,8,opt,name=partial,proto3" json:"partial,omitempty"`                               // The copies that have outdated entries.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_dfs_v1_mirror_proto_msgTypes[8]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -786,7 +942,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_mirror_proto_msgTypes[8]
+	mi := &file_dfs_v1_mirror_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -799,7 +955,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{8}
+	return file_dfs_v1_mirror_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *MirrorReport) GetCopies() int64 {
@@ -851,11 +1007,18 @@ func (x *MirrorReport) GetOldPaths() [][]byte {
 	return nil
 }
 
+func (x *MirrorReport) GetPartial() int64 {
+	if x != nil {
+		return x.Partial
+	}
+	return 0
+}
+
 var File_dfs_v1_mirror_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_mirror_proto_rawDesc = "" +
 	"\n" +
-	"\x13dfs/v1/mirror.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\x94\x04\n" +
+	"\x13dfs/v1/mirror.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xc4\x04\n" +
 	"\fMirrorRecord\x120\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1a.dfs.v1.MirrorRecord.StateR\x05state\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1a\n" +
@@ -875,12 +1038,22 @@ const file_dfs_v1_mirror_proto_rawDesc = "" +
 	"max_lag_ns\x18\f \x01(\x03R\bmaxLagNs\x12\x18\n" +
 	"\afailure\x18\x0e \x01(\tR\afailure\x12\x18\n" +
 	"\astopped\x18\x0f \x01(\tR\astopped\x12\x12\n" +
-	"\x04note\x18\x10 \x01(\fR\x04note\"9\n" +
+	"\x04note\x18\x10 \x01(\fR\x04note\x12.\n" +
+	"\apartial\x18\x11 \x01(\v2\x14.dfs.v1.PartialRoundR\apartial\"9\n" +
 	"\x05State\x12\v\n" +
 	"\aPENDING\x10\x00\x12\b\n" +
 	"\x04COPY\x10\x01\x12\f\n" +
 	"\bPROMOTED\x10\x02\x12\v\n" +
-	"\aDEMOTED\x10\x03\"`\n" +
+	"\aDEMOTED\x10\x03\"\x9e\x01\n" +
+	"\fPartialRound\x12&\n" +
+	"\x04pair\x18\x01 \x01(\v2\x12.dfs.v1.MirrorPairR\x04pair\x121\n" +
+	"\boutdated\x18\x02 \x03(\v2\x15.dfs.v1.OutdatedEntryR\boutdated\x12\x1b\n" +
+	"\tsynced_ns\x18\x03 \x01(\x03R\bsyncedNs\x12\x16\n" +
+	"\x06undone\x18\x04 \x01(\bR\x06undone\"V\n" +
+	"\rOutdatedEntry\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x19\n" +
+	"\bkept_for\x18\x03 \x01(\fR\akeptFor\"`\n" +
 	"\fMirrorSource\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\fR\aaddress\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\x04R\acluster\x12\x1c\n" +
@@ -888,7 +1061,7 @@ const file_dfs_v1_mirror_proto_rawDesc = "" +
 	"\n" +
 	"MirrorPair\x12\x10\n" +
 	"\x03own\x18\x01 \x01(\x04R\x03own\x12\x16\n" +
-	"\x06source\x18\x02 \x01(\x04R\x06source\"\xc9\x03\n" +
+	"\x06source\x18\x02 \x01(\x04R\x06source\"\x9e\x04\n" +
 	"\n" +
 	"MirrorStep\x12+\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x17.dfs.v1.MirrorStep.KindR\x04kind\x12\x18\n" +
@@ -900,7 +1073,10 @@ const file_dfs_v1_mirror_proto_rawDesc = "" +
 	"\x06target\x18\x06 \x01(\x04R\x06target\x12\"\n" +
 	"\rtarget_age_ns\x18\a \x01(\x03R\vtargetAgeNs\x12\x16\n" +
 	"\x06reason\x18\b \x01(\tR\x06reason\x12\x12\n" +
-	"\x04note\x18\t \x01(\fR\x04note\"\x97\x01\n" +
+	"\x04note\x18\t \x01(\fR\x04note\x12.\n" +
+	"\apartial\x18\n" +
+	" \x01(\v2\x14.dfs.v1.PartialRoundR\apartial\x12#\n" +
+	"\rknows_partial\x18\v \x01(\bR\fknowsPartial\"\x97\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\a\n" +
 	"\x03ADD\x10\x01\x12\t\n" +
@@ -932,7 +1108,7 @@ const file_dfs_v1_mirror_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x1d\n" +
 	"\x03ref\x18\x02 \x01(\v2\v.dfs.v1.RefR\x03ref\"@\n" +
 	"\x10ListMirrorsReply\x12,\n" +
-	"\amirrors\x18\x01 \x03(\v2\x12.dfs.v1.MirrorInfoR\amirrors\"\xe1\x01\n" +
+	"\amirrors\x18\x01 \x03(\v2\x12.dfs.v1.MirrorInfoR\amirrors\"\xfb\x01\n" +
 	"\fMirrorReport\x12\x16\n" +
 	"\x06copies\x18\x01 \x01(\x03R\x06copies\x12\x18\n" +
 	"\alagging\x18\x02 \x01(\x03R\alagging\x12\x18\n" +
@@ -940,7 +1116,8 @@ const file_dfs_v1_mirror_proto_rawDesc = "" +
 	"\x06lag_ns\x18\x04 \x01(\x03R\x05lagNs\x12,\n" +
 	"\amirrors\x18\x05 \x03(\v2\x12.dfs.v1.MirrorInfoR\amirrors\x12#\n" +
 	"\rold_snapshots\x18\x06 \x01(\x03R\foldSnapshots\x12\x1b\n" +
-	"\told_paths\x18\a \x03(\fR\boldPathsB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
+	"\told_paths\x18\a \x03(\fR\boldPaths\x12\x18\n" +
+	"\apartial\x18\b \x01(\x03R\apartialB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
 	file_dfs_v1_mirror_proto_rawDescOnce sync.Once
@@ -955,40 +1132,46 @@ func file_dfs_v1_mirror_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_mirror_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_dfs_v1_mirror_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_dfs_v1_mirror_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_dfs_v1_mirror_proto_goTypes = []any{
 	(MirrorRecord_State)(0),    // 0: dfs.v1.MirrorRecord.State
 	(MirrorStep_Kind)(0),       // 1: dfs.v1.MirrorStep.Kind
 	(*MirrorRecord)(nil),       // 2: dfs.v1.MirrorRecord
-	(*MirrorSource)(nil),       // 3: dfs.v1.MirrorSource
-	(*MirrorPair)(nil),         // 4: dfs.v1.MirrorPair
-	(*MirrorStep)(nil),         // 5: dfs.v1.MirrorStep
-	(*MirrorCommand)(nil),      // 6: dfs.v1.MirrorCommand
-	(*MirrorInfo)(nil),         // 7: dfs.v1.MirrorInfo
-	(*ListMirrorsRequest)(nil), // 8: dfs.v1.ListMirrorsRequest
-	(*ListMirrorsReply)(nil),   // 9: dfs.v1.ListMirrorsReply
-	(*MirrorReport)(nil),       // 10: dfs.v1.MirrorReport
-	(*Caller)(nil),             // 11: dfs.v1.Caller
-	(*Ref)(nil),                // 12: dfs.v1.Ref
+	(*PartialRound)(nil),       // 3: dfs.v1.PartialRound
+	(*OutdatedEntry)(nil),      // 4: dfs.v1.OutdatedEntry
+	(*MirrorSource)(nil),       // 5: dfs.v1.MirrorSource
+	(*MirrorPair)(nil),         // 6: dfs.v1.MirrorPair
+	(*MirrorStep)(nil),         // 7: dfs.v1.MirrorStep
+	(*MirrorCommand)(nil),      // 8: dfs.v1.MirrorCommand
+	(*MirrorInfo)(nil),         // 9: dfs.v1.MirrorInfo
+	(*ListMirrorsRequest)(nil), // 10: dfs.v1.ListMirrorsRequest
+	(*ListMirrorsReply)(nil),   // 11: dfs.v1.ListMirrorsReply
+	(*MirrorReport)(nil),       // 12: dfs.v1.MirrorReport
+	(*Caller)(nil),             // 13: dfs.v1.Caller
+	(*Ref)(nil),                // 14: dfs.v1.Ref
 }
 var file_dfs_v1_mirror_proto_depIdxs = []int32{
 	0,  // 0: dfs.v1.MirrorRecord.state:type_name -> dfs.v1.MirrorRecord.State
-	3,  // 1: dfs.v1.MirrorRecord.source:type_name -> dfs.v1.MirrorSource
-	4,  // 2: dfs.v1.MirrorRecord.pair:type_name -> dfs.v1.MirrorPair
-	1,  // 3: dfs.v1.MirrorStep.kind:type_name -> dfs.v1.MirrorStep.Kind
-	3,  // 4: dfs.v1.MirrorStep.source:type_name -> dfs.v1.MirrorSource
-	4,  // 5: dfs.v1.MirrorStep.pair:type_name -> dfs.v1.MirrorPair
-	5,  // 6: dfs.v1.MirrorCommand.step:type_name -> dfs.v1.MirrorStep
-	2,  // 7: dfs.v1.MirrorInfo.record:type_name -> dfs.v1.MirrorRecord
-	11, // 8: dfs.v1.ListMirrorsRequest.caller:type_name -> dfs.v1.Caller
-	12, // 9: dfs.v1.ListMirrorsRequest.ref:type_name -> dfs.v1.Ref
-	7,  // 10: dfs.v1.ListMirrorsReply.mirrors:type_name -> dfs.v1.MirrorInfo
-	7,  // 11: dfs.v1.MirrorReport.mirrors:type_name -> dfs.v1.MirrorInfo
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	5,  // 1: dfs.v1.MirrorRecord.source:type_name -> dfs.v1.MirrorSource
+	6,  // 2: dfs.v1.MirrorRecord.pair:type_name -> dfs.v1.MirrorPair
+	3,  // 3: dfs.v1.MirrorRecord.partial:type_name -> dfs.v1.PartialRound
+	6,  // 4: dfs.v1.PartialRound.pair:type_name -> dfs.v1.MirrorPair
+	4,  // 5: dfs.v1.PartialRound.outdated:type_name -> dfs.v1.OutdatedEntry
+	1,  // 6: dfs.v1.MirrorStep.kind:type_name -> dfs.v1.MirrorStep.Kind
+	5,  // 7: dfs.v1.MirrorStep.source:type_name -> dfs.v1.MirrorSource
+	6,  // 8: dfs.v1.MirrorStep.pair:type_name -> dfs.v1.MirrorPair
+	3,  // 9: dfs.v1.MirrorStep.partial:type_name -> dfs.v1.PartialRound
+	7,  // 10: dfs.v1.MirrorCommand.step:type_name -> dfs.v1.MirrorStep
+	2,  // 11: dfs.v1.MirrorInfo.record:type_name -> dfs.v1.MirrorRecord
+	13, // 12: dfs.v1.ListMirrorsRequest.caller:type_name -> dfs.v1.Caller
+	14, // 13: dfs.v1.ListMirrorsRequest.ref:type_name -> dfs.v1.Ref
+	9,  // 14: dfs.v1.ListMirrorsReply.mirrors:type_name -> dfs.v1.MirrorInfo
+	9,  // 15: dfs.v1.MirrorReport.mirrors:type_name -> dfs.v1.MirrorInfo
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_mirror_proto_init() }
@@ -1003,7 +1186,7 @@ func file_dfs_v1_mirror_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_mirror_proto_rawDesc), len(file_dfs_v1_mirror_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,60 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// PartialRound is a finished round of a mirror whose snapshots are equal except at and below its
+// outdated entries. It is the base of the next round.
+type PartialRound struct {
+	Pair     MirrorPair
+	Outdated []OutdatedEntry // Admin.Mirrors and MirrorReport have only a few of them
+	Synced   time.Time       // when it asked for its target; zero after an adoption
+}
+
+// OutdatedEntry is a name that a round has not brought up to date. Paths are relative to the
+// mirror's directory.
+type OutdatedEntry struct {
+	Path, Reason string
+	KeptFor      string // set if Path is only the former name of this entry, or of something below it
+}
+
+// FinishPartialRound is FinishMirrorRound for a round that has left some entries outdated. The last
+// complete round keeps its snapshot. The error is ErrTooBig if the entries take more than 48 KiB.
+func (a Admin) FinishPartialRound(ctx context.Context, m Mirror, outdated []OutdatedEntry) (Mirror, error) {
+	round := &PartialRound{Outdated: outdated}
+	return a.mirrorStep(ctx, "finish round", m, &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_FINISH, Partial: round.message()})
+}
+
+// PromotePartialRound is PromoteMirror for a copy that equals its partial round.
+func (a Admin) PromotePartialRound(ctx context.Context, m Mirror) (Mirror, error) {
+	return a.mirrorStep(ctx, "promote", m, &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_PROMOTE, Partial: &dfsv1.PartialRound{}})
+}
+
+func (p *PartialRound) message() *dfsv1.PartialRound {
+	if p == nil {
+		return nil
+	}
+	r := &dfsv1.PartialRound{Pair: &dfsv1.MirrorPair{Own: uint64(p.Pair.Own), Source: uint64(p.Pair.Source)}}
+	for _, e := range p.Outdated {
+		r.Outdated = append(r.Outdated, &dfsv1.OutdatedEntry{Path: []byte(e.Path), Reason: e.Reason, KeptFor: []byte(e.KeptFor)})
+	}
+	return r
+}
+
+func partialRoundOf(r *dfsv1.PartialRound) *PartialRound {
+	if r == nil {
+		return nil
+	}
+	p := &PartialRound{Pair: MirrorPair{Index(r.GetPair().GetOwn()), Index(r.GetPair().GetSource())}}
+	for _, e := range r.GetOutdated() {
+		p.Outdated = append(p.Outdated, OutdatedEntry{string(e.GetPath()), e.GetReason(), string(e.GetKeptFor())})
+	}
+	if ns := r.GetSyncedNs(); ns != 0 {
+		p.Synced = time.Unix(0, ns)
+	}
+	return p
+}
