@@ -335,6 +335,13 @@ groups:
         annotations:
           summary: "{{ $value }} mirrors are stopped."
           description: "Run 'dfs mirror status' to see which, why, and how to continue."
+      - alert: DfsMirrorOutdated
+        expr: max(dfs_master_health_finding{finding="mirror-outdated"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} mirrors have outdated entries."
+          description: "Run 'dfs mirror status' to see which, and why. Repair or delete them at the source."
       - alert: DfsMirrorSnapshotOld
         expr: max(dfs_master_health_finding{finding="mirror-snapshots"}) > 0
         for: 1h

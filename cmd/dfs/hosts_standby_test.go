@@ -45,7 +45,10 @@ func (s *sites) follow(heading string) {
 		case strings.HasPrefix(line, "dfs login"):
 			h.must(lineOf(s.t, out, "dfs login"))
 		case strings.HasPrefix(line, "systemctl"):
-			h.must(strings.TrimSuffix(strings.TrimPrefix(unit(s.t, "mirror", "ExecStart"), "/usr/bin/"), " $OPTIONS"))
+			_, instance, _ := strings.Cut(strings.TrimSuffix(line, ".timer"), "@")
+			h.must(strings.NewReplacer("/usr/bin/", "", " $OPTIONS", "", "%f", "/"+instance).Replace(unit(s.t, "mirror@", "ExecStart")))
+		case strings.Contains(line, "/NAME/"): // the first scheduled snapshot that the listing has shown
+			h.must(strings.Replace(line, "NAME", regexp.MustCompile(`\w+Z-1d`).FindString(out), 1))
 		default:
 			out = h.must(line)
 		}
@@ -75,6 +78,13 @@ func TestRunbookOfStandby(t *testing.T) {
 	add(primary, "orders.db", content(1))
 	s.follow("Setting up a mirror")
 	standby.refused("dfs mkdir /projects/new", "mirror")
+
+	primary.must("dfs rm -r -skipTrash /projects/site /projects/orders.db")
+	round()
+	standby.refused("dfs undelete /projects/site", "sync")
+	s.follow("Getting deleted files back")
+	holds(primary, "site/index", "index")
+	holds(primary, "orders.db", content(1))
 
 	// Copying back after a restore destroyed the last write, which only the primary had.
 	primary.must("dfs admin backup " + primary.path("backup"))
@@ -112,4 +122,21 @@ func TestRunbookOfStandby(t *testing.T) {
 	standby.must("dfs mirror add dfs://" + primary.addr + "/projects /rebuilt")
 	standby.must("dfs mirror run /rebuilt")
 	standby.refused("dfs mirror run /rebuilt", "dfs snapshot rm")
+}
+
+// A mirror's login is confined and read-only, and must still learn which files the source has lost.
+func TestRunbookOfOutdatedEntries(t *testing.T) {
+	suite.Later(t)
+	s := newSites(t)
+	primary, standby := s.primary, s.standby
+	primary.must("dfs mkdir -p /projects/tmp")
+	s.follow("Setting up a mirror")
+	primary.must("dfs put " + primary.file("text", content(1)) + " /projects/tmp/scratch")
+	primary.must("dfs snapshot create /projects") // it syncs the file
+	primary.server("chunkserver").stop()
+	primary.must("dfs mkdir /projects/other")
+	standby.refused("dfs mirror run", "Outdated: /projects/tmp/scratch")
+	standby.must("dfs ls /projects/other")
+	s.follow("Outdated entries")
+	standby.must("dfs mirror status --strict")
 }

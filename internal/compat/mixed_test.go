@@ -14,3 +14,12 @@ func TestMixedReleases(t *testing.T) {
 	suite.Need(t, suite.FUSE, "fallocate", "flock", "setpriv")
 	suite.Run(t, "internal/compat/mixed", suite.LastRelease(t), suite.Program(t))
 }
+
+// TestMirrorAcrossUpgrade continues a mirror of the last release, whichever site is upgraded first.
+func TestMirrorAcrossUpgrade(t *testing.T) {
+	suite.Long(t)
+	suite.NoRace(t)
+	for _, sites := range [][2]string{{"primary", "standby"}, {"standby", "primary"}} {
+		suite.Run(t, "internal/compat/mirroring", suite.LastRelease(t), suite.Program(t), sites[0], sites[1])
+	}
+}

@@ -63,6 +63,7 @@ const (
 	schedulesFailing
 	mirrorsLagging
 	mirrorsStopped
+	mirrorsOutdated
 	mirrorSnapshotsOld
 	clocksWrong
 	timeInDoubt
@@ -287,6 +288,11 @@ func Findings() []Finding {
 			"mirror-stopped", Warning, "DfsMirrorStopped", "5m",
 			"{{ $value }} mirrors are stopped.",
 			"Run 'dfs mirror status' to see which, why, and how to continue.",
+		},
+		mirrorsOutdated: {
+			"mirror-outdated", Warning, "DfsMirrorOutdated", "5m",
+			"{{ $value }} mirrors have outdated entries.",
+			"Run 'dfs mirror status' to see which, and why. Repair or delete them at the source.",
 		},
 		mirrorSnapshotsOld: {
 			"mirror-snapshots", Warning, "DfsMirrorSnapshotOld", "1h",

@@ -80,6 +80,7 @@ func TestEveryFinding(t *testing.T) {
 		schedulesFailing:    func(c *staged) { c.Snapshots = &client.SnapshotReport{FailingRules: 1} },
 		mirrorsLagging:      func(c *staged) { c.Mirrors.Lagging = 1 },
 		mirrorsStopped:      func(c *staged) { c.Mirrors.Stopped = 1 },
+		mirrorsOutdated:     func(c *staged) { c.Mirrors.Partial = 1 },
 		mirrorSnapshotsOld:  func(c *staged) { c.Mirrors.OldSnapshots = 1 },
 		clocksWrong:         func(c *staged) { c.WrongClocks = map[string]time.Duration{"m2": -time.Hour} },
 		timeInDoubt:         func(c *staged) { c.TimeDoubt = "it has jumped" },

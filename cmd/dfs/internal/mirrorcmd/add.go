@@ -38,21 +38,41 @@ func runAdd(ctx context.Context, sh *shell.Shell, args []string) (err error) {
 	if err := checkNoCopy(source); err != nil {
 		return err
 	}
-	own, err := makeSite(ctx, sh, args[1])
+	dir, err := guard.Destination(ctx, sh, args[1])
+	if err == nil && !dir.Exists() {
+		_, err = sh.FS.As(client.Caller{}).NewDir(ctx, dir.Path, 0o700)
+	}
+	if err != nil {
+		return cli.WithPath(args[1], err)
+	}
+	o.Source = client.MirrorSource{Address: args[0], Cluster: source.Client.ClusterID(), Dir: source.Attr.Inode}
+	if err = addMirror(ctx, sh, dir, source, o); err != nil && !dir.Exists() {
+		_ = sh.FS.As(client.Caller{}).Rmdir(ctx, dir.Path) // the masters refuse that if it has become a copy after all
+	}
+	return err
+}
+
+// addMirror makes an existing directory a copy.
+func addMirror(ctx context.Context, sh *shell.Shell, dir shell.Operand, source *site, o client.AddMirrorOptions) error {
+	own, err := openSite(ctx, sh.FS.Client, dir.Path, dir.Shown)
 	if err != nil {
 		return err
 	}
-	o.Source = client.MirrorSource{Address: args[0], Cluster: source.Client.ClusterID(), Dir: source.Attr.Inode}
 	if o.MaxLag == 0 {
 		o.MaxLag = own.record.MaxLag
 	}
 	if o.Adopt {
-		o.Pair = lastPair(own, source)
+		o.Pair, o.Partial = lastRounds(own, source)
 		if err := checkAdoption(ctx, sh, own, source); err != nil {
 			return err
 		}
 	}
-	switch err := own.advance(own.Client.Admin().AddMirror(own.Pin(ctx), own.Path, o)); {
+	m, err := own.Client.Admin().AddMirror(own.Pin(ctx), own.Path, o)
+	if errors.Is(err, client.ErrUnsupported) && o.Partial != nil { // the first round then compares everything
+		o.Pair, o.Partial = client.MirrorPair{}, nil
+		m, err = own.Client.Admin().AddMirror(own.Pin(ctx), own.Path, o)
+	}
+	switch err := own.advance(m, err); {
 	case errors.Is(err, client.ErrNotEmpty):
 		return cli.Failuref(own.Shown, "has files, which the mirror would replace; check the order of the operands, or add --adopt to keep them in a snapshot")
 	case errors.Is(err, client.ErrExist):
@@ -71,28 +91,22 @@ func checkNoCopy(source *site) error {
 	return nil
 }
 
-// makeSite returns the directory that an operand names, and creates it if it is missing.
-func makeSite(ctx context.Context, sh *shell.Shell, arg string) (*site, error) {
-	dir, err := guard.Destination(ctx, sh, arg)
-	if err == nil && !dir.Exists() {
-		_, err = sh.FS.As(client.Caller{}).NewDir(ctx, dir.Path, 0o700)
+// lastRounds returns the newest usable round that either site has recorded with the other, if any.
+// If that is the copy's own partial round, it also returns the complete one before it.
+func lastRounds(own, source *site) (complete client.MirrorPair, partial *client.PartialRound) {
+	var newest client.PartialRound
+	if own.follows(source) && own.pairWith(source, own.base()) != nil {
+		newest, complete = own.base(), own.record.Pair
 	}
-	if err != nil {
-		return nil, cli.WithPath(arg, err)
+	back := source.base()
+	back.Pair = client.MirrorPair{Own: back.Pair.Source, Source: back.Pair.Own}
+	if source.follows(own) && own.pairWith(source, back) != nil && back.Pair.Own > newest.Pair.Own {
+		newest, complete = back, client.MirrorPair{}
 	}
-	return openSite(ctx, sh.FS.Client, dir.Path, dir.Shown)
-}
-
-// lastPair returns the newest usable pair that either site has recorded with the other, if any.
-func lastPair(own, source *site) (pair client.MirrorPair) {
-	if own.follows(source) && own.pairWith(source, own.record.Pair) != nil {
-		pair = own.record.Pair
+	if len(newest.Outdated) == 0 {
+		return newest.Pair, nil
 	}
-	back := client.MirrorPair{Own: source.record.Pair.Source, Source: source.record.Pair.Own}
-	if source.follows(own) && own.pairWith(source, back) != nil && back.Own > pair.Own {
-		pair = back
-	}
-	return pair
+	return complete, &newest
 }
 
 // checkAdoption refuses to replace files by nothing, and names the settings that may be lost.
@@ -125,7 +139,7 @@ func checkAdoption(ctx context.Context, sh *shell.Shell, own, source *site) erro
 	}
 	dirs, err := admin.SnapshotDirs(ctx)
 	for _, d := range dirs {
-		warn(d.Path, "rounds fail as long as it has snapshots, and then delete it with its schedules")
+		warn(d.Path, "the next round deletes it with its schedules, and says where it keeps its snapshots")
 	}
 	return cli.Explain(own.Shown, errors.Join(quotaErr, policyErr, err))
 }

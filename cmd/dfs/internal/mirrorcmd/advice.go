@@ -33,7 +33,7 @@ func (s *site) advise(err error) error {
 	case errors.Is(err, client.ErrNameTooLong):
 		text += "; this tree is too deep for the copy, so move it up or delete it at the source"
 	case errors.Is(err, client.ErrCopyUnreadable):
-		text += "; 'dfs mirror run --checksum' repairs the copy"
+		text += "; check the copy's chunkservers"
 	}
 	return &cli.Refusal{Text: text, Err: err}
 }
@@ -41,6 +41,8 @@ func (s *site) advise(err error) error {
 func (s *site) stoppedError() error {
 	dir, use := wording.QuoteOperand(s.Shown), "'dfs mirror promote %[1]s'"
 	switch {
+	case s.record.Partial != nil:
+		use += ", with --partial for its newest round, or 'dfs mirror rm %[1]s' to use it as it is"
 	case !s.record.Unfinished:
 	case s.lastRound() == "":
 		use = "'dfs mirror rm %[1]s' to use it as it is, with an unfinished round"

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
+	"dfs/testcluster"
 )
 
 // cost runs a command, and returns its unary calls to the source and its bytes on the link.
@@ -162,6 +163,86 @@ func TestCodedCopy(t *testing.T) {
 		standby.ok("run --checksum /p", "wrote 0 files")
 		if coded(primary) != 2 || coded(standby) != 2 {
 			t.Errorf("%d and %d chunks are still coded, want 2", coded(primary), coded(standby))
+		}
+	})
+}
+
+// flatCost returns what a run exchanges with each cluster for a few changes in one directory.
+func flatCost(t *testing.T, files int) (link, local int64) {
+	mirrored(t, setUp{tls: true}, "", func(primary, standby *cluster) {
+		ctx, source := primary.ctx, standby.record().Source
+		standby.ok("rm /p", "")
+		fill := func(c *cluster) client.Index { // much faster than a first round
+			for first := 0; first < files; first += 100 {
+				var b client.Batch
+				for i := range 100 {
+					b.WriteFile(fmt.Sprint("/p/object-", first+i), nil, 0o644)
+				}
+				c.do(c.Commit(ctx, &b))
+			}
+			return must(c.CreateSnapshot(ctx, "/p", "filled")).ID
+		}
+		pair := client.MirrorPair{Own: fill(standby), Source: fill(primary)}
+		must(standby.Admin().AddMirror(ctx, "/p", client.AddMirrorOptions{Source: source, Adopt: true, Pair: pair}))
+		standby.ok("run /p", "wrote 0 files")
+		primary.put("/p/object-7", "changed")
+		primary.do(primary.Rename(ctx, "/p/object-8", "/p/renamed"), primary.Remove(ctx, "/p/object-9"))
+		_, before := standby.nodes.Net.Carried(testcluster.ClientHost(0))
+		_, link = standby.cost("run /p")
+		_, after := standby.nodes.Net.Carried(testcluster.ClientHost(0))
+		local = after - before
+		for _, name := range []string{"/p/object-7", "/p/object-8", "/p/object-9", "/p/renamed"} {
+			standby.holds(name, primary.text(name))
+		}
+	})
+	t.Logf("%d files: %d bytes on the link, and %d from the copy's cluster", files, link, local)
+	return link, local
+}
+
+// The run shares its heap with the servers here, so what it receives stands for its memory.
+func TestCostInFlatDirectory(t *testing.T) {
+	suite.Later(t)
+	suite.NoRace(t)
+	few, most := suite.Scale(t, 100, 1000), suite.Scale(t, 1000, 100_000)
+	fewLink, fewLocal := flatCost(t, few)
+	for files := 10 * few; files <= most; files *= 10 {
+		if link, local := flatCost(t, files); link > 50_000 || link+local > (fewLink+fewLocal)*12/10 {
+			t.Errorf("a round costs too much among %d files", files)
+		}
+	}
+}
+
+func TestLittleMemoryMeansFewFiles(t *testing.T) {
+	mirrored(t, setUp{}, "", func(primary, standby *cluster) {
+		for i := range 8 {
+			primary.put(fmt.Sprint("/p/", i), "")
+		}
+		standby.memory = 64 * dfs.MiB
+		var creating atomic.Int64
+		standby.command(standby.ctx, "run /p", func(_ bool, method string) rpc.Fault {
+			if method == "Create" {
+				if n := creating.Add(1); n > 2 {
+					t.Errorf("the run works on %d files", n)
+				}
+				time.Sleep(time.Second)
+				creating.Add(-1)
+			}
+			return rpc.Fault{}
+		})
+		standby.round("wrote 0 files")
+	})
+}
+
+// So many names are first sought in a listing, which ends before it has reached them all.
+func TestManyChangesInOneDirectory(t *testing.T) {
+	suite.NoRace(t)
+	mirrored(t, setUp{}, "", func(primary, standby *cluster) {
+		for _, step := range []int{1, 10} {
+			for i := 0; i < 350; i += step {
+				primary.put(fmt.Sprint("/p/", i), fmt.Sprint(step))
+			}
+			primary.do(primary.Remove(primary.ctx, fmt.Sprint("/p/", 88+step)))
+			standby.round("")
 		}
 	})
 }

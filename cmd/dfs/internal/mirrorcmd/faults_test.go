@@ -3,6 +3,7 @@ package mirrorcmd
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path"
 	"strings"
@@ -235,7 +236,7 @@ func TestLostChunkAtSource(t *testing.T) {
 		primary.do(primary.write("/p/lost", 0, 9000))
 		primary.loseDisk()
 		standby.fails("run /p", "dfs admin fsck")
-		standby.ok("status", "failed: `/p/lost'")
+		standby.ok("status", "Outdated: /p/lost cannot be read")
 		standby.keeps(good)
 		primary.do(primary.Remove(primary.ctx, "/p/lost"))
 		standby.round("")
@@ -248,7 +249,8 @@ func TestChecksumRepairsCopy(t *testing.T) {
 		standby.round("")
 		standby.ok("run --checksum /p", "wrote 0 files")
 		standby.loseDisk()
-		standby.ok("run --checksum /p", "wrote 1 file")
+		standby.fails("run /p", "1 unreadable file, such as /p/lost")
+		standby.ok("run --checksum /p", "Repaired /p/lost")
 		standby.round("wrote 0 files")
 	})
 }
@@ -321,7 +323,7 @@ func TestFailbackAfterWritesToBoth(t *testing.T) {
 			t.Error("the failback has lost a quota, or changed a file outside")
 		}
 		standby.do(standby.RemoveAll(ctx, "/p/history"))
-		primary.fails("run /p", "snapshots")
+		primary.ok("run /p", "The source lacks /p/history. Its snapshots")
 	})
 }
 
@@ -406,4 +408,16 @@ func (c *cluster) appendUntilRefused(name string, syncs bool, started func()) (a
 		}
 	}
 	return acknowledged
+}
+
+func TestHugeSparseFiles(t *testing.T) {
+	mirrored(t, setUp{}, "0 1 2 3 4 5 6 7 8 9", func(primary, standby *cluster) {
+		for i := range 10 {
+			primary.do(primary.Truncate(primary.ctx, fmt.Sprint("/p/", i), 1<<60))
+		}
+		standby.ok("run /p", "wrote 10 files")
+		if s := must(standby.Summary(standby.ctx, "/p")); s.Length != math.MaxInt64 || s.Space != math.MaxInt64 {
+			t.Errorf("the totals are %+v", s)
+		}
+	})
 }

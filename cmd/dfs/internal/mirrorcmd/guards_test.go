@@ -44,14 +44,14 @@ func TestSnapshotsOfOtherMirrorsStay(t *testing.T) {
 func TestFailedRollbackPromotesNothing(t *testing.T) {
 	mirrored(t, setUp{}, "f", func(primary, standby *cluster) {
 		last := primary.tree("/p")
-		primary.put("/p/new/f", "")
+		primary.do(primary.Remove(primary.ctx, "/p/f"))
 		standby.almostRound()
-		must(standby.CreateSnapshot(standby.ctx, "/p/new", "s")) // so the rollback cannot delete the directory
+		standby.do(standby.Admin().SetQuota(standby.ctx, "/p", client.QuotaChange{Names: new(int64(1))}))
 		standby.fails("promote /p", "is not promoted yet")
 		if state := standby.record().State; state != client.MirrorCopy {
 			t.Errorf("the copy is %s", state)
 		}
-		standby.do(standby.DeleteSnapshot(standby.ctx, "/p/new", "s"))
+		standby.do(standby.Admin().SetQuota(standby.ctx, "/p", client.QuotaChange{Names: new(int64(9))}))
 		standby.ok("promote /p", "is writable")
 		standby.has("/p", last)
 	})
@@ -104,5 +104,28 @@ func TestFailbackRepairsRestoredFile(t *testing.T) {
 		restore()
 		primary.ok("add --adopt dfs://far/p /p", "")
 		primary.round("wrote 1 file")
+	})
+}
+
+func TestRefusedMirrorLeavesNoDirectory(t *testing.T) {
+	mirrored(t, setUp{}, "", func(_, standby *cluster) {
+		standby.do(standby.MkdirAll(standby.ctx, "/user/root/.Trash/old", 0o700))
+		standby.fails("add dfs://far/p /user/root/.Trash/new", "trash")
+		standby.fails("add dfs://far/p /user/root/.Trash/old", "trash")
+		if left := must(standby.ReadDir(standby.ctx, "/user/root/.Trash")); len(left) != 1 {
+			t.Errorf("%d directories are left", len(left))
+		}
+	})
+}
+
+// Each mirror has a timer of its own, which must disturb neither a verification nor a failover.
+func TestScheduledRuns(t *testing.T) {
+	mirrored(t, setUp{}, "f", func(_, standby *cluster) {
+		standby.ok("add dfs://far/p /q", "")
+		standby.almostRound()
+		standby.ok("run --scheduled /p", "another run is at work")
+		standby.ok("run --scheduled /q", "wrote 1 file")
+		standby.ok("promote /q", "")
+		standby.ok("run --scheduled /q", "promoted")
 	})
 }

@@ -57,7 +57,7 @@ func TestSourceReturnsToAnOldImage(t *testing.T) {
 		reset()
 		standby.ok("run /p", "(0 B)")
 		standby.has("/p", synced)
-		standby.ok("run --checksum /p", "before-checksum-")
+		standby.fails("run --checksum --strict /p", "Repaired /p/f. The snapshot before-checksum-")
 		standby.has("/p", primary.tree("/p"))
 		standby.keeps(synced)
 	})

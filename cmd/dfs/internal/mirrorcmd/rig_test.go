@@ -25,6 +25,7 @@ import (
 	"dfs/internal/accounts"
 	"dfs/internal/auth"
 	"dfs/internal/bubble"
+	"dfs/internal/conf"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
@@ -59,6 +60,8 @@ type cluster struct {
 	dir            string
 	disks          []*vfstest.Crashable
 	login          string
+	lostServer     bool
+	memory         conf.Size    // of its commands; 0 is unknown
 	ahead          atomic.Int64 // of its clock
 }
 
@@ -128,6 +131,7 @@ func (c *cluster) command(ctx context.Context, line string, h hook) (code int, o
 	var b strings.Builder
 	env := &cli.Env{
 		Out: &b, Err: &b, User: "root", Now: time.Now, Zone: time.UTC, Names: accounts.New(accounts.Table{}), ConfigDir: filepath.Join(c.dir, "config"),
+		Memory: func() conf.Size { return c.memory },
 		Lookup: func(name string) (string, bool) {
 			return map[string]string{"DFS_MASTERS": "near"}[name], name == "DFS_MASTERS"
 		},
@@ -230,7 +234,7 @@ func (c *cluster) cutPower() {
 func (c *cluster) loseDisk() {
 	time.Sleep(time.Minute)
 	c.do(c.nodes.KillChunkserver(c.ctx, 0))
-	c.disks[0] = vfstest.NewCrashable()
+	c.disks[0], c.lostServer = vfstest.NewCrashable(), true
 	c.do(c.nodes.StartChunkserver(c.ctx, 0))
 	time.Sleep(time.Minute)
 }
@@ -363,7 +367,11 @@ func (c *cluster) contents(name string, size int64) string {
 
 func (c *cluster) has(root string, want map[string]string) {
 	c.t.Helper()
-	got := c.tree(root)
+	c.compare(root, want, c.tree(root))
+}
+
+func (c *cluster) compare(root string, want, got map[string]string) {
+	c.t.Helper()
 	for name, text := range got {
 		// After a truncation, either inode may count no holes, and EachData then finds none.
 		if strings.HasPrefix(text, want[name]+" data=") || strings.HasPrefix(want[name], text+" data=") {

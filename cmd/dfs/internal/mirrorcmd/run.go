@@ -4,13 +4,16 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/reconcile"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfs"
 	"dfs/internal/wording"
 )
 
@@ -27,6 +30,9 @@ type run struct {
 	sh          *shell.Shell
 	limit       *cli.Limiter
 	own, source *site
+
+	verification         *reconcile.Verification // nil unless files remain to be compared
+	repaired, unverified int64                   // files, in all rounds
 }
 
 func runRounds(ctx context.Context, sh *shell.Shell, args []string) error {
@@ -36,23 +42,36 @@ func runRounds(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	limit, found := cli.NewLimiter(rate), false
 	err = eachMirror(ctx, sh, args, func(own *site) error {
-		switch m := own.record; {
+		m, insists := own.record, len(args) > 0 && !sh.Opts.On("scheduled")
+		switch found = found || len(args) > 0 || m.State == client.MirrorCopy; {
 		case m.State != client.MirrorCopy && len(args) == 0:
 			return nil
-		case m.State != client.MirrorCopy:
+		case m.State != client.MirrorCopy && insists:
 			return cli.Failuref(own.Shown, "is %s, so no round may change it; run 'dfs mirror add --adopt' in the cluster whose files are to be replaced", m.State)
-		}
-		if found = true; own.record.Running && len(args) == 0 {
-			sh.Notify("Skipping %s, where another run is at work.", own.Shown)
-			return nil
+		case m.State != client.MirrorCopy:
+			return skip(sh, "Skipping %s, which is %s.", own.Shown, m.State)
+		case m.Running && !insists:
+			return skip(sh, "Skipping %s, where another run is at work.", own.Shown)
 		}
 		r := run{sh: sh, limit: limit, own: own}
-		return r.recordFailure(ctx, r.rounds(ctx))
+		if err := r.recordFailure(ctx, r.rounds(ctx)); err != nil {
+			return err
+		}
+		return r.conclude(ctx)
 	})
 	if err == nil && !found && !sh.Failed {
-		sh.Notify("The cluster %s has no copies.", sh.FS.URI())
+		return skip(sh, "The cluster %s has no copies.", sh.FS.URI())
 	}
 	return err
+}
+
+// skip says why the command does nothing. That is a failure with --checksum or --strict.
+func skip(sh *shell.Shell, format string, args ...any) error {
+	if sh.Opts.On("checksum") || sh.Opts.On("strict") {
+		return &cli.Refusal{Text: fmt.Sprintf(format, args...)}
+	}
+	sh.Notify(format, args...)
+	return nil
 }
 
 // rounds completes an unfinished round, and then runs a new one, so that the copy always ends up
@@ -69,34 +88,62 @@ func (r *run) rounds(ctx context.Context) (err error) {
 		return err
 	}
 	if target, ok := r.source.trusted(r.own.record.Target); ok {
-		err := r.round(ctx, target, time.Now())
-		// The source may since have repaired or deleted the file that has failed.
-		if err != nil && !errors.Is(err, client.ErrSourceUnreadable) && !errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrNameTooLong) {
+		if err := r.round(ctx, target, time.Now()); err != nil && !blamesTarget(err) {
 			return err
 		}
 		if err := r.source.listSnapshots(ctx); err != nil {
 			return err
 		}
 	}
-	if err := r.newRound(ctx); err != nil {
-		return err
+	if r.sh.Opts.On("checksum") {
+		return r.verify(ctx)
 	}
-	if r.source.record.State == client.MirrorDemoted && !r.sh.JSON {
-		r.sh.Printf("The source is demoted, so the copy has all its data. Next, run: dfs mirror promote %s\n", wording.QuoteOperand(r.own.Shown))
+	return r.newRound(ctx)
+}
+
+// blamesTarget reports whether a round may succeed with a new target, because the source may since
+// have repaired or deleted what has failed.
+func blamesTarget(err error) bool {
+	causes := []error{client.ErrSourceUnreadable, client.ErrNoSpace, client.ErrNameTooLong, client.ErrTooBig}
+	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
+}
+
+// conclude judges a run whose rounds have finished.
+func (r *run) conclude(ctx context.Context) error {
+	own := r.own
+	switch {
+	case own.record.Partial != nil:
+		for _, line := range own.outdatedLines() {
+			r.sh.Notify("%s", line)
+		}
+		return cli.Failuref(own.Shown, "the round has left %s, and has copied everything else; %s", outdatedCount(own.record.Partial), outdatedAdvice)
+	case r.unverified > 0:
+		return cli.Failuref(own.Shown, "%s could not be verified; restore them at the source from this copy", wording.Count(r.unverified, "file"))
+	case r.repaired > 0 && r.sh.Opts.On("strict"):
+		return cli.Failuref(own.Shown, "had %s, which the run has repaired", wording.Count(r.repaired, "damaged file"))
+	}
+	demoted := r.source.record.State == client.MirrorDemoted
+	if damage, err := own.describeDamage(ctx, demoted); err != nil {
+		return err
+	} else if damage != "" {
+		return r.recordFailure(ctx, cli.Failuref(own.Shown, "%s; unless their chunkservers return, 'dfs mirror run --checksum' repairs the copy", damage))
+	}
+	if demoted && !r.sh.JSON {
+		r.sh.Printf("The source is demoted, so the copy has all its data. Next, run: dfs mirror promote %s\n", wording.QuoteOperand(own.Shown))
 	}
 	return nil
 }
 
 // checkSource stops the mirror if the source may not be what the last round has copied.
 func (r *run) checkSource(ctx context.Context) error {
-	m, why := r.own.record, ""
-	_, exists := r.source.snapshot(m.Pair.Source)
-	switch _, trusted := r.source.trusted(m.Pair.Source); {
+	m, last, why := r.own.record, r.own.base().Pair.Source, ""
+	_, exists := r.source.snapshot(last)
+	switch _, trusted := r.source.trusted(last); {
 	case m.Source.Cluster != r.source.Client.ClusterID():
 		why = "another cluster answers at the source's address"
 	case !r.own.follows(r.source):
 		why = "another directory has taken the source's path"
-	case m.Pair.Source == 0 || trusted:
+	case last == 0 || trusted:
 		return checkNoCopy(r.source)
 	case exists:
 		why = "the source's metadata has been restored from a backup"
@@ -120,7 +167,7 @@ func (r *run) newRound(ctx context.Context) error {
 	if own.record.Note = ""; empty || !own.record.Unfinished {
 		own.record.Note = cleanStart
 	}
-	if stale := own.targetsAt(source, own.record.Pair.Source); len(stale) > 0 {
+	if stale := own.targetsAt(source, own.base().Pair.Source); len(stale) > 0 {
 		// Another run may just have taken one of them. After this step, no round can use it.
 		if err := own.advance(own.Client.Admin().OpenMirrorRound(ctx, own.record, noTarget, time.Now())); err != nil {
 			return err
@@ -147,18 +194,55 @@ func (r *run) round(ctx context.Context, target client.Snapshot, asked time.Time
 	if err := own.advance(admin.OpenMirrorRound(ctx, own.record, target.ID, asked)); err != nil {
 		return err
 	}
-	totals, err := r.apply(ctx, reconcile.Job{
-		Source: r.source.Dir, Copy: own.Dir, Target: target, Pair: own.pairWith(r.source, own.record.Pair),
-		Verify: r.sh.Opts.On("checksum"), TrustNew: own.record.Note == cleanStart, Limit: r.limit, Notify: r.sh.Notify,
-	})
+	job, err := r.job(ctx, target)
 	if err != nil {
 		return err
 	}
-	if err := own.advance(admin.FinishMirrorRound(ctx, own.record)); err != nil {
+	totals, err := r.apply(ctx, job)
+	if err != nil {
+		return err
+	}
+	if len(totals.Outdated) > 0 {
+		err = own.advance(admin.FinishPartialRound(ctx, own.record, totals.Outdated))
+	} else {
+		err = own.advance(admin.FinishMirrorRound(ctx, own.record))
+	}
+	if err != nil {
+		return err
+	}
+	r.repaired, r.unverified = r.repaired+totals.Repaired, r.unverified+totals.Unverified
+	if err := r.holdForVerification(ctx); err != nil {
 		return err
 	}
 	r.source.release(ctx, r.sh, own.targetsAt(r.source, target.ID))
 	return own.reportRound(ctx, r.sh, totals)
+}
+
+// job returns the work of the open round.
+func (r *run) job(ctx context.Context, target client.Snapshot) (reconcile.Job, error) {
+	own := r.own
+	job := reconcile.Job{
+		Source: r.source.Dir, Copy: own.Dir, Target: target, Pair: own.pairWith(r.source, own.base()),
+		TrustNew: own.record.Note == cleanStart, Limit: r.limit, Env: r.sh.Env, Notify: r.sh.Notify,
+	}
+	report, err := own.settledReport(ctx)
+	if err != nil {
+		return job, err
+	}
+	if report.Level >= dfs.LevelPartialRounds {
+		job.Isolate = &reconcile.Isolation{Distrust: func(ctx context.Context) error {
+			own.record.Note = ""
+			return own.Client.Admin().FailMirrorRound(ctx, own.record, "it has not finished a round in which entries have failed")
+		}}
+		if adopted, ok := own.adoptedFiles(); ok && !job.TrustNew {
+			job.Isolate.Earlier = &adopted.Info.Attr
+		}
+	}
+	// An ordinary round must not send much of the tree again because chunkservers are away.
+	if r.sh.Opts.On("checksum") || own.base().Synced.IsZero() || r.source.record.State == client.MirrorDemoted {
+		job.Damaged, err = own.FindDamage(ctx)
+	}
+	return job, err
 }
 
 // recordFailure adds advice to the error of a run, and stores it for the status and the health.

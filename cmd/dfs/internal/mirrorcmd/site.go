@@ -111,14 +111,33 @@ func (s *site) trusted(id client.Index) (client.Snapshot, bool) {
 	return found, ok && !s.Client.Admin().MetadataRestoredSince(found)
 }
 
+// base returns the last finished round. It has no outdated entries if it is complete.
+func (s *site) base() client.PartialRound {
+	if s.record.Partial != nil {
+		return *s.record.Partial
+	}
+	return client.PartialRound{Pair: s.record.Pair, Synced: s.record.Synced}
+}
+
+// adoptedFiles returns the snapshot of the last adoption, unless a complete round has followed it.
+func (s *site) adoptedFiles() (_ client.Snapshot, ok bool) {
+	for _, one := range slices.Backward(s.snapshots) {
+		if one.ID > s.record.Pair.Own && !one.Inherited && strings.HasPrefix(one.Name, "before-adopt-") {
+			return one, true
+		}
+	}
+	return client.Snapshot{}, false
+}
+
 // pairWith returns two snapshots of the copy s and its source, or nil unless both can be trusted.
-func (s *site) pairWith(source *site, ids client.MirrorPair) *reconcile.Pair {
+func (s *site) pairWith(source *site, round client.PartialRound) *reconcile.Pair {
+	ids := round.Pair
 	own, ownOK := s.trusted(ids.Own)
 	theirs, theirsOK := source.trusted(ids.Source)
 	if !ownOK || !theirsOK {
 		return nil
 	}
-	return &reconcile.Pair{Copy: own, Source: theirs}
+	return &reconcile.Pair{Copy: own, Source: theirs, Outdated: round.Outdated}
 }
 
 // follows reports whether the record of s names other as its source.
@@ -148,7 +167,7 @@ func (s *site) targetPrefix() string {
 func (s *site) targetsAt(source *site, except client.Index) []client.Snapshot {
 	return slices.DeleteFunc(slices.Clone(source.snapshots), func(one client.Snapshot) bool {
 		// After a failback, one of them belongs to the pair of the opposite mirror.
-		inUse := source.record.State == client.MirrorCopy && one.ID == source.record.Pair.Own
+		inUse := source.record.State == client.MirrorCopy && (one.ID == source.record.Pair.Own || one.ID == source.base().Pair.Own)
 		return !strings.HasPrefix(one.Name, s.targetPrefix()) || one.Inherited || one.ID == except || inUse
 	})
 }

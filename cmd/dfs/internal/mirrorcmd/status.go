@@ -3,6 +3,7 @@ package mirrorcmd
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -42,8 +43,12 @@ func eachMirror(ctx context.Context, sh *shell.Shell, args []string, do func(*si
 func runStatus(ctx context.Context, sh *shell.Shell, args []string) error {
 	var t cli.Table
 	var notes []string
+	found := false
 	t.Add("DIRECTORY", "STATE", "LAG", "SOURCE", "SNAPSHOT")
 	err := eachMirror(ctx, sh, args, func(s *site) error {
+		if found = true; sh.Opts.On("strict") && needsAttention(s.record) {
+			sh.Fail(cli.Failuref(s.Shown, "needs attention"))
+		}
 		if sh.JSON {
 			sh.PrintJSON(s.object())
 			return nil
@@ -64,18 +69,35 @@ func runStatus(ctx context.Context, sh *shell.Shell, args []string) error {
 		case m.Unfinished:
 			state += ", unfinished"
 		}
+		if m.State == client.MirrorCopy && m.Partial != nil {
+			state += ", partial"
+			notes = append(notes, fmt.Sprintf("The newest round of %s is in the snapshot %s, and has %s.", s.Shown, s.newestRound(), outdatedCount(m.Partial)))
+			notes = append(notes, s.outdatedLines()...)
+		}
 		t.Add(sh.Text(s.Shown), state, lag, sh.Text(cmp.Or(m.Source.Address, "-")), sh.Text(cmp.Or(s.lastRound(), "-")))
 		return nil
 	})
 	if len(t.Rows) > 1 {
 		t.Print(sh.Out)
-	} else if err == nil && !sh.JSON && !sh.Failed {
-		sh.Notify("The cluster %s has no mirrors.", sh.FS.URI())
+	} else if err == nil && !found && !sh.Failed && (!sh.JSON || sh.Opts.On("strict")) {
+		return skip(sh, "The cluster %s has no mirrors.", sh.FS.URI())
 	}
 	for _, note := range notes {
 		sh.Printf("%s\n", note)
 	}
 	return err
+}
+
+// needsAttention reports whether a mirror fails `dfs mirror status --strict`.
+func needsAttention(m client.Mirror) bool {
+	return m.State == client.MirrorPending ||
+		m.State == client.MirrorCopy && (m.Stopped != "" || m.Failure != "" || m.Partial != nil || m.Lag > m.MaxLag)
+}
+
+// newestRound returns the name of the snapshot of the last finished round, which may be partial.
+func (s *site) newestRound() string {
+	newest, _ := s.snapshot(s.base().Pair.Own)
+	return newest.Name
 }
 
 // lastRound returns the name of the snapshot of the last complete round, or "".
@@ -96,6 +118,9 @@ func (s *site) object() shell.Object {
 	}
 	if !m.Synced.IsZero() {
 		o["synced"] = m.Synced.UTC().Format(time.RFC3339)
+	}
+	if m.Partial != nil {
+		o["partial"] = s.partialObject()
 	}
 	if m.Kept != "" {
 		o["kept"] = m.Kept
@@ -125,10 +150,11 @@ func (s *site) reportRound(ctx context.Context, sh *shell.Shell, t reconcile.Tot
 	if sh.JSON {
 		o := s.object()
 		o["written"], o["bytes"], o["moved"], o["deleted"] = t.Written, t.Bytes, t.Moved, t.Deleted
+		o["repaired"] = t.Repaired
 		sh.PrintJSON(o)
 	} else {
 		sh.Printf("%s: wrote %s (%s), renamed or linked %d, deleted %d; the snapshot is %s.\n",
-			s.Shown, wording.Count(t.Written, "file"), wording.Size(t.Bytes), t.Moved, t.Deleted, s.lastRound())
+			s.Shown, wording.Count(t.Written, "file"), wording.Size(t.Bytes), t.Moved, t.Deleted, s.newestRound())
 	}
 	return sh.Out.Flush()
 }

@@ -3,8 +3,6 @@ package mirrorcmd
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"dfs/client"
@@ -32,36 +30,64 @@ func runPromote(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	was, kept := own.record, ""
-	if was.State == client.MirrorCopy && was.Unfinished {
-		if err := rollBack(ctx, sh, own); err != nil {
-			return err
-		}
-		kept = own.record.Kept
+	if own.record.State == client.MirrorCopy {
+		return promoteCopy(ctx, sh, own)
+	}
+	if m := own.record; sh.Opts.On("partial") && m.Partial != nil && m.Pair.Own > m.Partial.Pair.Own {
+		return cli.Failuref(own.Shown, "was already promoted as of its last complete round; for the partial one, run: %s", own.rollbackCommand(own.newestRound()))
 	}
 	if err := own.advance(own.Client.Admin().PromoteMirror(ctx, own.record)); err != nil {
 		return err
 	}
-	if own.record.Kept = kept; was.State != client.MirrorCopy {
-		return own.report(ctx, sh, "%s is writable.", own.Shown)
-	}
-	if !was.Synced.IsZero() {
-		return own.report(ctx, sh, "%s is writable, and has the source's files of %s. Keep all clients away from %s.",
-			own.Shown, sh.LocalTime(was.Synced), was.Source.Address)
-	}
-	undo := ""
-	for _, one := range slices.Backward(own.snapshots) {
-		if one.ID > was.Pair.Own && !one.Inherited && strings.HasPrefix(one.Name, "before-adopt-") {
-			undo = fmt.Sprintf(" For the files that it had at --adopt, run: dfs snapshot rollback %s %s", wording.QuoteOperand(own.Shown), wording.Quote(one.Name))
-			break
-		}
-	}
-	return own.report(ctx, sh, "%s is writable, but has returned to the last round before 'dfs mirror add --adopt'.%s", own.Shown, undo)
+	return own.report(ctx, sh, "%s is writable.", own.Shown)
 }
 
-// rollBack undoes an unfinished round.
-func rollBack(ctx context.Context, sh *shell.Shell, own *site) error {
-	id := own.record.Pair.Own
+// promoteCopy makes a copy writable as of its last complete round, or of its partial one.
+func promoteCopy(ctx context.Context, sh *shell.Shell, own *site) error {
+	was, promote := own.record, own.Client.Admin().PromoteMirror
+	id, synced, undo := was.Pair.Own, was.Synced, ""
+	if adopted, ok := own.adoptedFiles(); ok {
+		undo = fmt.Sprintf(" For the files that it had at --adopt, run: %s", own.rollbackCommand(adopted.Name))
+	}
+	switch {
+	case was.Partial == nil:
+	case sh.Opts.On("partial"):
+		id, synced, promote = was.Partial.Pair.Own, was.Partial.Synced, own.Client.Admin().PromotePartialRound
+		sh.Notify("Taking the partial round, which has %s.", outdatedCount(was.Partial))
+	case id == 0:
+		return cli.Failuref(own.Shown, "has no complete round; --partial takes its newest one, which has %s", outdatedCount(was.Partial))
+	default:
+		sh.Notify("Returning to the last complete round. The snapshot %s keeps a newer one with %s, which --partial would take. "+
+			"To take it after this promotion, run: %s", own.newestRound(), outdatedCount(was.Partial), own.rollbackCommand(own.newestRound()))
+	}
+	for _, line := range own.outdatedLines() {
+		sh.Notify("%s", line)
+	}
+	if was.Unfinished || id != own.base().Pair.Own {
+		if err := rollBack(ctx, sh, own, id); err != nil {
+			return err
+		}
+	}
+	kept := own.record.Kept
+	if err := own.advance(promote(ctx, own.record)); err != nil {
+		return err
+	}
+	if damage, _ := own.describeDamage(ctx, false); damage != "" { // the promotion stands in any case
+		sh.Notify("Warning: %s %s. 'dfs admin fsck' lists them.", own.Shown, damage)
+	}
+	if own.record.Kept = kept; synced.IsZero() {
+		return own.report(ctx, sh, "%s is writable, but has returned to the last round before 'dfs mirror add --adopt'.%s", own.Shown, undo)
+	}
+	return own.report(ctx, sh, "%s is writable, and has the source's files of %s. Keep all clients away from %s.",
+		own.Shown, sh.LocalTime(synced), was.Source.Address)
+}
+
+func (s *site) rollbackCommand(snapshot string) string {
+	return "dfs snapshot rollback " + wording.QuoteOperand(s.Shown) + " " + wording.Quote(snapshot)
+}
+
+// rollBack returns a copy to the snapshot of a round.
+func rollBack(ctx context.Context, sh *shell.Shell, own *site, id client.Index) error {
 	last, ok := own.snapshot(id)
 	if !ok {
 		return cli.Failuref(own.Shown, "has no snapshot of a complete round; %s", takeAsItIs)
@@ -69,7 +95,8 @@ func rollBack(ctx context.Context, sh *shell.Shell, own *site) error {
 	if err := own.advance(own.Client.Admin().OpenMirrorRound(ctx, own.record, 0, time.Now())); err != nil {
 		return err
 	}
-	job := reconcile.Job{Source: own.Dir, Copy: own.Dir, Target: last, Pair: own.pairWith(own, client.MirrorPair{Own: id, Source: id}), Notify: sh.Notify}
+	pair := own.pairWith(own, client.PartialRound{Pair: client.MirrorPair{Own: id, Source: id}})
+	job := reconcile.Job{Source: own.Dir, Copy: own.Dir, Target: last, Pair: pair, Env: sh.Env, Notify: sh.Notify}
 	if job.Pair == nil && own.record.Kept == "" { // after a restore, the masters may not know of all writes
 		kept, err := own.Client.CreateSnapshot(own.Pin(ctx), own.Path, fmt.Sprint("before-promote-", own.record.Version))
 		if err != nil {
@@ -101,6 +128,9 @@ func runRemove(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	if own.record.Unfinished {
 		sh.Notify("The last round of %s was not finished, so files may be missing or partly written.", own.Shown)
+	}
+	if own.record.Partial != nil {
+		sh.Notify("The last round of %s had %s. Its snapshot %s stays until you delete it.", own.Shown, outdatedCount(own.record.Partial), own.newestRound())
 	}
 	if address := own.record.Source.Address; address != "" {
 		ctx, cancel := context.WithTimeout(ctx, releaseTime)

@@ -15,7 +15,8 @@ Example:
   dfs mirror add dfs://primary/projects /projects`
 
 const runHelp = `A round takes a snapshot of the source, makes the copy equal to it, and takes a snapshot of the copy. Only changed blocks cross the link. The command first completes an interrupted round.
-With a directory, it takes over from a run that is still at work. Without one, it runs all mirrors that are not running, as the packaged dfs-mirror.timer does.
+With a directory, it takes over from a run that is still at work. Without one, it runs all mirrors that are not running, in turn.
+An entry that fails, such as a file that the source cannot read, keeps its last version. The round copies everything else, and the command names the entry and exits with 1.
 
 Example:
   dfs mirror run --bwlimit 50M /projects`
@@ -33,17 +34,20 @@ func Verbs() []*shell.Verb {
 			Min: 2, Max: 2, Run: runAdd,
 		},
 		{
-			Name: "run", Usage: "[--checksum] [--bwlimit <rate>] [<dir>]", Short: "Bring a copy up to date", Long: runHelp,
+			Name: "run", Usage: "[--checksum] [--bwlimit <rate>] [--scheduled] [--strict] [<dir>]", Short: "Bring a copy up to date", Long: runHelp,
 			Flags: []shell.Flag{
 				{Name: "checksum", Help: "compare all files by SHA-256, and repair those that differ"},
 				{Name: "bwlimit", Value: "rate", Help: "limit the traffic with the source to this many bytes per second, such as 20M"},
+				{Name: "scheduled", Help: "skip the directory if another run is at work or it is no longer a copy, as a timer must"},
+				{Name: "strict", Help: "also exit with 1 if the command skips a mirror, finds no copy or repairs a file"},
 			},
 			Max: 1, Run: runRounds,
 		},
 		{
-			Name: "status", Aliases: []string{"ls"}, Usage: "[<dir>]", Short: "Show the state and the lag of mirrors",
-			Long: "The lag is the age of the last complete round, whose files are in the snapshot that the command names.",
-			Max:  1, Run: runStatus,
+			Name: "status", Aliases: []string{"ls"}, Usage: "[--strict] [<dir>]", Short: "Show the state and the lag of mirrors",
+			Long:  "The lag is the age of the last complete round, whose files are in the snapshot that the command names.",
+			Flags: []shell.Flag{{Name: "strict", Help: "exit with 1 if there is no mirror, or if one is pending, stopped, failed, partial or lagging"}},
+			Max:   1, Run: runStatus,
 		},
 		{
 			Name: "demote", Usage: "<dir>", Short: "Make a source read-only, for a planned switch",
@@ -51,9 +55,10 @@ func Verbs() []*shell.Verb {
 			Min:  1, Max: 1, Run: runDemote,
 		},
 		{
-			Name: "promote", Usage: "<dir>", Short: "Make a copy writable, as of its last complete round",
-			Long: "The command does not contact the source, so stop the source's clients yourself. It keeps the changes of an unfinished round in a snapshot, and then undoes them. Repeat it if it is interrupted.",
-			Min:  1, Max: 1, Run: runPromote,
+			Name: "promote", Usage: "[--partial] <dir>", Short: "Make a copy writable, as of its last complete round",
+			Long:  "The command does not contact the source, so stop the source's clients yourself. It keeps the changes of an unfinished round in a snapshot, and then undoes them. Repeat it if it is interrupted.",
+			Flags: []shell.Flag{{Name: "partial", Help: "take the newest round even if it has outdated entries, which may not match the other files"}},
+			Min:   1, Max: 1, Run: runPromote,
 		},
 		{
 			Name: "rm", Aliases: []string{"remove"}, Usage: "<dir>", Short: "End a mirror, and keep its files",

@@ -14,6 +14,10 @@ import (
 // protection has the flags that forbid even root to change an inode's names and entries.
 const protection = client.Immutable | client.AppendOnly
 
+// protectedOutside describes a file whose protection no round can clear.
+const protectedOutside = "is immutable or append-only, and has a hard link outside the copy; " +
+	"run 'dfs mirror rm', clear the flag, and add the mirror again with --adopt"
+
 func unprotected(a *client.Attr) *client.Attr {
 	plain := *a
 	plain.Flags &^= protection
@@ -39,8 +43,7 @@ func (w *walk) unprotect(ctx context.Context, live *client.Attr) error {
 		w.flags.Delete(live.Inode)
 	}
 	if errors.Is(err, client.ErrReadOnly) && !live.Mode.IsDir() && live.Nlink > 1 {
-		return &cli.Refusal{Err: err, Text: "is immutable or append-only, and has a hard link outside the copy; " +
-			"run 'dfs mirror rm', clear the flag, and add the mirror again with --adopt"}
+		return &cli.Refusal{Err: err, Text: protectedOutside}
 	}
 	return err
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // changes holds the two diffs: from the pair to the target, and from the pair to the live copy.
-// Paths in its keys are those of the pair. It does not change during the walk.
+// Paths in its keys are those of the pair. It does not change once the walk has found its lot.
 type changes struct {
 	top change
 
@@ -20,9 +20,14 @@ type changes struct {
 	copyCreated  map[client.InodeID]bool
 	copyMoved    map[client.InodeID]string // a name that an inode of the pair has gained
 	copyDeleted  map[string]bool           // false for a path that was renamed
+	copyRenamed  map[string]string         // the paths in the pair, by live path
+
+	unequal map[string]bool         // the outdated entries of the pair
+	damaged map[client.InodeID]bool // the unreadable files of the live copy
 }
 
-// change is a name in the target at or below which either side has changed something.
+// change is a name in a directory of the target, at or below which the copy may differ. The target
+// need not have that name.
 type change struct {
 	entries map[string]*change
 	newName bool   // the pair lacks the name, or has it for another inode
@@ -31,7 +36,7 @@ type change struct {
 
 // at returns the change for a path below c, and adds it if it is missing.
 func (c *change) at(path string) *change {
-	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+	for name := range strings.FieldsFuncSeq(path, isSlash) {
 		if c.entries == nil {
 			c.entries = map[string]*change{}
 		}
@@ -47,35 +52,76 @@ func (j Job) loadChanges(ctx context.Context) (*changes, error) {
 	c := &changes{
 		sourceModified: map[client.InodeID]bool{}, sourceRenamed: map[string]string{},
 		copyModified: map[client.InodeID]bool{}, copyCreated: map[client.InodeID]bool{},
-		copyMoved: map[client.InodeID]string{}, copyDeleted: map[string]bool{},
+		copyMoved: map[client.InodeID]string{}, copyDeleted: map[string]bool{}, copyRenamed: map[string]string{},
+		unequal: map[string]bool{}, damaged: map[client.InodeID]bool{},
+	}
+	for _, d := range j.Damaged {
+		c.damaged[d.Inode] = true
 	}
 	if j.Pair == nil {
 		return c, nil
 	}
-	if err := j.Source.diff(ctx, j.Pair.Source, j.Target, c.addOfSource); err != nil {
+	ofSource, err := j.Source.diff(ctx, j.Pair.Source, j.Target)
+	if err != nil {
 		return nil, err
 	}
-	return c, j.Copy.diff(ctx, j.Pair.Copy, client.Snapshot{}, c.addOfCopy)
+	ofCopy, err := j.Copy.diff(ctx, j.Pair.Copy, client.Snapshot{})
+	if err != nil {
+		return nil, err
+	}
+	c.add(ofSource, ofCopy)
+	for _, e := range j.Pair.Outdated {
+		c.unequal[e.Path] = true
+		c.visitName(split(e.Path))
+	}
+	for _, d := range j.Damaged {
+		c.top.at(c.inTarget(follow(c.copyRenamed, d.Path)))
+	}
+	return c, nil
 }
 
-// diff calls each for the changes between two snapshots. The zero snapshot is the live tree.
-func (d Dir) diff(ctx context.Context, from, to client.Snapshot, each func(client.SnapshotChange)) error {
+// diff returns the changes between two snapshots. The zero snapshot is the live tree.
+func (d Dir) diff(ctx context.Context, from, to client.Snapshot) ([]client.SnapshotChange, error) {
 	diff, err := d.Client.DiffSnapshotsWithLinks(d.Pin(ctx), d.Path, from.Name, to.Name)
 	if err != nil {
-		return cli.Explain(d.Shown, err)
+		return nil, cli.Explain(d.Shown, err)
 	}
 	if diff.From != from.ID || diff.To != to.ID {
-		return cli.Failuref(d.Shown, "a snapshot of the mirror has just been replaced; repeat the command")
+		return nil, cli.Failuref(d.Shown, "a snapshot of the mirror has just been replaced; repeat the command")
 	}
-	for _, one := range diff.Changes {
-		each(one)
-	}
-	return nil
+	return diff.Changes, nil
 }
+
+// add adds both diffs. Only when it knows all renames can it place the lost and gained names.
+func (c *changes) add(ofSource, ofCopy []client.SnapshotChange) {
+	for _, one := range ofSource {
+		c.addOfSource(one)
+	}
+	for _, one := range ofSource {
+		if one.Kind == client.DiffDeleted || one.Kind == client.DiffRenamed {
+			c.visitName(split(one.OldPath))
+		}
+	}
+	for _, one := range ofCopy {
+		c.addOfCopy(one)
+	}
+	for lost := range c.copyDeleted {
+		c.visitName(split(lost))
+	}
+	for _, one := range ofCopy {
+		if one.Kind != client.DiffDeleted && one.Kind != client.DiffModified {
+			dir, name := split(one.NewPath)
+			c.visitName(follow(c.copyRenamed, dir), name)
+		}
+	}
+}
+
+// visitName makes the walk look at a name in a directory of the pair.
+func (c *changes) visitName(dir, name string) { c.top.at(c.inTarget(dir)).at(name) }
 
 func (c *changes) addOfSource(one client.SnapshotChange) {
 	switch at := c.top.at(one.NewPath); one.Kind {
-	case client.DiffDeleted: // its directory is modified
+	case client.DiffDeleted:
 	case client.DiffModified:
 		c.sourceModified[one.Inode] = true
 	case client.DiffRenamed:
@@ -88,7 +134,7 @@ func (c *changes) addOfSource(one client.SnapshotChange) {
 
 func (c *changes) addOfCopy(one client.SnapshotChange) {
 	switch one.Kind {
-	case client.DiffModified: // all other kinds come with a modified directory
+	case client.DiffModified:
 		c.copyModified[one.Inode] = true
 		c.top.at(c.inTarget(one.OldPath))
 	case client.DiffCreated:
@@ -96,7 +142,7 @@ func (c *changes) addOfCopy(one client.SnapshotChange) {
 	case client.DiffDeleted:
 		c.copyDeleted[one.OldPath] = true
 	case client.DiffRenamed:
-		c.copyDeleted[one.OldPath] = false
+		c.copyDeleted[one.OldPath], c.copyRenamed[one.NewPath] = false, one.OldPath
 		fallthrough
 	case client.DiffLinked:
 		_, c.copyMoved[one.Inode] = split(one.NewPath)
@@ -104,13 +150,26 @@ func (c *changes) addOfCopy(one client.SnapshotChange) {
 }
 
 // inTarget returns where the source's renames have taken a path of the pair.
-func (c *changes) inTarget(path string) string {
+func (c *changes) inTarget(path string) string { return follow(c.sourceRenamed, path) }
+
+// follow applies the rename of a path, or else that of the nearest directory above it.
+func follow(renamed map[string]string, path string) string {
 	for above := path; above != ""; above, _ = split(above) {
-		if now, ok := c.sourceRenamed[above]; ok {
+		if now, ok := renamed[above]; ok {
 			return now + path[len(above):]
 		}
 	}
 	return path
+}
+
+// covers reports whether a set has a path or a directory above it.
+func covers(set map[string]bool, path string) bool {
+	for ; path != "" && len(set) > 0; path, _ = split(path) {
+		if set[path] {
+			return true
+		}
+	}
+	return false
 }
 
 // lostInCopy reports whether a name of the pair has been deleted, or has left the live copy.

@@ -18,37 +18,44 @@ type sharedFile struct {
 	done chan struct{} // closed when the other fields are set
 	live *client.Attr
 	err  error
+
+	late   bool     // it waits for patchLate
+	others []*entry // guarded by walk.mu: its further names, if it is late
 }
 
 // file puts an equal file under e's name. If it must replace an inode with several names, that
 // takes a further walk, because the diffs may not lead to all of them.
 func (w *walk) file(ctx context.Context, e *entry) error {
+	if w.Isolate != nil && (e.unequal || w.isDamaged(e.paired) || w.isDamaged(e.live)) && w.lossAtSource(ctx, e) == certain {
+		return client.ErrSourceUnreadable // an attempt would wait in vain, in every round
+	}
+	if e.unequal && e.from.Nlink > 1 && !w.recreate[e.from.Inode] { // the pair may have split its names
+		w.refuse(e)
+		return nil
+	}
 	err := w.anyName(ctx, e)
 	switch {
-	case !w.needsNewInode(err), w.recreate[e.from.Inode]:
+	case !needsNewInode(err), w.recreate[e.from.Inode]:
 		return err
 	case e.from.Nlink == 1:
 		return w.create(ctx, e)
 	}
-	w.mu.Lock()
-	w.refused[e.from.Inode] = true
-	w.mu.Unlock()
+	w.refuse(e)
 	return w.vacate(ctx, e)
 }
 
+// refuse leaves a file to the next walk, which gives all its names a new inode.
+func (w *walk) refuse(e *entry) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.refused[e.from.Inode] = true
+}
+
 // needsNewInode reports whether an error says that no round can change a file. Either it also has a
-// name outside the copy, or its length was lost with its last chunk, which prevents a truncation.
-func (w *walk) needsNewInode(err error) bool {
-	return errors.Is(err, client.ErrReadOnly) || w.Verify && isLengthLost(err)
-}
-
-func isLengthLost(err error) bool {
-	return errors.Is(err, dfserr.ErrBusy) && !errors.Is(err, client.ErrSourceUnreadable)
-}
-
-// IsCopyDamaged reports whether a job has failed on damage that one with Verify repairs.
-func IsCopyDamaged(err error) bool {
-	return errors.Is(err, client.ErrCopyUnreadable) || isLengthLost(err)
+// name outside the copy, or it has lost a chunk, and perhaps its length with that.
+func needsNewInode(err error) bool {
+	return errors.Is(err, client.ErrReadOnly) || errors.Is(err, client.ErrCopyUnreadable) ||
+		errors.Is(err, dfserr.ErrBusy) && !errors.Is(err, client.ErrSourceUnreadable)
 }
 
 // anyName gives e the same inode as the file's other names.
@@ -72,7 +79,13 @@ func (w *walk) anyName(ctx context.Context, e *entry) error {
 	if <-f.done; f.err != nil {
 		return f.err
 	}
-	return w.link(ctx, e, f.live)
+	err := w.link(ctx, e, f.live)
+	if f.late && err == nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		f.others = append(f.others, e)
+	}
+	return err
 }
 
 // firstName chooses a file's inode: that of the pair, else the one under its name, else a new one.
@@ -85,9 +98,13 @@ func (w *walk) firstName(ctx context.Context, e *entry) error {
 		return err
 	case found:
 		return w.updatePaired(ctx, e)
-	case !e.reusable(), !w.claim(e.live):
+	case !e.reusable(), w.isDamaged(e.live), !w.claim(e.live):
 		return w.create(ctx, e)
-	case e.isNew && w.TrustNew && !w.Verify && finished(e.from, e.live):
+	case w.same(e.namesake, e.live):
+		e.touched = e.namesake
+	}
+	switch {
+	case e.isNew && w.TrustNew && !e.verify && finished(e.from, e.live):
 		return nil
 	case e.live.Nlink > 1 && e.live.Mode.IsRegular():
 		e.paired = nil
@@ -120,8 +137,14 @@ func (w *walk) claim(live *client.Attr) bool {
 
 // fetchFile gives e's name to the inode of the pair, if the copy still has that.
 func (w *walk) fetchFile(ctx context.Context, e *entry) (found bool, err error) {
+	if w.isDamaged(e.paired) {
+		return false, nil
+	}
 	if w.same(e.paired, e.live) {
-		return w.claim(e.live), nil
+		if found = w.claim(e.live); found {
+			e.touched = e.paired
+		}
+		return found, nil
 	}
 	if e.paired == nil || e.paired.Nlink == 1 && w.lostInCopy(e.oldPath) {
 		return false, nil
@@ -132,7 +155,8 @@ func (w *walk) fetchFile(ctx context.Context, e *entry) (found bool, err error) 
 	} else if err != nil {
 		return false, err
 	}
-	if w.changed(e) {
+	w.claimed.Store(live.Inode, nil) // it is about to have several names
+	if e.touched = e.paired; w.changed(e) {
 		err = w.hide(ctx, &live)
 	}
 	if err == nil {
@@ -147,15 +171,17 @@ func (w *walk) fetchFile(ctx context.Context, e *entry) (found bool, err error) 
 // changed reports whether either side may have changed the file that e has in the pair.
 func (w *walk) changed(e *entry) bool {
 	own := w.inodes.LiveInode(e.paired.Inode)
-	return w.sourceModified[w.Source.Client.Inodes().LiveInode(e.from.Inode)] || w.copyModified[own] || w.lostInCopy(e.oldPath)
+	return e.unequal || w.sourceModified[w.Source.Client.Inodes().LiveInode(e.from.Inode)] || w.copyModified[own] || w.lostInCopy(e.oldPath)
 }
 
 // updatePaired brings an inode of the pair up to date.
 func (w *walk) updatePaired(ctx context.Context, e *entry) error {
 	switch changed := w.changed(e); {
-	case !changed && !w.Verify:
+	case !changed && !e.verify:
 		return nil
-	case !changed || e.live.Nlink == 1 || !e.live.Mode.IsRegular():
+	case !changed:
+		return w.verifyUnchanged(ctx, e)
+	case e.live.Nlink == 1 || !e.live.Mode.IsRegular():
 		return w.patchPaired(ctx, e)
 	}
 	return w.patchLater(ctx, e)
@@ -166,6 +192,9 @@ func (w *walk) updatePaired(ctx context.Context, e *entry) error {
 func (w *walk) patchLater(ctx context.Context, e *entry) error {
 	if err := w.hide(ctx, e.live); err != nil {
 		return err
+	}
+	if f, shared := w.files.Load(e.from.Inode); shared {
+		f.(*sharedFile).late = true
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -178,14 +207,33 @@ func (w *walk) patchLate(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(1 + cap(w.slots))
 	for _, e := range w.latePatches {
-		g.Go(func() error { return cli.Explain(w.shown(e), w.patchPaired(ctx, e)) })
+		g.Go(func() error { return cli.Explain(w.shown(e), w.patchShared(ctx, e)) })
 	}
 	return g.Wait()
 }
 
+// patchShared patches one of those files. If that fails, all its names fail.
+func (w *walk) patchShared(ctx context.Context, e *entry) error {
+	cause := w.patchPaired(ctx, e)
+	if needsNewInode(cause) {
+		w.refuse(e)
+		return nil
+	}
+	names := []*entry{e}
+	if f, shared := w.files.Load(e.from.Inode); shared {
+		names = append(names, f.(*sharedFile).others...)
+	}
+	for _, name := range names {
+		if err := w.isolate(ctx, name, cause); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // patchPaired patches a file, and skips the chunks that neither side has changed since the pair.
 func (w *walk) patchPaired(ctx context.Context, e *entry) error {
-	if w.Verify || e.paired == nil || e.paired.Chunks == 0 {
+	if e.verify || e.unequal || e.paired == nil || e.paired.Chunks == 0 {
 		return w.patch(ctx, e, nil)
 	}
 	old, err := w.sourcePair.find(ctx, e.oldPath)
@@ -228,7 +276,7 @@ func (w *walk) linkLate(ctx context.Context) error {
 	for _, e := range w.lateLinks {
 		_, err := w.inodes.Link(ctx, client.Caller{}, e.live.Inode, e.dir.live.Inode, []byte(e.name))
 		if errors.Is(err, client.ErrTooManyLinks) && w.lot.live != nil {
-			err = w.rename(ctx, w.lot.live, lotName(e.live.Inode), e.dir.live, e.name)
+			err = w.rename(ctx, w.lot.live, w.lotName(e.live, e.name), e.dir.live, e.name)
 		}
 		if err == nil {
 			err = w.patch(ctx, e.dir, nil)

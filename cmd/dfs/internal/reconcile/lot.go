@@ -1,9 +1,12 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
+	"path"
 	"strconv"
 
 	"dfs/client"
@@ -12,23 +15,42 @@ import (
 )
 
 // An inode of the pair that loses its name may be needed under another one, or by a promotion. It
-// waits until the end of the walk in the lot, a directory in the root that only root can enter.
+// waits until the end of the walk in the lot, a directory in the root that only root can enter. A
+// deleted directory that has snapshots stays there, empty, for as long as it has them.
 
 const lotMode = fs.ModeDir | 0o700
 
-func lotName(inode client.InodeID) string { return strconv.FormatUint(uint64(inode), 10) }
+// lotName returns the name in the lot for a live inode of the copy, or one of its snapshots. A
+// directory may stay there, so it also keeps the beginning of its name.
+func (w *walk) lotName(a *client.Attr, name string) string {
+	if a.Mode.IsDir() {
+		return fmt.Sprintf("%d-%.50s", uint64(w.inodes.LiveInode(a.Inode)), name)
+	}
+	return fmt.Sprint(uint64(w.inodes.LiveInode(a.Inode)))
+}
 
-// findLot chooses a name for the lot that no user's entry has. It takes the lot of an earlier run
-// out of the listing live.
-func (w *walk) findLot(root *entry, wanted, live listing) {
+// findLot chooses a name for the lot that no user's entry has, and finds the lot of an earlier run.
+func (w *walk) findLot(ctx context.Context, root *entry) error {
 	for i := 0; ; i++ {
 		name := ".dfs-mirror-" + strconv.Itoa(i)
-		a := live[name]
-		if wanted[name] == nil && (a == nil || w.isNew(root, a) && a.UID == 0 && a.Mode&^fs.ModeSetgid == lotMode) {
-			w.lot = entry{dir: root, name: name, live: a, isNew: true}
-			delete(live, name)
-			return
+		wanted, errSource := lookUp(ctx, w.Source.Client, root.from, name)
+		live, errCopy := lookUp(ctx, w.Copy.Client, root.live, name)
+		if err := cmp.Or(errSource, errCopy); err != nil {
+			return err
 		}
+		usable := wanted == nil && (live == nil || live.UID == 0 && live.Mode&^fs.ModeSetgid == lotMode)
+		if usable && live != nil && !w.isNew(root, live) { // either it has stayed for snapshots, or it is the source's
+			theirs, err := w.sourcePair.find(ctx, name)
+			if err != nil {
+				return err
+			}
+			usable = theirs == nil && w.copyMoved[live.Inode] == "" && !w.unequal[name]
+		}
+		if usable {
+			w.lot = entry{dir: root, name: name, live: live, isNew: true}
+			return nil
+		}
+		w.top.at(name) // no diff names a lot that has stayed at either site
 	}
 }
 
@@ -36,14 +58,17 @@ func (w *walk) findLot(root *entry, wanted, live listing) {
 func (w *walk) vacate(ctx context.Context, e *entry) (err error) {
 	if e.isNew {
 		err = w.remove(ctx, e, w.vacate)
-	} else if e.live != nil {
+	}
+	if !e.isNew && e.live != nil || hasSnapshots(err) {
 		err = w.park(ctx, e)
 	}
-	e.live, e.isNew = nil, false
+	if err == nil {
+		e.live, e.isNew = nil, false
+	}
 	return err
 }
 
-// park moves an inode of the pair into the lot.
+// park moves an inode into the lot.
 func (w *walk) park(ctx context.Context, e *entry) error {
 	if err := w.makeLot(ctx); err != nil {
 		return err
@@ -58,7 +83,7 @@ func (w *walk) park(ctx context.Context, e *entry) error {
 		defer w.moving.Release(1)
 		w.parked.Store(e.live.Inode, w.shown(e))
 	}
-	err := w.rename(ctx, e.dir.live, e.name, w.lot.live, lotName(e.live.Inode))
+	err := w.rename(ctx, e.dir.live, e.name, w.lot.live, w.lotName(e.live, e.name))
 	switch {
 	case e.live.Mode.IsDir() && errors.Is(err, client.ErrNotExist): // fetchDir has come first
 		return nil
@@ -103,8 +128,8 @@ func (w *walk) fetchDir(ctx context.Context, e *entry) error {
 		return err
 	}
 	_, name := split(e.oldPath)
-	if _, parked := w.parked.Load(inode); parked {
-		name = lotName(inode)
+	if former, parked := w.parked.Load(inode); parked {
+		name = w.lotName(e.paired, path.Base(former.(string)))
 	} else if now, moved := w.copyMoved[inode]; moved {
 		name = now
 	}
@@ -165,13 +190,38 @@ func (w *walk) formerPath(e *entry) string {
 	if e.dir == nil {
 		return w.Copy.Shown
 	}
-	if path, ok := w.parked.Load(e.live.Inode); ok && e.dir == &w.lot {
-		return path.(string)
+	if former, ok := w.parked.Load(e.live.Inode); ok && e.dir == &w.lot {
+		return former.(string)
 	}
 	return w.formerPath(e.dir) + "/" + e.name
 }
 
-func (w *walk) removeTree(ctx context.Context, e *entry) error { return w.remove(ctx, e, w.removeTree) }
+// removeTree deletes a tree in the lot, except for the directories that snapshots need.
+func (w *walk) removeTree(ctx context.Context, e *entry) error {
+	err := w.remove(ctx, e, w.removeTree)
+	if hasSnapshots(err) {
+		return w.keepSnapshots(ctx, e)
+	}
+	return err
+}
+
+// hasSnapshots reports whether the masters have refused to remove an emptied directory, or to move
+// one into a trash.
+func hasSnapshots(err error) bool { return errors.Is(err, client.ErrNotEmpty) && !isNamed(err) }
+
+// keepSnapshots ends the schedules of a directory that stays in the lot, because they would replace
+// its history by empty snapshots.
+func (w *walk) keepSnapshots(ctx context.Context, e *entry) error {
+	ctx = rootedAt(ctx, e.live)
+	_, about, err := w.Copy.Client.Snapshots(ctx, "/")
+	for _, rule := range about.Rules {
+		err = cmp.Or(err, w.Copy.Client.Admin().ScheduleSnapshots(ctx, "/", rule.Every, 0))
+	}
+	if former := w.formerPath(e); about.Snapshots > 0 && former != w.shown(e) {
+		w.Notify("The source lacks %s. Its snapshots are now in %s/.snapshot, until you delete them.", former, w.shown(e))
+	}
+	return err
+}
 
 func (w *walk) removeLot(ctx context.Context) error {
 	if w.lot.live == nil {

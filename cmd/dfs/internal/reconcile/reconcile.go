@@ -19,18 +19,25 @@ import (
 	"dfs/internal/async"
 )
 
-// Pair is two equal snapshots, one of the source and one of the copy.
-type Pair struct{ Source, Copy client.Snapshot }
+// Pair is a snapshot of the source and one of the copy, which are equal except at and below the
+// outdated entries.
+type Pair struct {
+	Source, Copy client.Snapshot
+	Outdated     []client.OutdatedEntry
+}
 
 // Job describes one run.
 type Job struct {
 	Source, Copy Dir
 	Target       client.Snapshot // of Source
 	Pair         *Pair           // nil if there is none
-	Verify       bool            // compare everything by digest, whatever the diffs say
+	Verify       *Verification   // if not nil, compare files by digest, whatever the diffs say
+	Damaged      []Damage        // the files of the copy to replace
+	Isolate      *Isolation      // if nil, the first entry that fails ends the job
 	// TrustNew says that all inodes that the copy has gained since Pair were made for this Target.
 	TrustNew bool
 	Limit    *cli.Limiter // of the source; may be nil
+	Env      *cli.Env     // for its limit on memory
 	Notify   func(format string, args ...any)
 
 	recreate map[client.InodeID]bool // the files of Target that need new inodes; see walk.file
@@ -38,13 +45,27 @@ type Job struct {
 
 // Totals counts what a job has done.
 type Totals struct {
-	Written int64 // files that were created or changed
-	Moved   int64 // names that existing inodes have gained
-	Deleted int64 // directories, and files with one name
-	Bytes   int64 // of file data
+	Written    int64 // files that were created or changed
+	Moved      int64 // names that existing inodes have gained
+	Deleted    int64 // directories, and files with one name
+	Bytes      int64 // of file data
+	Repaired   int64 // the written files that were damaged
+	Unverified int64 // unchanged files that the source could not read
+
+	Outdated []client.OutdatedEntry // where the copy still differs from the target
 }
 
-// threads is how many entries a job works on at once, unless its limit allows fewer.
+// Add adds the totals of a later pass over the same target.
+func (t *Totals) Add(later Totals) {
+	t.Written += later.Written
+	t.Moved += later.Moved
+	t.Deleted += later.Deleted
+	t.Bytes += later.Bytes
+	t.Repaired += later.Repaired
+	t.Unverified, t.Outdated = later.Unverified, later.Outdated
+}
+
+// threads is how many entries a job works on at once, unless its limits allow fewer.
 const threads = 32
 
 // walk is the state of one pass over the tree.
@@ -52,10 +73,13 @@ type walk struct {
 	Job
 	*changes
 	patcher                 *client.Patcher
-	inodes                  client.Inodes // of the copy
+	local                   *client.Patcher // from the copy's own snapshots
+	inodes                  client.Inodes   // of the copy
 	slots                   async.Slots
 	sourcePair, copyPair    snapshotTree
 	written, moved, deleted atomic.Int64
+	repaired, unverified    atomic.Int64
+	outdated                []client.OutdatedEntry
 
 	files   sync.Map // the *sharedFile of each source inode with several names
 	claimed sync.Map // the copy's inodes with several names that already stand for a source inode
@@ -69,32 +93,34 @@ type walk struct {
 
 	mu                     sync.Mutex
 	lateLinks, latePatches []*entry                // guarded by mu
+	failures               []failure               // guarded by mu
 	refused                map[client.InodeID]bool // guarded by mu: what the next walk must add to recreate
 }
 
-// Run makes the copy equal to the target, and syncs it. It stops at the first error.
+// Run makes the copy equal to the target except for Totals.Outdated, and syncs it.
 func (j Job) Run(ctx context.Context) (t Totals, _ error) {
 	var pace client.Pacer
-	width := threads
+	width := j.Env.FilesAtOnce(threads)
 	if j.Limit != nil {
-		pace, width = j.Limit, min(threads, j.Limit.Threads())
+		pace, width = j.Limit, min(width, j.Limit.Threads())
 	}
-	patcher := client.NewPatcher(j.Source.Client, j.Copy.Client, pace)
 	for j.recreate = make(map[client.InodeID]bool); ; {
 		found, err := j.loadChanges(ctx)
 		if err != nil {
 			return t, err
 		}
 		w := &walk{
-			Job: j, changes: found, patcher: patcher, inodes: j.Copy.Client.Inodes(), slots: make(async.Slots, width-1),
+			Job: j, changes: found, inodes: j.Copy.Client.Inodes(), slots: make(async.Slots, width-1),
+			patcher: client.NewPatcher(j.Source.Client, j.Copy.Client, pace), local: client.NewPatcher(j.Copy.Client, j.Copy.Client, nil),
 			moving: semaphore.NewWeighted(1), flagging: semaphore.NewWeighted(1), refused: map[client.InodeID]bool{},
 		}
 		err = w.run(ctx)
-		t = Totals{t.Written + w.written.Load(), t.Moved + w.moved.Load(), t.Deleted + w.deleted.Load(), patcher.CopiedBytes()}
+		t.Add(Totals{w.written.Load(), w.moved.Load(), w.deleted.Load(), w.patcher.CopiedBytes(), w.repaired.Load(), w.unverified.Load(), w.outdated})
 		if err != nil || len(w.refused) == 0 {
 			return t, cli.WithPath(j.Copy.Shown, err)
 		}
 		maps.Copy(j.recreate, w.refused)
+		j.TrustNew = w.TrustNew
 	}
 }
 
@@ -103,16 +129,19 @@ func (w *walk) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	root := &entry{from: &w.Target.Info.Attr, live: &live, change: &w.top, isNew: w.Pair == nil}
+	root := &entry{from: &w.Target.Info.Attr, live: &live, change: &w.top, isNew: w.Pair == nil, inPair: true, verify: w.Verify != nil}
 	if w.Pair != nil {
 		root.paired = &w.Pair.Copy.Info.Attr
 		w.copyPair = snapshotTree{c: w.Copy.Client, root: root.paired}
 		w.sourcePair = snapshotTree{c: w.Source.Client, root: &w.Pair.Source.Info.Attr}
 	}
+	if err := w.findLot(ctx, root); err != nil {
+		return err
+	}
 	if err := w.fill(ctx, root); err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{w.linkLate, w.patchLate, w.removeLot} {
+	for _, step := range []func(context.Context) error{w.linkLate, w.patchLate, w.restoreFailed, w.removeLot} {
 		if err := step(ctx); err != nil {
 			return err
 		}

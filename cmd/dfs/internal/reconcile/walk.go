@@ -3,6 +3,7 @@ package reconcile
 import (
 	"context"
 	"errors"
+	"iter"
 	"maps"
 	"path"
 	"slices"
@@ -25,10 +26,23 @@ type entry struct {
 	live   *client.Attr // what has the name in the copy; nil if it is free
 	isNew  bool         // the pair lacks live
 
-	paired  *client.Attr // the counterpart of from in the copy's snapshot of the pair, or nil
-	oldPath string       // of paired
+	paired   *client.Attr // the counterpart of from in the copy's snapshot of the pair, or nil
+	oldPath  string       // of paired
+	inPair   bool         // oldPath is valid, even if paired is nil
+	namesake *client.Attr // what had the name in that snapshot, or nil
+	touched  *client.Attr // paired or namesake, if the walk may have changed its live inode for this entry
 	// replaced says that the source has replaced the file live, which no other name needs.
 	replaced bool
+	unequal  bool // the pair's snapshots may differ here
+	verify   bool // the job's Verification covers it
+}
+
+// path returns the entry's path in the target.
+func (e *entry) path() string {
+	if e.dir == nil {
+		return ""
+	}
+	return path.Join(e.dir.path(), e.name)
 }
 
 func (w *walk) shown(e *entry) string {
@@ -43,22 +57,18 @@ func (w *walk) same(paired, live *client.Attr) bool {
 	return paired != nil && live != nil && w.inodes.LiveInode(paired.Inode) == live.Inode
 }
 
-// each calls do concurrently for the names in dir. live is its listing. It returns the first error.
-func (w *walk) each(ctx context.Context, dir *entry, names, live listing, do func(context.Context, *entry) error) error {
+// forNames calls do concurrently for each name, and returns the first error.
+func (w *walk) forNames(ctx context.Context, names iter.Seq[string], do func(context.Context, string) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var g errgroup.Group
-	for _, name := range slices.Sorted(maps.Keys(names)) {
+	for _, name := range slices.Sorted(names) {
 		if ctx.Err() != nil {
 			break
 		}
-		e := &entry{dir: dir, name: name, live: live[name], isNew: w.isNew(dir, live[name])}
 		_ = w.slots.Run(g.Go, func() error {
-			err := do(ctx, e)
-			if _, named := errors.AsType[*cli.OperandError](err); named {
+			if err := do(ctx, name); err != nil {
 				cancel(err)
-			} else if err != nil {
-				cancel(cli.Explain(w.shown(e), err))
 			}
 			return nil
 		})
@@ -67,22 +77,55 @@ func (w *walk) each(ctx context.Context, dir *entry, names, live listing, do fun
 	return context.Cause(ctx)
 }
 
+// each is forNames for entries of dir, whose listing is live. Its error names the entry.
+func (w *walk) each(ctx context.Context, dir *entry, names, live listing, do func(context.Context, *entry) error) error {
+	return w.forNames(ctx, maps.Keys(names), func(ctx context.Context, name string) error {
+		e := &entry{dir: dir, name: name, live: live[name], isNew: w.isNew(dir, live[name])}
+		err := do(ctx, e)
+		if err == nil || isNamed(err) {
+			return err
+		}
+		return cli.Explain(w.shown(e), err)
+	})
+}
+
+func isNamed(err error) bool {
+	_, named := errors.AsType[*cli.OperandError](err)
+	return named
+}
+
+// diffsSuffice reports whether e can differ from the target only where e.change says.
+func (w *walk) diffsSuffice(e *entry) bool {
+	return !e.verify && !e.unequal && len(w.recreate) == 0 && w.same(e.paired, e.live)
+}
+
+// read returns those entries of one of dir's three versions that the walk must look at.
+func (w *walk) read(ctx context.Context, dir *entry, c *client.Client, version *client.Attr) (listing, error) {
+	switch {
+	case !w.diffsSuffice(dir):
+		return list(ctx, c, version)
+	case dir.change == nil:
+		return nil, nil
+	}
+	return w.listSome(ctx, c, version, dir.change.entries)
+}
+
 // fill makes the entries of a directory equal to the target's.
 func (w *walk) fill(ctx context.Context, dir *entry) error {
-	wanted, err := list(ctx, w.Source.Client, dir.from)
+	wanted, err := w.read(ctx, dir, w.Source.Client, dir.from)
 	if err != nil {
 		return err
 	}
-	paired, err := list(ctx, w.Copy.Client, dir.paired)
+	paired, err := w.read(ctx, dir, w.Copy.Client, dir.paired)
 	if err != nil {
 		return err
 	}
-	live, err := list(ctx, w.Copy.Client, dir.live)
+	live, err := w.read(ctx, dir, w.Copy.Client, dir.live)
 	if err != nil {
 		return err
 	}
 	if dir.dir == nil {
-		w.findLot(dir, wanted, live)
+		delete(live, w.lot.name)
 	}
 	prepare := w.hide
 	if dir.from.SameAccess(dir.live) {
@@ -98,31 +141,34 @@ func (w *walk) fill(ctx context.Context, dir *entry) error {
 	}
 	return w.each(ctx, dir, wanted, live, func(ctx context.Context, e *entry) error {
 		e.from = wanted[e.name]
+		e.verify = w.Verify.admit(w.Source.Client.Inodes(), e)
 		switch err := w.findPaired(ctx, e, paired[e.name]); {
 		case err != nil:
 			return err
-		case e.change == nil && !w.Verify && len(w.recreate) == 0 && w.same(e.paired, e.live):
+		case e.change == nil && w.diffsSuffice(e):
 			return nil
 		case e.from.Mode.IsDir():
-			return w.directory(ctx, e)
+			return w.isolate(ctx, e, w.directory(ctx, e))
 		}
-		return w.file(ctx, e)
+		return w.isolate(ctx, e, w.file(ctx, e))
 	})
 }
 
 // findPaired fills in what the pair says about e. namesake had its name there, and may be nil.
 func (w *walk) findPaired(ctx context.Context, e *entry, namesake *client.Attr) (err error) {
-	e.paired, e.oldPath = namesake, path.Join(e.dir.oldPath, e.name)
+	e.paired, e.namesake, e.oldPath, e.inPair = namesake, namesake, path.Join(e.dir.oldPath, e.name), e.dir.inPair
 	if e.dir.change != nil {
 		e.change = e.dir.change.entries[e.name]
 	}
 	if e.change != nil && e.change.newName {
 		e.replaced = w.same(namesake, e.live) && namesake.Nlink == 1 && e.live.Nlink == 1 && w.sourceRenamed[e.oldPath] == ""
-		if e.paired, e.oldPath = nil, e.change.oldPath; e.oldPath != "" {
+		if e.paired, e.oldPath, e.inPair = nil, e.change.oldPath, e.change.oldPath != ""; e.inPair {
 			e.paired, err = w.copyPair.find(ctx, e.oldPath)
 		}
 	}
-	if !sameKind(e.from, e.paired) {
+	// Under an outdated name, the pair may have another file, whose other names must not change.
+	e.unequal = e.inPair && covers(w.unequal, e.oldPath)
+	if !sameKind(e.from, e.paired) || e.unequal && !e.from.Mode.IsDir() && (e.paired.Nlink > 1 || e.paired.ChunkSize != e.from.ChunkSize) {
 		e.paired = nil
 	}
 	return err
@@ -138,7 +184,10 @@ func (w *walk) directory(ctx context.Context, e *entry) (err error) {
 	switch {
 	case w.same(e.paired, e.live):
 	case e.paired != nil && !w.lostInCopy(e.oldPath):
-		err = w.fetchDir(ctx, e)
+		if err = w.fetchDir(ctx, e); hasSnapshots(err) { // it cannot enter a trash, but its entries can
+			e.live = nil
+			err = w.create(ctx, e)
+		}
 	case !e.isNew || !e.live.Mode.IsDir():
 		err = w.create(ctx, e)
 	}
@@ -161,7 +210,7 @@ func (w *walk) create(ctx context.Context, e *entry) error {
 		return err
 	}
 	if e.live, e.isNew = made, true; !made.Mode.IsDir() {
-		w.written.Add(1)
+		w.wrote(e)
 	}
 	w.protectLater(e)
 	return nil
@@ -181,7 +230,15 @@ func (w *walk) patch(ctx context.Context, e *entry, base *client.PatchBase) erro
 	}
 	changed, err := w.patcher.Patch(ctx, from, e.live, base)
 	if changed && !from.Mode.IsDir() {
-		w.written.Add(1)
+		w.wrote(e)
 	}
 	return err
+}
+
+// wrote counts a file that the walk has created or changed, and names it if that was a repair.
+func (w *walk) wrote(e *entry) {
+	if w.written.Add(1); e.verify && w.Pair != nil && !e.unequal || w.isDamaged(e.paired) {
+		w.repaired.Add(1)
+		w.Notify("Repaired %s.", w.shown(e))
+	}
 }
