@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/client"
 	"dfs/internal/suite"
 )
 
@@ -234,6 +235,15 @@ func (p *program) masters() string {
 
 // fields records the fields and types of the commands' JSON output.
 func (p *program) fields(now facts) {
+	// The report describes clients only while one has a session, and a stored session expires.
+	c, err := client.Dial(p.t.Context(), client.Config{Masters: strings.Split(p.masters(), ","), Caller: &client.Caller{}, Name: "compat"})
+	if err == nil {
+		defer c.Close()
+		err = c.Mkdir(p.t.Context(), "/session", 0o755)
+	}
+	if err != nil {
+		p.t.Fatal(err)
+	}
 	note := func(command string, r io.Reader) {
 		types := map[string]map[string]bool{}
 		for d := json.NewDecoder(r); ; {
