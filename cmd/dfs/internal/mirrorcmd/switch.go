@@ -3,6 +3,7 @@ package mirrorcmd
 import (
 	"context"
 	"fmt"
+	"path"
 	"time"
 
 	"dfs/client"
@@ -87,7 +88,7 @@ func (s *site) rollbackCommand(snapshot string) string {
 }
 
 // rollBack returns a copy to the snapshot of a round.
-func rollBack(ctx context.Context, sh *shell.Shell, own *site, id client.Index) error {
+func rollBack(ctx context.Context, sh *shell.Shell, own *site, id client.Index) (err error) {
 	last, ok := own.snapshot(id)
 	if !ok {
 		return cli.Failuref(own.Shown, "has no snapshot of a complete round; %s", takeAsItIs)
@@ -104,12 +105,24 @@ func rollBack(ctx context.Context, sh *shell.Shell, own *site, id client.Index) 
 		}
 		own.record.Kept = kept.Name
 	}
-	if _, err := job.Run(ctx); err != nil {
+	if job.Pair != nil { // otherwise it would also leave out the files that no round has changed
+		job.Isolate = &reconcile.Isolation{Omit: true}
+	}
+	var totals reconcile.Totals
+	if totals, err = job.Run(ctx); err != nil {
 		sh.Fail(own.advise(err))
 		if own.record.Kept != "" {
 			sh.Notify("The snapshot %s keeps the unfinished round. Delete it if the promotion needs its space.", own.record.Kept)
 		}
 		return cli.Failuref(own.Shown, "is not promoted yet, so repeat the command; otherwise, %s", takeAsItIs)
+	}
+	for _, e := range totals.Outdated {
+		sh.Notify("Left out: %s cannot be read in the snapshot %s.", path.Join(own.Path, e.Path), last.Name)
+	}
+	if n := int64(len(totals.Outdated)); n > 0 {
+		return cli.Failuref(own.Shown, "is not promoted yet, but has returned to that round except for %s, of which other snapshots may have versions; "+
+			"bring the chunkservers back and repeat the command, or make it writable as it is with: dfs mirror rm %s",
+			wording.Count(n, "unreadable file"), wording.QuoteOperand(own.Shown))
 	}
 	return nil
 }

@@ -78,3 +78,32 @@ func (w *walk) hide(ctx context.Context, live *client.Attr) error {
 	_, err := w.inodes.SetAttr(ctx, client.Caller{}, live.Inode, client.AttrChange{Mode: new(uint32(0))})
 	return err
 }
+
+// opens reports whether the target's dir may admit users who cannot reach or list oldDir in t.
+func (t *snapshotTree) opens(ctx context.Context, oldDir string, dir *entry) (bool, error) {
+	for ; ; oldDir, _ = split(oldDir) {
+		old, err := t.find(ctx, oldDir)
+		if err != nil {
+			return false, err
+		}
+		kept := old == nil || old.Mode&0o555 == 0o555 && old.ACL == ""
+		for above := dir; above != nil && !kept; above = above.dir {
+			kept = above.from.SameAccess(old)
+		}
+		if !kept || oldDir == "" {
+			return !kept, nil
+		}
+	}
+}
+
+// opensOwn is opens for what had a failed entry's name before the round.
+func (w *walk) opensOwn(ctx context.Context, e *entry) (bool, error) {
+	switch {
+	case w.Pair != nil:
+		return w.copyPair.opens(ctx, e.dir.oldPath, e.dir)
+	case w.Isolate.Earlier != nil:
+		earlier := snapshotTree{c: w.Copy.Client, root: w.Isolate.Earlier}
+		return earlier.opens(ctx, e.dir.path(), e.dir)
+	}
+	return false, nil
+}

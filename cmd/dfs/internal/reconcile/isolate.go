@@ -21,6 +21,8 @@ type Isolation struct {
 	Earlier *client.Attr
 	// Distrust must durably withdraw Job.TrustNew from later jobs for the same target.
 	Distrust func(context.Context) error
+	// Omit leaves out any number of unreadable files instead. No other entry may then fail.
+	Omit bool
 }
 
 // maxFailures is how many entries may fail alone in one job.
@@ -64,31 +66,62 @@ func (w *walk) isolate(ctx context.Context, e *entry, err error) error {
 		return err
 	}
 	reason := w.reasonFor(ctx, e, err)
-	if reason == "" {
+	if reason == "" || w.Isolate.Omit && reason != sourceUnreadable {
 		return err
+	}
+	f := failure{e, err, reason}
+	if err := w.withdraw(ctx, f); err != nil {
+		return w.cannotKeep(f, err)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(w.failures) == maxFailures {
+	if len(w.failures) == maxFailures && !w.Isolate.Omit {
 		return &cli.Refusal{Err: err, Text: reason + ", and too many other entries have failed"}
 	}
-	w.failures = append(w.failures, failure{e, err, reason})
+	w.failures = append(w.failures, f)
 	return nil
+}
+
+// withdraw frees a failed file's name if new readers could find old data there. That cannot wait,
+// because the directory is about to get the target's permissions.
+func (w *walk) withdraw(ctx context.Context, f failure) error {
+	if f.live == nil || f.from.Mode.IsDir() || f.reason == protectedOutside {
+		return nil
+	}
+	opened, err := w.opensOwn(ctx, f.entry)
+	if err == nil && (opened || w.Pair != nil && !w.same(f.namesake, f.live)) {
+		return w.vacate(ctx, f.entry)
+	}
+	return err
+}
+
+func (w *walk) cannotKeep(f failure, err error) error {
+	text := f.reason + ", and cannot keep its last version (" + cli.FirstLine(cli.Describe(err)) + ")"
+	return &cli.OperandError{Path: w.shown(f.entry), Text: text, Err: f.cause}
 }
 
 // restoreFailed gives the failed entries their last versions back, before the lot is deleted.
 func (w *walk) restoreFailed(ctx context.Context) error {
 	slices.SortFunc(w.failures, func(a, b failure) int { return strings.Compare(a.path(), b.path()) })
 	r := &restorer{walk: w, reverted: map[client.InodeID]bool{}, restored: map[client.InodeID]*client.Attr{}, kept: map[string]bool{}}
-	for _, step := range []func(context.Context, failure) error{r.undoPatch, r.keepNames} {
+	steps := []func(context.Context, failure) error{r.undoPatch, r.keepNames}
+	if w.Isolate != nil && w.Isolate.Omit {
+		steps = append(steps[:0], r.omit)
+	}
+	for _, step := range steps {
 		for _, f := range w.failures {
 			if err := step(ctx, f); err != nil {
-				text := f.reason + ", and cannot keep its last version (" + cli.FirstLine(cli.Describe(err)) + ")"
-				return &cli.OperandError{Path: w.shown(f.entry), Text: text, Err: f.cause}
+				return w.cannotKeep(f, err)
 			}
 		}
 	}
 	return nil
+}
+
+// omit frees a failed entry's name.
+func (r *restorer) omit(ctx context.Context, f failure) error {
+	r.outdated = append(r.outdated, client.OutdatedEntry{Path: f.path(), Reason: f.reason})
+	return r.restore(ctx, version{dir: f.dir, name: f.name})
 }
 
 // keepNames restores what the pair had under a failed entry's name, and under its former names. If
@@ -98,6 +131,11 @@ func (r *restorer) keepNames(ctx context.Context, f failure) error {
 	own, err := r.ownVersion(ctx, f.entry)
 	if err != nil {
 		return err
+	}
+	if f.reason != protectedOutside { // no round can close that file
+		if own.hidden, err = r.opensOwn(ctx, f.entry); err != nil {
+			return err
+		}
 	}
 	all := []version{own}
 	for _, former := range r.formerPaths(f.entry) {
@@ -112,12 +150,16 @@ func (r *restorer) keepNames(ctx context.Context, f failure) error {
 		case err != nil:
 			return err
 		case dir != nil:
-			all = append(all, version{dir: dir, name: name, old: old})
+			opened, err := r.copyPair.opens(ctx, oldDir, dir)
+			if err != nil {
+				return err
+			}
+			all = append(all, version{dir: dir, name: name, old: old, hidden: opened})
 			r.outdated = append(r.outdated, client.OutdatedEntry{Path: path.Join(dir.path(), name), Reason: formerName, KeptFor: f.path()})
 		case old.Mode.IsDir() || f.reason == tooDeep || all[0] != own:
 			return errors.New("its former name is no longer free")
 		default:
-			all[0].old, all[0].hidden = old, !f.dir.inPair || f.dir.oldPath != oldDir
+			all[0].old, all[0].hidden = old, own.hidden || !f.dir.inPair || f.dir.oldPath != oldDir
 		}
 		r.kept[former] = true
 	}

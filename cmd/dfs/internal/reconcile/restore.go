@@ -20,7 +20,16 @@ type version struct {
 	dir    *entry
 	name   string
 	old    *client.Attr // in the snapshot; nil if the name stays free
-	hidden bool         // it comes from another directory, which may have kept users out
+	hidden bool         // its former directories may have kept more users out
+}
+
+// attr returns the attributes for a new inode of the version.
+func (v version) attr() *client.Attr {
+	a := unprotected(v.old)
+	if v.hidden && (a.Mode.IsRegular() || a.Mode.IsDir()) {
+		a.Mode, a.ACL = a.Mode.Type(), ""
+	}
+	return a
 }
 
 // revert makes a file's live inode equal to old, its state in a snapshot.
@@ -126,7 +135,7 @@ func (r *restorer) putDir(ctx context.Context, v version, parked *client.Attr) e
 			return err
 		}
 	}
-	_, err = r.local.Patch(ctx, unprotected(v.old), dir.live, nil)
+	_, err = r.local.Patch(ctx, v.attr(), dir.live, nil)
 	return err
 }
 
@@ -139,11 +148,8 @@ func (r *restorer) copyOld(ctx context.Context, v version) (_ *entry, err error)
 		}
 		r.TrustNew = false
 	}
-	e, from := &entry{dir: v.dir, name: v.name, from: v.old}, unprotected(v.old)
-	if v.hidden && from.Mode.IsRegular() {
-		from.Mode, from.ACL = 0, ""
-	}
-	if e.live, err = r.local.Create(ctx, from, v.dir.live, v.name); err != nil {
+	e := &entry{dir: v.dir, name: v.name, from: v.old}
+	if e.live, err = r.local.Create(ctx, v.attr(), v.dir.live, v.name); err != nil {
 		return nil, err
 	}
 	if r.protectLater(e); !v.hidden {
