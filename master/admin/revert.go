@@ -75,9 +75,20 @@ func (a *Service) Revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.Re
 
 // revertChunk returns nil if a chunk needs no revert.
 func (a *Service) revertChunk(ctx context.Context, id dfs.ChunkID, index int64, plan bool) (*dfsv1.RevertReply_Chunk, error) {
-	taken, refusal, err := a.cfg.Replicas.Revert(ctx, id, plan)
+	v, err := a.View()
+	if err != nil {
+		return nil, err
+	}
+	inCopy, err := v.InCopy(id)
+	if v.Close(); err != nil {
+		return nil, err
+	}
+	taken, refusal, err := a.cfg.Replicas.Revert(ctx, id, plan || inCopy)
 	if err != nil || taken == nil && refusal == "" {
 		return nil, err
+	}
+	if inCopy { // A promotion would take the result for the source's bytes.
+		taken, refusal = nil, "the file is in a mirror's copy, which 'dfs mirror run --checksum' repairs"
 	}
 	c := &dfsv1.RevertReply_Chunk{Index: index, Chunk: uint64(id), Refusal: refusal}
 	if taken != nil {

@@ -41,7 +41,7 @@ func (m Mirror) active() bool { return m.Protected() || m.GetDraining() }
 func (m Mirror) errProtected() error {
 	if m.IsCopy() {
 		return dfserr.Errorf(dfserr.ErrReadOnly, "only a round of its mirror can change this copy: change the source instead, "+
-			"to which 'dfs sync -p' can bring files back from the copy's snapshots")
+			"to which 'dfs sync -p --checksum' can bring files back from the copy's snapshots")
 	}
 	return dfserr.Errorf(dfserr.ErrReadOnly, "the directory is demoted, until an administrator runs 'dfs mirror promote'")
 }
@@ -75,6 +75,16 @@ func (r *reader) mirrorAbove(dir dfs.InodeID) Mirror {
 
 // MirrorAbove returns the directory at or above dir that is protected or about to be.
 func (v *View) MirrorAbove(dir dfs.InodeID) (Mirror, error) { return v.mirrorAbove(dir), v.err }
+
+// InCopy reports whether a chunk belongs to a live file of a copy.
+func (v *View) InCopy(id dfs.ChunkID) (bool, error) {
+	c, _, err := v.Chunk(id)
+	if err != nil || c.Inode == 0 {
+		return false, err
+	}
+	inCopy := slices.ContainsFunc(v.placesOf(c.Inode), func(dir dfs.InodeID) bool { return v.mirrorAbove(dir).IsCopy() })
+	return inCopy, v.err
+}
 
 // hasMirrors reports whether any directory had a record when the command began. It reads nothing.
 func (t *txn) hasMirrors() bool { return len(t.snapshots.GetMirrors()) > 0 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
@@ -77,6 +78,24 @@ func TestFinalizedLengthIsNoRepair(t *testing.T) {
 		})
 		if code != 0 || !strings.Contains(out, "wrote 1 file") {
 			t.Errorf("exit %d: %s", code, out)
+		}
+	})
+}
+
+// A promotion would take the zeros of a revert for the source's bytes, and a failback spread them.
+func TestCopyCannotBeReverted(t *testing.T) {
+	mirrored(t, setUp{}, "", func(primary, standby *cluster) {
+		primary.do(primary.write("/p/f", 0, 9000))
+		standby.round("")
+		standby.loseDisk()
+		for _, file := range []string{"/p/f", "/p/.snapshot/" + standby.snapshots()[0].Name + "/f"} {
+			if got, _ := standby.Admin().RevertFile(standby.ctx, file, client.RevertOptions{}); len(got) != 1 || !strings.Contains(got[0].Refusal, "--checksum") {
+				t.Errorf("the revert of %s returns %+v", file, got)
+			}
+		}
+		standby.ok("promote /p", "1 unreadable file")
+		if got, _ := standby.Admin().RevertFile(standby.ctx, "/p/f", client.RevertOptions{}); len(got) != 1 || got[0].Refusal != "" {
+			t.Errorf("after the promotion, the revert returns %+v", got)
 		}
 	})
 }

@@ -116,9 +116,12 @@ func (r *run) conclude(ctx context.Context) error {
 		for _, line := range own.outdatedLines() {
 			r.sh.Notify("%s", line)
 		}
+		if r.source.record.State == client.MirrorDemoted {
+			r.sh.Notify("To change the source, first run 'dfs mirror promote' there, and demote it again afterwards.")
+		}
 		return cli.Failuref(own.Shown, "the round has left %s, and has copied everything else; %s", outdatedCount(own.record.Partial), outdatedAdvice)
 	case r.unverified > 0:
-		return cli.Failuref(own.Shown, "%s could not be verified; restore them at the source from this copy", wording.Count(r.unverified, "file"))
+		return r.recordFailure(ctx, cli.Failuref(own.Shown, "%s could not be verified; restore them at the source from this copy", wording.Count(r.unverified, "file")))
 	case r.repaired > 0 && r.sh.Opts.On("strict"):
 		return cli.Failuref(own.Shown, "had %s, which the run has repaired", wording.Count(r.repaired, "damaged file"))
 	}

@@ -23,7 +23,7 @@ func runDemote(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := own.advance(own.Client.Admin().DemoteMirror(own.Pin(ctx), own.Path)); err != nil {
 		return err
 	}
-	return own.report(ctx, sh, "%s is read-only. In the copy's cluster, run one more round, and then 'dfs mirror promote'.", own.Shown)
+	return own.report(ctx, sh, "%s is read-only. In the copy's cluster, run rounds until one says that the source is demoted, and then 'dfs mirror promote'.", own.Shown)
 }
 
 func runPromote(ctx context.Context, sh *shell.Shell, args []string) error {
@@ -35,7 +35,8 @@ func runPromote(ctx context.Context, sh *shell.Shell, args []string) error {
 		return promoteCopy(ctx, sh, own)
 	}
 	if m := own.record; sh.Opts.On("partial") && m.Partial != nil && m.Pair.Own > m.Partial.Pair.Own {
-		return cli.Failuref(own.Shown, "was already promoted as of its last complete round; for the partial one, run: %s", own.rollbackCommand(own.newestRound()))
+		return cli.Failuref(own.Shown, "was already promoted as of its last complete round; for the partial one, which undoes all later writes, run: %s",
+			own.rollbackCommand(own.newestRound()))
 	}
 	if err := own.advance(own.Client.Admin().PromoteMirror(ctx, own.record)); err != nil {
 		return err
@@ -59,7 +60,7 @@ func promoteCopy(ctx context.Context, sh *shell.Shell, own *site) error {
 		return cli.Failuref(own.Shown, "has no complete round; --partial takes its newest one, which has %s", outdatedCount(was.Partial))
 	default:
 		sh.Notify("Returning to the last complete round. The snapshot %s keeps a newer one with %s, which --partial would take. "+
-			"To take it after this promotion, run: %s", own.newestRound(), outdatedCount(was.Partial), own.rollbackCommand(own.newestRound()))
+			"To take it later, and undo all writes since this promotion, run: %s", own.newestRound(), outdatedCount(was.Partial), own.rollbackCommand(own.newestRound()))
 	}
 	for _, line := range own.outdatedLines() {
 		sh.Notify("%s", line)
