@@ -10,7 +10,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// This file has the unary calls to a chunk's primary, and follows the primary when it changes.
+// This file has the unary calls to a chunk's primary.
 
 // Sync returns when everything acknowledged on the chunk before the call is on stable storage on
 // every replica. It fails as Read does. If l is coded, only what preceded its lookup is covered.
@@ -98,57 +98,10 @@ func (x *IO) callPrimary(
 	x.recordAddr(r)
 	actx, cancel := context.WithTimeout(ctx, slowFactor*x.cfg.AckTimeout)
 	defer cancel()
-	asked := *l
-	timer := time.AfterFunc(dfs.AskAfter, func() { x.start(func() { x.monitorPrimary(actx, asked, r.Server, cancel) }) })
+	asked := waitingCall{*l, cancel}
+	timer := time.AfterFunc(dfs.AskAfter, func() { x.start(func() { x.followPrimary(actx, r.Server, &asked) }) })
 	defer timer.Stop()
 	return call(actx, dfsv1.NewChunkClient(cc), l)
-}
-
-// monitorPrimary calls end once the leader has replaced a primary that has stopped or is slow.
-func (x *IO) monitorPrimary(ctx context.Context, l Location, primary dfs.ServerID, end func()) {
-	look := primaryMonitor{x: x}
-	tick := time.NewTicker(dfs.AskAfter)
-	defer tick.Stop()
-	for ticks := 1; ; ticks++ {
-		if look.replaced(ctx, l, primary) || ticks%int(reportWaitAfter/dfs.AskAfter) == 0 && x.hasOtherPrimary(ctx, l) {
-			end()
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// primaryMonitor reports a primary that seems to have stopped while a request waits for it. The
-// client's own machine may just be busy, so the request continues until the leader has decided.
-type primaryMonitor struct {
-	x     *IO
-	at    time.Time     // earliest time of the next report
-	pause time.Duration // current backoff between reports
-}
-
-// replaced reports whether the primary seems to have stopped and the chunk now has another
-// configuration. It may block on the leader.
-func (m *primaryMonitor) replaced(ctx context.Context, l Location, primary dfs.ServerID) bool {
-	if !m.x.detector.Stopped(primary) || time.Now().Before(m.at) {
-		return false
-	}
-	err := m.x.src.Report(ctx, l, Failure{Server: primary, Reason: "not responding"})
-	if err == nil {
-		var next Location
-		if next, err = m.x.src.Locate(ctx, l, true); isWriteDenied(err) {
-			next, err = m.x.src.Locate(ctx, l, false)
-		}
-		if err == nil && next.Version != l.Version {
-			return true
-		}
-	}
-	m.pause = min(max(2*m.pause, time.Second), 8*time.Second)
-	m.at = time.Now().Add(m.pause)
-	return errors.Is(err, dfserr.ErrNotExist)
 }
 
 // renew returns the configuration to retry with after err. failed is the server to blame, or 0 if

@@ -8,58 +8,113 @@ import (
 	"time"
 
 	"dfs/internal/async"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
 
 // The leader replaces a primary whose link is slow. That server can refuse a mutation only once it
 // has arrived, which may take minutes for a whole window.
 
-// reportWaitAfter is how long a Writer waits for an acknowledgement before it tells the leader, and
+// reportWaitAfter is how long a client waits for an answer before it tells the leader, and
 // how often it repeats that.
 const reportWaitAfter = 5 * time.Second
 
-// followPrimaries reports the waiting Writers until the stream ends. The leader thus learns of
-// chunks whose first mutation has not reached the slow server, and the Writers of new primaries.
-func (st *stream) followPrimaries() {
-	for async.Sleep(st.ctx, reportWaitAfter) == nil {
-		for w := range st.waitingSince(time.Now().Add(-reportWaitAfter)) {
-			w.reportWait(st.ctx)
+// exchange is a stream or a unary call to a primary.
+type exchange interface {
+	// waitingSince returns the chunks that have waited without an answer since the given time.
+	waitingSince(since time.Time) []waiter
+	// abort ends the exchange, because the leader has replaced its stopped server.
+	abort()
+}
+
+// waiter is a chunk's part of an exchange.
+type waiter interface {
+	Location() Location
+	// follow ends the wait if the current configuration has another primary.
+	follow(current Location)
+}
+
+// followPrimary tells the leader of long waits, and of a primary that seems to have stopped, until
+// ctx ends. The client's own machine may just be busy, so the exchange continues until the leader
+// has decided. The leader also learns of chunks whose first mutation has not reached a slow server.
+func (x *IO) followPrimary(ctx context.Context, primary dfs.ServerID, e exchange) {
+	var pause time.Duration
+	accuseAt, reportAt := time.Now(), time.Now().Add(reportWaitAfter)
+	for err := ctx.Err(); err == nil; err = async.Sleep(ctx, dfs.AskAfter) {
+		now := time.Now()
+		if all := e.waitingSince(now.Add(-dfs.AskAfter)); len(all) > 0 && x.detector.Stopped(primary) && !now.Before(accuseAt) {
+			if x.accuse(ctx, all[0].Location(), primary) {
+				e.abort()
+				return
+			}
+			pause = min(max(2*pause, time.Second), 8*time.Second)
+			accuseAt = time.Now().Add(pause)
 		}
+		if now.Before(reportAt) {
+			continue
+		}
+		for _, w := range e.waitingSince(now.Add(-reportWaitAfter)) {
+			l := w.Location()
+			if _, ok := l.primary(); !ok {
+				continue
+			}
+			if current, err := x.src.ReportWait(ctx, l); err == nil {
+				w.follow(current)
+			}
+		}
+		reportAt = time.Now().Add(reportWaitAfter)
 	}
 }
 
-// waitingSince returns the Writers that have had an attempt on the stream, but no acknowledgement,
-// since the given time.
-func (st *stream) waitingSince(since time.Time) map[*Writer]bool {
+// accuse reports a stopped primary, and whether the chunk is now gone or has another configuration.
+func (x *IO) accuse(ctx context.Context, l Location, primary dfs.ServerID) bool {
+	next, err := l, x.src.Report(ctx, l, Failure{Server: primary, Reason: "not responding"})
+	if err == nil {
+		if next, err = x.src.Locate(ctx, l, true); isWriteDenied(err) {
+			next, err = x.src.Locate(ctx, l, false)
+		}
+	}
+	return err == nil && next.Version != l.Version || errors.Is(err, dfserr.ErrNotExist)
+}
+
+// waitingCall is a unary call. It is an exchange, and its only waiter.
+type waitingCall struct {
+	asked  Location
+	cancel context.CancelFunc
+}
+
+func (c *waitingCall) waitingSince(time.Time) []waiter { return []waiter{c} }
+func (c *waitingCall) abort()                          { c.cancel() }
+func (c *waitingCall) Location() Location              { return c.asked }
+
+func (c *waitingCall) follow(current Location) {
+	if primary, ok := current.primary(); ok && primary.Server != c.asked.Replicas[0].Server {
+		c.cancel()
+	}
+}
+
+func (st *stream) waitingSince(since time.Time) []waiter {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	writers := map[*Writer]bool{}
+	writers := map[waiter]bool{}
 	for _, s := range slices.AppendSeq(slices.Clone(st.queue), maps.Values(st.out)) {
-		if s.p.startedAt.Before(since) && s.p.w.ackedAt.Load() < since.UnixNano() {
+		if !s.p.startedAt.After(since) && s.p.w.ackedAt.Load() <= since.UnixNano() {
 			writers[s.p.w] = true
 		}
 	}
-	return writers
+	return slices.Collect(maps.Keys(writers))
 }
 
-func (w *Writer) reportWait(ctx context.Context) {
-	l := w.Location()
-	if _, ok := l.primary(); !ok {
-		return
-	}
-	next, err := w.x.src.ReportWait(ctx, l)
+func (st *stream) abort() {
+	st.cancel(dfserr.Errorf(dfserr.ErrUnavailable, "%s has not responded for %v", st.to.addr, dfs.SilentAfter))
+}
+
+func (w *Writer) follow(current Location) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err == nil && next.Version > w.loc.Version {
-		w.leaveFormerPrimaryLocked(next)
+	if current.Version > w.loc.Version {
+		w.leaveFormerPrimaryLocked(current)
 	}
-}
-
-// hasOtherPrimary reports a wait for the primary of l, and whether the leader has replaced it.
-func (x *IO) hasOtherPrimary(ctx context.Context, l Location) bool {
-	next, err := x.src.ReportWait(ctx, l)
-	primary, ok := next.primary()
-	return err == nil && ok && primary.Server != l.Replicas[0].Server
 }
 
 // allowRedirectLocked gives a mutation time for the new configuration, if the old one has used it

@@ -128,35 +128,6 @@ func (st *stream) put(s *sending) bool {
 // SendMsg buffers 64 KiB per stream, so it does not block then.
 const directBytes = 48 << 10
 
-// waitingLocked returns a Writer that has waited so long for an acknowledgement that its server
-// should be probed, or nil.
-func (st *stream) waitingLocked(now time.Time) *Writer {
-	if now.Sub(st.heardLocked()) < dfs.AskAfter {
-		return nil
-	}
-	for _, s := range st.out {
-		return s.p.w
-	}
-	if len(st.queue) > 0 {
-		return st.queue[0].p.w
-	}
-	return nil
-}
-
-// heardLocked returns the start of the current wait for an acknowledgement.
-func (st *stream) heardLocked() time.Time {
-	first := time.Time{}
-	for _, s := range st.out {
-		if first.IsZero() || s.sentAt.Before(first) {
-			first = s.sentAt
-		}
-	}
-	if first.Before(st.ackAt) { // also while the call is not open yet
-		return st.ackAt
-	}
-	return first
-}
-
 // pump sends the queue. It sends a single small mutation directly if no other goroutine is sending,
 // which saves a goroutine switch. Otherwise it wakes the stream's goroutine.
 func (st *stream) pump() {
@@ -264,7 +235,7 @@ func (st *stream) run() {
 		err = dfserr.Errorf(dfserr.ErrUnavailable, "stream to %s ended", st.to.addr)
 	}
 	if cause := context.Cause(st.ctx); cause != nil && !errors.Is(cause, context.Canceled) {
-		err = cause // the reason for which watch canceled it
+		err = cause // the reason for which watch or abort canceled it
 	}
 	st.cancel(nil)
 	st.x.mu.Lock()
@@ -303,7 +274,7 @@ func (st *stream) serve() error {
 	defer wg.Wait()
 	defer st.cancel(nil)
 	wg.Go(st.watch)
-	wg.Go(st.followPrimaries)
+	wg.Go(func() { st.x.followPrimary(st.ctx, st.to.server, st) })
 	call, err := dfsv1.NewChunkClient(cc).Write(st.ctx)
 	if err != nil {
 		return err
@@ -363,16 +334,15 @@ func (st *stream) receive(call dfsv1.Chunk_WriteClient, openedAt time.Time) erro
 	}
 }
 
-// watch ends the stream if it is idle, if its server has stopped, or if all acknowledgements have
-// ceased. It also fails single attempts whose acknowledgement is overdue.
+// watch ends the stream if it is idle, or if all acknowledgements have ceased. It also fails
+// single attempts whose acknowledgement is overdue.
 func (st *stream) watch() {
 	limit := slowFactor * st.x.cfg.AckTimeout
-	ticker := time.NewTicker(min(limit/4, dfs.AskAfter))
+	ticker := time.NewTicker(min(limit/4, time.Second))
 	idle := streamIdle
 	if st.to.wide {
 		idle = wideStreamIdle
 	}
-	look := primaryMonitor{x: st.x}
 	sent, sentAt := int64(0), time.Now()
 	defer ticker.Stop()
 	for {
@@ -402,12 +372,9 @@ func (st *stream) watch() {
 		if !busy && now.Sub(st.usedAt) >= idle {
 			st.dead = true // under mu, so that put cannot race with it
 		}
-		dead, waiting := st.dead, st.waitingLocked(now)
+		dead := st.dead
 		st.mu.Unlock()
 		switch {
-		case waiting != nil && !dead && look.replaced(st.ctx, waiting.Location(), st.to.server):
-			st.cancel(dfserr.Errorf(dfserr.ErrUnavailable, "%s has not responded for %v", st.to.addr, dfs.SilentAfter))
-			return
 		case dead:
 			st.cancel(nil)
 			return
