@@ -9,6 +9,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
 	"dfs/master/group"
 	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -144,6 +145,11 @@ func (s clusterService) Survey(ctx context.Context, r *dfsv1.SurveyRequest) (*df
 		return nil, err
 	}
 	return &dfsv1.SurveyReply{Vitals: s.group.ExchangeVitals(r.GetVitals())}, nil
+}
+
+func (s clusterService) ReportUnreachable(ctx context.Context, _ *dfsv1.ReportUnreachableRequest) (*dfsv1.ReportUnreachableReply, error) {
+	s.group.RecordStranded(rpc.CallerAddr(ctx))
+	return &dfsv1.ReportUnreachableReply{}, nil
 }
 
 // checkOrigin rejects a server of another cluster or deployment.

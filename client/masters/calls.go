@@ -56,6 +56,28 @@ func (m *Conn) learn(reply any) {
 func (m *Conn) markFailed(c *resolver.Choice, err error) {
 	m.cluster.CompareAndSwap(0, dfserr.RedirectOf(err).Cluster)
 	m.leader.Failed(c, err)
+	if leader := dfserr.RedirectOf(err).Leader; m.leader.Silent(leader) && !m.reporting.Swap(true) {
+		go m.reportUnreachable(leader)
+	}
+}
+
+// reportUnreachable tells the followers if the leader does not even answer a probe, so that health
+// can name it. Masters up to 0.6.0 lack the call.
+func (m *Conn) reportUnreachable(leader string) {
+	defer m.reporting.Store(false)
+	const timeout = 3 * resolver.Silence
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	if rpc.Answers(m.Probe(ctx, leader)) {
+		return
+	}
+	ctx, cancel = context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	for _, addr := range slices.DeleteFunc(m.leader.Addrs(), m.leader.Silent) {
+		if cc, err := m.cfg.Pool.GetServer(addr, m.ownCluster()); err == nil {
+			_, _ = dfsv1.NewClusterClient(cc).ReportUnreachable(ctx, &dfsv1.ReportUnreachableRequest{})
+		}
+	}
 }
 
 // Call retries call until it succeeds, fails with a permanent error, or ctx ends. It retries after

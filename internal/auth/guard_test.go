@@ -261,6 +261,7 @@ dfs.v1.Cluster Ping           chunkserver
 dfs.v1.Cluster ReplicaCopied  chunkserver
 dfs.v1.Cluster ReportChunks   chunkserver
 dfs.v1.Cluster ReportListing  chunkserver
+dfs.v1.Cluster ReportUnreachable admin client
 dfs.v1.Cluster Survey         master
 dfs.v1.Chunk   Activate       master
 dfs.v1.Chunk   BuildFragment  master

@@ -199,6 +199,8 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Cluster_Ping_FullMethodName:          {roles: chunkservers, slot: NoSlot},
 		dfsv1.Cluster_Survey_FullMethodName:        {roles: masters, slot: NoSlot},
 
+		dfsv1.Cluster_ReportUnreachable_FullMethodName: {roles: clients, slot: NoSlot},
+
 		dfsv1.Chunk_Write_FullMethodName:           {roles: clients},
 		dfsv1.Chunk_ReadPlan_FullMethodName:        {roles: clients},
 		dfsv1.Chunk_Digest_FullMethodName:          {roles: clients},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,7 +43,11 @@ func (r *Resolver) NoLeader(last error) error {
 		}
 		return &noLeader{text, last}
 	}
-	text := "no master is the leader. Reachable, but not the leader: " + strings.Join(followers, ", ")
+	text := "no master is the leader"
+	if slices.Contains(silent, leader) {
+		text = "this machine cannot reach the leader " + leader
+	}
+	text += ". Reachable, but not the leader: " + strings.Join(followers, ", ")
 	if len(silent) > 0 {
 		text += ". Unreachable: " + strings.Join(silent, ", ")
 	}
@@ -55,6 +60,13 @@ func (r *Resolver) NoLeader(last error) error {
 		text += ". Check their logs and the network between them"
 	}
 	return &noLeader{text, last}
+}
+
+// Silent reports whether a master has left a request unanswered since a leader last answered.
+func (r *Resolver) Silent(addr string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.failures[addr] != nil && !errors.Is(r.failures[addr], dfserr.ErrNotLeader)
 }
 
 type noLeader struct {

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,6 +60,7 @@ func (l *Leader) Describe(ctx context.Context, records map[uint64]*dfsv1.MasterR
 			one.Leads, one.Votes, one.Behind = m.ID == l.Raft.ID(), m.Voter, last-uint64(m.Last)
 			if one.Leads {
 				one.Addr = AtHost(one.GetAddr(), rpc.CalledAt(ctx))
+				one.Impaired = cmp.Or(one.GetImpaired(), standings.strandedEvidence())
 				one.Full = l.Space.Check() != nil
 				if len(all) > 1 {
 					one.Only = l.self.legacy.callers()

@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -35,6 +36,7 @@ type survey struct {
 	voters   standings                  // guarded by mu, as all below
 	pingedAt map[dfs.ServerID]time.Time // the last ping of each chunkserver
 	history  history
+	stranded stranded
 }
 
 // Pinged records that a chunkserver reaches this master.
@@ -72,31 +74,32 @@ func (n *Node) SurveyLoop() {
 		beganAt = time.Now()
 		next := &dfsv1.MasterVitals{Master: n.Dir.Identity.Node, SyncNs: own.GetSyncNs(), Idle: true}
 		if voters := n.voters(); len(voters) > 1 && n.moves.welcome.Load() { // a clone must not speak for its original
-			nearest, loopback := n.callVoters(voters, own)
-			next.RoundTripNs, next.LoopbackNs, next.LiveServers = int64(nearest), int64(loopback), int64(n.LiveServers())
+			nearest, cpuWait := n.callVoters(voters, own)
+			next.RoundTripNs, next.LoopbackNs, next.LiveServers = int64(nearest), int64(cpuWait), int64(n.LiveServers())
 		}
 		if took, busy := n.raft.TakeAppendTime(); busy {
 			next.SyncNs, next.Idle = max(1, int64(took)), false
 		}
 		own = next
-		n.survey.endRound(own)
+		_, leader := n.raft.Leader()
+		n.survey.endRound(own, leader)
 	}
 }
 
 // endRound completes this master's vitals, publishes them, and updates the verdicts.
-func (s *survey) endRound(own *dfsv1.MasterVitals) {
+func (s *survey) endRound(own *dfsv1.MasterVitals, leader string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.pingedAt, func(_ dfs.ServerID, at time.Time) bool { return time.Since(at) > pingMemory })
-	own.PingedBy = int64(len(s.pingedAt))
+	own.PingedBy, own.StrandedClient = int64(len(s.pingedAt)), s.stranded.from(leader)
 	own.SinceTransferNs, own.SinceHandoverNs = int64(time.Since(s.history.transferAt)), int64(time.Since(s.history.handoverAt))
 	s.voters.hear(FormatID(own.GetMaster()), own)
 	s.voters.judge()
 }
 
-// callVoters exchanges vitals with all voters, and returns the round trips to the nearest other one
-// and to this master itself. nearest is 0 unless all others answer: a silent one may be nearer.
-func (n *Node) callVoters(voters []raftlog.Member, own *dfsv1.MasterVitals) (nearest, loopback time.Duration) {
+// callVoters exchanges vitals with all voters, and returns the round trip to the nearest other one,
+// and the wait for CPU time. nearest is 0 unless all others answer: a silent one may be nearer.
+func (n *Node) callVoters(voters []raftlog.Member, own *dfsv1.MasterVitals) (nearest, cpuWait time.Duration) {
 	records := ByName(n.Addresses())
 	others := slices.DeleteFunc(voters, func(m raftlog.Member) bool { return m.ID == n.raft.ID() })
 	trips := make([]time.Duration, len(others))
@@ -104,9 +107,21 @@ func (n *Node) callVoters(voters []raftlog.Member, own *dfsv1.MasterVitals) (nea
 	for i, m := range others {
 		calls.Go(func() { trips[i] = n.callVoter(records[m.ID].GetAddr(), own) })
 	}
-	loopback = n.callVoter(records[n.raft.ID()].GetAddr(), own)
+	cpuWait = measureCPUWait()
 	calls.Wait()
-	return slices.Min(trips), loopback
+	return slices.Min(trips), cpuWait
+}
+
+// measureCPUWait returns the delay of about as many wake-ups as a call needs. A call to this master
+// itself would also include the delays of its network, and so excuse them.
+func measureCPUWait() time.Duration {
+	const wakeUps = 8
+	dueAt := time.Now().Add(wakeUps * time.Millisecond)
+	for range wakeUps {
+		<-time.After(time.Millisecond)
+		runtime.Gosched() // a timer's goroutine goes ahead of those that wait
+	}
+	return time.Since(dueAt)
 }
 
 // callVoter returns the time that one exchange takes, or 0 if it fails.

@@ -73,7 +73,7 @@ func (s standing) commitTime() int64 { return s.GetSyncNs() + s.GetRoundTripNs()
 
 // clearlyWorse compares one of this master's times with another master's. A process that is short
 // of CPU is slow at everything, and a leader's load would follow the leadership. The time must
-// therefore also be much longer than the master's call to itself.
+// therefore also be much longer than the master's wait for CPU time.
 func (s standing) clearlyWorse(ownNs, otherNs int64) bool {
 	return ownNs >= slowFactor*max(otherNs, s.GetLoopbackNs()) && ownNs-otherNs >= int64(slowMargin)
 }

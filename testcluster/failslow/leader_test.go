@@ -13,6 +13,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/master"
 	"dfs/testcluster"
 )
@@ -142,6 +143,33 @@ func TestLeaderSlow(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The delay also holds for what the leader sends to its own machine.
+func TestLeaderSendsEverythingLate(t *testing.T) {
+	suite.Later(t)
+	run(t, hardware{servers: 1}, func(c *cluster) {
+		c.start(1, c.mkdirs(0)).keeps(0.8, func() {
+			c.delayMaster(master1, 100*time.Millisecond)
+			c.Net.SetDelay(master1, master1, 100*time.Millisecond)
+		})
+		c.impaired("its round trips", master1)
+	})
+}
+
+func TestLeaderUnreachableForAClient(t *testing.T) {
+	run(t, hardware{servers: 1}, func(c *cluster) {
+		cl, host := c.dial()
+		c.Net.Cut(host, master1)
+		err := cl.Mkdir(c.ctx, "/dir", 0o755)
+		if !strings.Contains(fmt.Sprint(err), "cannot reach the leader "+master1) {
+			t.Errorf("the client's error is: %v", err)
+		}
+		c.impaired("the client at "+host+" cannot reach it", master1)
+		c.Net.Heal(host, master1)
+		c.leads(master1, 70*time.Second)
+		c.impaired("")
+	})
 }
 
 func TestLeaderStaysInHealthyCluster(t *testing.T) {

@@ -249,6 +249,78 @@ func (*PingReply) Descriptor() ([]byte, []int) {
 	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{3}
 }
 
+type ReportUnreachableRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportUnreachableRequest) Reset() {
+	*x = ReportUnreachableRequest{}
+	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportUnreachableRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportUnreachableRequest) ProtoMessage() {}
+
+func (x *ReportUnreachableRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportUnreachableRequest.ProtoReflect.Descriptor instead.
+func (*ReportUnreachableRequest) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{4}
+}
+
+type ReportUnreachableReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportUnreachableReply) Reset() {
+	*x = ReportUnreachableReply{}
+	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportUnreachableReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportUnreachableReply) ProtoMessage() {}
+
+func (x *ReportUnreachableReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportUnreachableReply.ProtoReflect.Descriptor instead.
+func (*ReportUnreachableReply) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{5}
+}
+
 type SurveyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -259,7 +331,7 @@ type SurveyRequest struct {
 
 func (x *SurveyRequest) Reset() {
 	*x = SurveyRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -271,7 +343,7 @@ func (x *SurveyRequest) String() string {
 func (*SurveyRequest) ProtoMessage() {}
 
 func (x *SurveyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -284,7 +356,7 @@ func (x *SurveyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyRequest.ProtoReflect.Descriptor instead.
 func (*SurveyRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SurveyRequest) GetClusterId() uint64 {
@@ -310,7 +382,7 @@ type SurveyReply struct {
 
 func (x *SurveyReply) Reset() {
 	*x = SurveyReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -322,7 +394,7 @@ func (x *SurveyReply) String() string {
 func (*SurveyReply) ProtoMessage() {}
 
 func (x *SurveyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -335,7 +407,7 @@ func (x *SurveyReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyReply.ProtoReflect.Descriptor instead.
 func (*SurveyReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SurveyReply) GetVitals() *MasterVitals {
@@ -352,18 +424,19 @@ type MasterVitals struct {
 	SyncNs          int64                  `protobuf:"varint,2,opt,name=sync_ns,json=syncNs,proto3" json:"sync_ns,omitempty"`                              // the mean time of an append to its log
 	Idle            bool                   `protobuf:"varint,3,opt,name=idle,proto3" json:"idle,omitempty"`                                                // it has appended nothing, so sync_ns is an older figure
 	RoundTripNs     int64                  `protobuf:"varint,4,opt,name=round_trip_ns,json=roundTripNs,proto3" json:"round_trip_ns,omitempty"`             // of a call to the nearest other voter
-	LoopbackNs      int64                  `protobuf:"varint,5,opt,name=loopback_ns,json=loopbackNs,proto3" json:"loopback_ns,omitempty"`                  // of a call to itself
+	LoopbackNs      int64                  `protobuf:"varint,5,opt,name=loopback_ns,json=loopbackNs,proto3" json:"loopback_ns,omitempty"`                  // how long a call would wait for CPU time; release 0.6.0 times a call to itself
 	PingedBy        int64                  `protobuf:"varint,6,opt,name=pinged_by,json=pingedBy,proto3" json:"pinged_by,omitempty"`                        // the number of chunkservers that reach it
 	LiveServers     int64                  `protobuf:"varint,7,opt,name=live_servers,json=liveServers,proto3" json:"live_servers,omitempty"`               // the number of chunkservers that send it heartbeats
 	SinceTransferNs int64                  `protobuf:"varint,8,opt,name=since_transfer_ns,json=sinceTransferNs,proto3" json:"since_transfer_ns,omitempty"` // since this process last transferred the leadership; the largest value if it never has
 	SinceHandoverNs int64                  `protobuf:"varint,9,opt,name=since_handover_ns,json=sinceHandoverNs,proto3" json:"since_handover_ns,omitempty"` // likewise, but only because it was slow or cut off
+	StrandedClient  string                 `protobuf:"bytes,10,opt,name=stranded_client,json=strandedClient,proto3" json:"stranded_client,omitempty"`      // the address of a client that keeps telling it that it cannot reach the leader
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *MasterVitals) Reset() {
 	*x = MasterVitals{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -375,7 +448,7 @@ func (x *MasterVitals) String() string {
 func (*MasterVitals) ProtoMessage() {}
 
 func (x *MasterVitals) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -388,7 +461,7 @@ func (x *MasterVitals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterVitals.ProtoReflect.Descriptor instead.
 func (*MasterVitals) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MasterVitals) GetMaster() uint64 {
@@ -454,6 +527,13 @@ func (x *MasterVitals) GetSinceHandoverNs() int64 {
 	return 0
 }
 
+func (x *MasterVitals) GetStrandedClient() string {
+	if x != nil {
+		return x.StrandedClient
+	}
+	return ""
+}
+
 type ReportListingRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Server        uint64                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
@@ -464,7 +544,7 @@ type ReportListingRequest struct {
 
 func (x *ReportListingRequest) Reset() {
 	*x = ReportListingRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -476,7 +556,7 @@ func (x *ReportListingRequest) String() string {
 func (*ReportListingRequest) ProtoMessage() {}
 
 func (x *ReportListingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -489,7 +569,7 @@ func (x *ReportListingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportListingRequest.ProtoReflect.Descriptor instead.
 func (*ReportListingRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReportListingRequest) GetServer() uint64 {
@@ -514,7 +594,7 @@ type ReportListingReply struct {
 
 func (x *ReportListingReply) Reset() {
 	*x = ReportListingReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -526,7 +606,7 @@ func (x *ReportListingReply) String() string {
 func (*ReportListingReply) ProtoMessage() {}
 
 func (x *ReportListingReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -539,7 +619,7 @@ func (x *ReportListingReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportListingReply.ProtoReflect.Descriptor instead.
 func (*ReportListingReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 type DiskUsage struct {
@@ -552,7 +632,7 @@ type DiskUsage struct {
 	TakesUs       int64                  `protobuf:"varint,30,opt,name=takes_us,json=takesUs,proto3" json:"takes_us,omitempty"`                // latency of a small durable write, in microseconds; 0 if unknown
 	Unmounted     bool                   `protobuf:"varint,31,opt,name=unmounted,proto3" json:"unmounted,omitempty"`                           // the directory may be the bare mount point of an absent disk
 	ScrubOverdue  bool                   `protobuf:"varint,32,opt,name=scrub_overdue,json=scrubOverdue,proto3" json:"scrub_overdue,omitempty"` // the round of scrubbing has lasted much longer than scrub_interval
-	// The disk takes much longer than its past and its load explain. Release 0.5.0 does not set the field.
+	// The disk takes much longer than a hard disk with its load. Release 0.5.0 does not set the field.
 	Degraded      *bool    `protobuf:"varint,33,opt,name=degraded,proto3,oneof" json:"degraded,omitempty"`
 	ActiveChunks  []uint64 `protobuf:"varint,34,rep,packed,name=active_chunks,json=activeChunks,proto3" json:"active_chunks,omitempty"` // if it is degraded: some of its chunks that clients are writing
 	InodesPercent int32    `protobuf:"varint,35,opt,name=inodes_percent,json=inodesPercent,proto3" json:"inodes_percent,omitempty"`     // the share of used inodes, if it exceeds that of the blocks
@@ -562,7 +642,7 @@ type DiskUsage struct {
 
 func (x *DiskUsage) Reset() {
 	*x = DiskUsage{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -574,7 +654,7 @@ func (x *DiskUsage) String() string {
 func (*DiskUsage) ProtoMessage() {}
 
 func (x *DiskUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -587,7 +667,7 @@ func (x *DiskUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskUsage.ProtoReflect.Descriptor instead.
 func (*DiskUsage) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DiskUsage) GetDir() string {
@@ -679,7 +759,7 @@ type LinkUsage struct {
 
 func (x *LinkUsage) Reset() {
 	*x = LinkUsage{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -691,7 +771,7 @@ func (x *LinkUsage) String() string {
 func (*LinkUsage) ProtoMessage() {}
 
 func (x *LinkUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -704,7 +784,7 @@ func (x *LinkUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkUsage.ProtoReflect.Descriptor instead.
 func (*LinkUsage) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LinkUsage) GetTakesUs() int64 {
@@ -782,7 +862,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -794,7 +874,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -807,7 +887,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *HeartbeatRequest) GetServer() uint64 {
@@ -1060,7 +1140,7 @@ type Admission struct {
 
 func (x *Admission) Reset() {
 	*x = Admission{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1072,7 +1152,7 @@ func (x *Admission) String() string {
 func (*Admission) ProtoMessage() {}
 
 func (x *Admission) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1085,7 +1165,7 @@ func (x *Admission) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admission.ProtoReflect.Descriptor instead.
 func (*Admission) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Admission) GetRole() string {
@@ -1120,7 +1200,7 @@ type PermitKey struct {
 
 func (x *PermitKey) Reset() {
 	*x = PermitKey{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[13]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1132,7 +1212,7 @@ func (x *PermitKey) String() string {
 func (*PermitKey) ProtoMessage() {}
 
 func (x *PermitKey) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[13]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1145,7 +1225,7 @@ func (x *PermitKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermitKey.ProtoReflect.Descriptor instead.
 func (*PermitKey) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PermitKey) GetPeriod() uint64 {
@@ -1207,7 +1287,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[14]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1219,7 +1299,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[14]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1232,7 +1312,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HeartbeatReply) GetClusterId() uint64 {
@@ -1425,7 +1505,7 @@ type ChunkReport struct {
 
 func (x *ChunkReport) Reset() {
 	*x = ChunkReport{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[15]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1437,7 +1517,7 @@ func (x *ChunkReport) String() string {
 func (*ChunkReport) ProtoMessage() {}
 
 func (x *ChunkReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[15]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1450,7 +1530,7 @@ func (x *ChunkReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkReport.ProtoReflect.Descriptor instead.
 func (*ChunkReport) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ChunkReport) GetServer() uint64 {
@@ -1510,7 +1590,7 @@ type ChunkReportReply struct {
 
 func (x *ChunkReportReply) Reset() {
 	*x = ChunkReportReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[16]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1522,7 +1602,7 @@ func (x *ChunkReportReply) String() string {
 func (*ChunkReportReply) ProtoMessage() {}
 
 func (x *ChunkReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[16]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1535,7 +1615,7 @@ func (x *ChunkReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkReportReply.ProtoReflect.Descriptor instead.
 func (*ChunkReportReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 type AcquireLeaseRequest struct {
@@ -1555,7 +1635,7 @@ type AcquireLeaseRequest struct {
 
 func (x *AcquireLeaseRequest) Reset() {
 	*x = AcquireLeaseRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[17]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1567,7 +1647,7 @@ func (x *AcquireLeaseRequest) String() string {
 func (*AcquireLeaseRequest) ProtoMessage() {}
 
 func (x *AcquireLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[17]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1580,7 +1660,7 @@ func (x *AcquireLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireLeaseRequest.ProtoReflect.Descriptor instead.
 func (*AcquireLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AcquireLeaseRequest) GetServer() uint64 {
@@ -1635,7 +1715,7 @@ type AcquireLeaseReply struct {
 
 func (x *AcquireLeaseReply) Reset() {
 	*x = AcquireLeaseReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[18]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1647,7 +1727,7 @@ func (x *AcquireLeaseReply) String() string {
 func (*AcquireLeaseReply) ProtoMessage() {}
 
 func (x *AcquireLeaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[18]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1660,7 +1740,7 @@ func (x *AcquireLeaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireLeaseReply.ProtoReflect.Descriptor instead.
 func (*AcquireLeaseReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AcquireLeaseReply) GetConfig() *ChunkConfig {
@@ -1747,7 +1827,7 @@ type ReplicaCopiedRequest struct {
 
 func (x *ReplicaCopiedRequest) Reset() {
 	*x = ReplicaCopiedRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[19]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +1839,7 @@ func (x *ReplicaCopiedRequest) String() string {
 func (*ReplicaCopiedRequest) ProtoMessage() {}
 
 func (x *ReplicaCopiedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[19]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +1852,7 @@ func (x *ReplicaCopiedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaCopiedRequest.ProtoReflect.Descriptor instead.
 func (*ReplicaCopiedRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReplicaCopiedRequest) GetServer() uint64 {
@@ -1825,7 +1905,7 @@ type ReplicaCopiedReply struct {
 
 func (x *ReplicaCopiedReply) Reset() {
 	*x = ReplicaCopiedReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[20]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1837,7 +1917,7 @@ func (x *ReplicaCopiedReply) String() string {
 func (*ReplicaCopiedReply) ProtoMessage() {}
 
 func (x *ReplicaCopiedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[20]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1850,7 +1930,7 @@ func (x *ReplicaCopiedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaCopiedReply.ProtoReflect.Descriptor instead.
 func (*ReplicaCopiedReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 var File_dfs_v1_cluster_proto protoreflect.FileDescriptor
@@ -1874,13 +1954,15 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\x04R\tclusterId\"\v\n" +
-	"\tPingReply\"\\\n" +
+	"\tPingReply\"\x1a\n" +
+	"\x18ReportUnreachableRequest\"\x18\n" +
+	"\x16ReportUnreachableReply\"\\\n" +
 	"\rSurveyRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12,\n" +
 	"\x06vitals\x18\x02 \x01(\v2\x14.dfs.v1.MasterVitalsR\x06vitals\";\n" +
 	"\vSurveyReply\x12,\n" +
-	"\x06vitals\x18\x01 \x01(\v2\x14.dfs.v1.MasterVitalsR\x06vitals\"\xb0\x02\n" +
+	"\x06vitals\x18\x01 \x01(\v2\x14.dfs.v1.MasterVitalsR\x06vitals\"\xd9\x02\n" +
 	"\fMasterVitals\x12\x16\n" +
 	"\x06master\x18\x01 \x01(\x04R\x06master\x12\x17\n" +
 	"\async_ns\x18\x02 \x01(\x03R\x06syncNs\x12\x12\n" +
@@ -1891,7 +1973,9 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\tpinged_by\x18\x06 \x01(\x03R\bpingedBy\x12!\n" +
 	"\flive_servers\x18\a \x01(\x03R\vliveServers\x12*\n" +
 	"\x11since_transfer_ns\x18\b \x01(\x03R\x0fsinceTransferNs\x12*\n" +
-	"\x11since_handover_ns\x18\t \x01(\x03R\x0fsinceHandoverNs\"M\n" +
+	"\x11since_handover_ns\x18\t \x01(\x03R\x0fsinceHandoverNs\x12'\n" +
+	"\x0fstranded_client\x18\n" +
+	" \x01(\tR\x0estrandedClient\"M\n" +
 	"\x14ReportListingRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -2029,7 +2113,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x03seq\x18\x04 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12!\n" +
 	"\ferror_reason\x18\x06 \x01(\tR\verrorReason\"\x14\n" +
-	"\x12ReplicaCopiedReply2\x8d\x04\n" +
+	"\x12ReplicaCopiedReply2\xe4\x04\n" +
 	"\aCluster\x12A\n" +
 	"\tHeartbeat\x12\x18.dfs.v1.HeartbeatRequest\x1a\x16.dfs.v1.HeartbeatReply(\x010\x01\x12?\n" +
 	"\fReportChunks\x12\x13.dfs.v1.ChunkReport\x1a\x18.dfs.v1.ChunkReportReply(\x01\x12I\n" +
@@ -2038,7 +2122,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\rReplicaCopied\x12\x1c.dfs.v1.ReplicaCopiedRequest\x1a\x1a.dfs.v1.ReplicaCopiedReply\x12:\n" +
 	"\bAnnounce\x12\x17.dfs.v1.AnnounceRequest\x1a\x15.dfs.v1.AnnounceReply\x12.\n" +
 	"\x04Ping\x12\x13.dfs.v1.PingRequest\x1a\x11.dfs.v1.PingReply\x124\n" +
-	"\x06Survey\x12\x15.dfs.v1.SurveyRequest\x1a\x13.dfs.v1.SurveyReplyB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
+	"\x06Survey\x12\x15.dfs.v1.SurveyRequest\x1a\x13.dfs.v1.SurveyReply\x12U\n" +
+	"\x11ReportUnreachable\x12 .dfs.v1.ReportUnreachableRequest\x1a\x1e.dfs.v1.ReportUnreachableReplyB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
 	file_dfs_v1_cluster_proto_rawDescOnce sync.Once
@@ -2052,66 +2137,70 @@ func file_dfs_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_cluster_proto_rawDescData
 }
 
-var file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_dfs_v1_cluster_proto_goTypes = []any{
-	(*AnnounceRequest)(nil),      // 0: dfs.v1.AnnounceRequest
-	(*AnnounceReply)(nil),        // 1: dfs.v1.AnnounceReply
-	(*PingRequest)(nil),          // 2: dfs.v1.PingRequest
-	(*PingReply)(nil),            // 3: dfs.v1.PingReply
-	(*SurveyRequest)(nil),        // 4: dfs.v1.SurveyRequest
-	(*SurveyReply)(nil),          // 5: dfs.v1.SurveyReply
-	(*MasterVitals)(nil),         // 6: dfs.v1.MasterVitals
-	(*ReportListingRequest)(nil), // 7: dfs.v1.ReportListingRequest
-	(*ReportListingReply)(nil),   // 8: dfs.v1.ReportListingReply
-	(*DiskUsage)(nil),            // 9: dfs.v1.DiskUsage
-	(*LinkUsage)(nil),            // 10: dfs.v1.LinkUsage
-	(*HeartbeatRequest)(nil),     // 11: dfs.v1.HeartbeatRequest
-	(*Admission)(nil),            // 12: dfs.v1.Admission
-	(*PermitKey)(nil),            // 13: dfs.v1.PermitKey
-	(*HeartbeatReply)(nil),       // 14: dfs.v1.HeartbeatReply
-	(*ChunkReport)(nil),          // 15: dfs.v1.ChunkReport
-	(*ChunkReportReply)(nil),     // 16: dfs.v1.ChunkReportReply
-	(*AcquireLeaseRequest)(nil),  // 17: dfs.v1.AcquireLeaseRequest
-	(*AcquireLeaseReply)(nil),    // 18: dfs.v1.AcquireLeaseReply
-	(*ReplicaCopiedRequest)(nil), // 19: dfs.v1.ReplicaCopiedRequest
-	(*ReplicaCopiedReply)(nil),   // 20: dfs.v1.ReplicaCopiedReply
-	(*MasterRecord)(nil),         // 21: dfs.v1.MasterRecord
-	(*ServerAddr)(nil),           // 22: dfs.v1.ServerAddr
-	(*Load)(nil),                 // 23: dfs.v1.Load
-	(*ChunkConfig)(nil),          // 24: dfs.v1.ChunkConfig
+	(*AnnounceRequest)(nil),          // 0: dfs.v1.AnnounceRequest
+	(*AnnounceReply)(nil),            // 1: dfs.v1.AnnounceReply
+	(*PingRequest)(nil),              // 2: dfs.v1.PingRequest
+	(*PingReply)(nil),                // 3: dfs.v1.PingReply
+	(*ReportUnreachableRequest)(nil), // 4: dfs.v1.ReportUnreachableRequest
+	(*ReportUnreachableReply)(nil),   // 5: dfs.v1.ReportUnreachableReply
+	(*SurveyRequest)(nil),            // 6: dfs.v1.SurveyRequest
+	(*SurveyReply)(nil),              // 7: dfs.v1.SurveyReply
+	(*MasterVitals)(nil),             // 8: dfs.v1.MasterVitals
+	(*ReportListingRequest)(nil),     // 9: dfs.v1.ReportListingRequest
+	(*ReportListingReply)(nil),       // 10: dfs.v1.ReportListingReply
+	(*DiskUsage)(nil),                // 11: dfs.v1.DiskUsage
+	(*LinkUsage)(nil),                // 12: dfs.v1.LinkUsage
+	(*HeartbeatRequest)(nil),         // 13: dfs.v1.HeartbeatRequest
+	(*Admission)(nil),                // 14: dfs.v1.Admission
+	(*PermitKey)(nil),                // 15: dfs.v1.PermitKey
+	(*HeartbeatReply)(nil),           // 16: dfs.v1.HeartbeatReply
+	(*ChunkReport)(nil),              // 17: dfs.v1.ChunkReport
+	(*ChunkReportReply)(nil),         // 18: dfs.v1.ChunkReportReply
+	(*AcquireLeaseRequest)(nil),      // 19: dfs.v1.AcquireLeaseRequest
+	(*AcquireLeaseReply)(nil),        // 20: dfs.v1.AcquireLeaseReply
+	(*ReplicaCopiedRequest)(nil),     // 21: dfs.v1.ReplicaCopiedRequest
+	(*ReplicaCopiedReply)(nil),       // 22: dfs.v1.ReplicaCopiedReply
+	(*MasterRecord)(nil),             // 23: dfs.v1.MasterRecord
+	(*ServerAddr)(nil),               // 24: dfs.v1.ServerAddr
+	(*Load)(nil),                     // 25: dfs.v1.Load
+	(*ChunkConfig)(nil),              // 26: dfs.v1.ChunkConfig
 }
 var file_dfs_v1_cluster_proto_depIdxs = []int32{
-	21, // 0: dfs.v1.AnnounceRequest.record:type_name -> dfs.v1.MasterRecord
-	6,  // 1: dfs.v1.SurveyRequest.vitals:type_name -> dfs.v1.MasterVitals
-	6,  // 2: dfs.v1.SurveyReply.vitals:type_name -> dfs.v1.MasterVitals
-	22, // 3: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr
-	9,  // 4: dfs.v1.HeartbeatRequest.disks:type_name -> dfs.v1.DiskUsage
-	23, // 5: dfs.v1.HeartbeatRequest.load:type_name -> dfs.v1.Load
-	10, // 6: dfs.v1.HeartbeatRequest.link:type_name -> dfs.v1.LinkUsage
-	22, // 7: dfs.v1.HeartbeatReply.members:type_name -> dfs.v1.ServerAddr
-	12, // 8: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
-	13, // 9: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
-	22, // 10: dfs.v1.HeartbeatReply.member_changes:type_name -> dfs.v1.ServerAddr
-	24, // 11: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
-	18, // 12: dfs.v1.AcquireLeaseReply.granted:type_name -> dfs.v1.AcquireLeaseReply
-	11, // 13: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
-	15, // 14: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
-	7,  // 15: dfs.v1.Cluster.ReportListing:input_type -> dfs.v1.ReportListingRequest
-	17, // 16: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
-	19, // 17: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
+	23, // 0: dfs.v1.AnnounceRequest.record:type_name -> dfs.v1.MasterRecord
+	8,  // 1: dfs.v1.SurveyRequest.vitals:type_name -> dfs.v1.MasterVitals
+	8,  // 2: dfs.v1.SurveyReply.vitals:type_name -> dfs.v1.MasterVitals
+	24, // 3: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr
+	11, // 4: dfs.v1.HeartbeatRequest.disks:type_name -> dfs.v1.DiskUsage
+	25, // 5: dfs.v1.HeartbeatRequest.load:type_name -> dfs.v1.Load
+	12, // 6: dfs.v1.HeartbeatRequest.link:type_name -> dfs.v1.LinkUsage
+	24, // 7: dfs.v1.HeartbeatReply.members:type_name -> dfs.v1.ServerAddr
+	14, // 8: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
+	15, // 9: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
+	24, // 10: dfs.v1.HeartbeatReply.member_changes:type_name -> dfs.v1.ServerAddr
+	26, // 11: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
+	20, // 12: dfs.v1.AcquireLeaseReply.granted:type_name -> dfs.v1.AcquireLeaseReply
+	13, // 13: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
+	17, // 14: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
+	9,  // 15: dfs.v1.Cluster.ReportListing:input_type -> dfs.v1.ReportListingRequest
+	19, // 16: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
+	21, // 17: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
 	0,  // 18: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
 	2,  // 19: dfs.v1.Cluster.Ping:input_type -> dfs.v1.PingRequest
-	4,  // 20: dfs.v1.Cluster.Survey:input_type -> dfs.v1.SurveyRequest
-	14, // 21: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
-	16, // 22: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
-	8,  // 23: dfs.v1.Cluster.ReportListing:output_type -> dfs.v1.ReportListingReply
-	18, // 24: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
-	20, // 25: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
-	1,  // 26: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
-	3,  // 27: dfs.v1.Cluster.Ping:output_type -> dfs.v1.PingReply
-	5,  // 28: dfs.v1.Cluster.Survey:output_type -> dfs.v1.SurveyReply
-	21, // [21:29] is the sub-list for method output_type
-	13, // [13:21] is the sub-list for method input_type
+	6,  // 20: dfs.v1.Cluster.Survey:input_type -> dfs.v1.SurveyRequest
+	4,  // 21: dfs.v1.Cluster.ReportUnreachable:input_type -> dfs.v1.ReportUnreachableRequest
+	16, // 22: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
+	18, // 23: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
+	10, // 24: dfs.v1.Cluster.ReportListing:output_type -> dfs.v1.ReportListingReply
+	20, // 25: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
+	22, // 26: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
+	1,  // 27: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
+	3,  // 28: dfs.v1.Cluster.Ping:output_type -> dfs.v1.PingReply
+	7,  // 29: dfs.v1.Cluster.Survey:output_type -> dfs.v1.SurveyReply
+	5,  // 30: dfs.v1.Cluster.ReportUnreachable:output_type -> dfs.v1.ReportUnreachableReply
+	22, // [22:31] is the sub-list for method output_type
+	13, // [13:22] is the sub-list for method input_type
 	13, // [13:13] is the sub-list for extension type_name
 	13, // [13:13] is the sub-list for extension extendee
 	0,  // [0:13] is the sub-list for field type_name
@@ -2125,14 +2214,14 @@ func file_dfs_v1_cluster_proto_init() {
 	file_dfs_v1_common_proto_init()
 	file_dfs_v1_load_proto_init()
 	file_dfs_v1_state_proto_init()
-	file_dfs_v1_cluster_proto_msgTypes[9].OneofWrappers = []any{}
+	file_dfs_v1_cluster_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_cluster_proto_rawDesc), len(file_dfs_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

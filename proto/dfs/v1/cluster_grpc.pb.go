@@ -21,14 +21,15 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Cluster_Heartbeat_FullMethodName     = "/dfs.v1.Cluster/Heartbeat"
-	Cluster_ReportChunks_FullMethodName  = "/dfs.v1.Cluster/ReportChunks"
-	Cluster_ReportListing_FullMethodName = "/dfs.v1.Cluster/ReportListing"
-	Cluster_AcquireLease_FullMethodName  = "/dfs.v1.Cluster/AcquireLease"
-	Cluster_ReplicaCopied_FullMethodName = "/dfs.v1.Cluster/ReplicaCopied"
-	Cluster_Announce_FullMethodName      = "/dfs.v1.Cluster/Announce"
-	Cluster_Ping_FullMethodName          = "/dfs.v1.Cluster/Ping"
-	Cluster_Survey_FullMethodName        = "/dfs.v1.Cluster/Survey"
+	Cluster_Heartbeat_FullMethodName         = "/dfs.v1.Cluster/Heartbeat"
+	Cluster_ReportChunks_FullMethodName      = "/dfs.v1.Cluster/ReportChunks"
+	Cluster_ReportListing_FullMethodName     = "/dfs.v1.Cluster/ReportListing"
+	Cluster_AcquireLease_FullMethodName      = "/dfs.v1.Cluster/AcquireLease"
+	Cluster_ReplicaCopied_FullMethodName     = "/dfs.v1.Cluster/ReplicaCopied"
+	Cluster_Announce_FullMethodName          = "/dfs.v1.Cluster/Announce"
+	Cluster_Ping_FullMethodName              = "/dfs.v1.Cluster/Ping"
+	Cluster_Survey_FullMethodName            = "/dfs.v1.Cluster/Survey"
+	Cluster_ReportUnreachable_FullMethodName = "/dfs.v1.Cluster/ReportUnreachable"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -53,6 +54,8 @@ type ClusterClient interface {
 	Ping(ctx context.Context, in *PingRequest, opts ...grpc.CallOption) (*PingReply, error)
 	// Survey exchanges the vitals of two masters, neither of which need lead.
 	Survey(ctx context.Context, in *SurveyRequest, opts ...grpc.CallOption) (*SurveyReply, error)
+	// ReportUnreachable tells a follower that a client cannot reach the leader.
+	ReportUnreachable(ctx context.Context, in *ReportUnreachableRequest, opts ...grpc.CallOption) (*ReportUnreachableReply, error)
 }
 
 type clusterClient struct {
@@ -149,6 +152,16 @@ func (c *clusterClient) Survey(ctx context.Context, in *SurveyRequest, opts ...g
 	return out, nil
 }
 
+func (c *clusterClient) ReportUnreachable(ctx context.Context, in *ReportUnreachableRequest, opts ...grpc.CallOption) (*ReportUnreachableReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportUnreachableReply)
+	err := c.cc.Invoke(ctx, Cluster_ReportUnreachable_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -171,6 +184,8 @@ type ClusterServer interface {
 	Ping(context.Context, *PingRequest) (*PingReply, error)
 	// Survey exchanges the vitals of two masters, neither of which need lead.
 	Survey(context.Context, *SurveyRequest) (*SurveyReply, error)
+	// ReportUnreachable tells a follower that a client cannot reach the leader.
+	ReportUnreachable(context.Context, *ReportUnreachableRequest) (*ReportUnreachableReply, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -204,6 +219,9 @@ func (UnimplementedClusterServer) Ping(context.Context, *PingRequest) (*PingRepl
 }
 func (UnimplementedClusterServer) Survey(context.Context, *SurveyRequest) (*SurveyReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Survey not implemented")
+}
+func (UnimplementedClusterServer) ReportUnreachable(context.Context, *ReportUnreachableRequest) (*ReportUnreachableReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportUnreachable not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -348,6 +366,24 @@ func _Cluster_Survey_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_ReportUnreachable_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportUnreachableRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).ReportUnreachable(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_ReportUnreachable_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).ReportUnreachable(ctx, req.(*ReportUnreachableRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -378,6 +414,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Survey",
 			Handler:    _Cluster_Survey_Handler,
+		},
+		{
+			MethodName: "ReportUnreachable",
+			Handler:    _Cluster_ReportUnreachable_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
