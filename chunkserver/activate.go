@@ -37,6 +37,9 @@ func (c *chunk) runActivation(f *flight) {
 	defer cancel()
 	for {
 		err := copyOutcome(ctx, c.activate(ctx))
+		if err != nil && errors.Is(context.Cause(ctx), errCopyTooSlow) && !c.stuck() {
+			err = c.errBusy()
+		}
 		c.mu.Lock()
 		if err == nil && !c.ready && c.role == rolePrimary && c.primary.faults <= maxFaults {
 			c.mu.Unlock() // a replica has failed again already
@@ -133,7 +136,7 @@ func (c *chunk) activate(ctx context.Context) error {
 				return dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: %v", c.id, grant.cfg.version, err)
 			}
 		case (errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil) && c.srv.store().HungWithin(c.id, c.srv.openTimeout()):
-			return dfserr.Errorf(dfserr.ErrBusy, "activate chunk %s: the primary's disk has paused too: %v", c.id, err)
+			// The primary's disk has paused too, so no peer is to blame.
 		case errors.As(err, &peer):
 			if errors.Is(err, context.DeadlineExceeded) {
 				// All peers have had their time, and a busy leader acts only on a report that soon

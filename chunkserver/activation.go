@@ -3,6 +3,7 @@ package chunkserver
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"dfs/chunkserver/store"
@@ -42,7 +43,6 @@ func (a *activation) localError(err error) error { return a.c.srv.localError(err
 // begin inspects the local log and takes the role of a primary that is not active yet.
 func (a *activation) begin() error {
 	c, cfg := a.c, a.cfg
-	defer c.markOpening()()
 	rep, state, err := c.inspect(cfg.version)
 	switch {
 	case errors.Is(err, dfserr.ErrNotExist) && cfg.born:
@@ -101,7 +101,6 @@ func (c *chunk) inspect(version dfs.Version) (*store.Replica, store.State, error
 // peer may have to recover its log first, so it gets as long as for a mutation while it answers
 // pings.
 func (a *activation) prepareOthers(ctx context.Context) error {
-	defer a.c.markOpening()()
 	req := &dfsv1.PrepareRequest{
 		Config: a.cfg.wire, Primary: uint64(a.c.srv.ID()), Activation: a.number,
 		Settled: !a.needsSeedOrTrunc, LastSeq: uint64(a.own.last), LastVersion: uint64(a.own.lastVersion()),
@@ -136,19 +135,11 @@ func (a *activation) prepareOthers(ctx context.Context) error {
 func (a *activation) forEachPeer(f func(i int, server dfs.ServerID) error) error {
 	servers := a.cfg.replicas[1:]
 	errs := make([]error, len(servers))
-	done := make(chan struct{}, len(servers))
-	for i := 1; i < len(servers); i++ {
-		a.c.srv.start(func() {
-			errs[i] = f(i, servers[i])
-			done <- struct{}{}
-		})
+	var calls sync.WaitGroup
+	for i, server := range servers {
+		calls.Go(func() { errs[i] = a.c.awaitPeers(func() error { return f(i, server) }) })
 	}
-	if len(servers) > 0 {
-		errs[0] = f(0, servers[0])
-	}
-	for i := 1; i < len(servers); i++ {
-		<-done
-	}
+	calls.Wait()
 	// A peer that knows a newer version makes all other errors irrelevant.
 	for i, err := range errs {
 		if errors.Is(err, dfserr.ErrStaleVersion) {
@@ -338,7 +329,6 @@ func (a *activation) alignOthers(ctx context.Context) error {
 		}
 		ctx, cancel := a.c.withCopyTimeout(ctx, a.c.srv.cfg.CopyTimeout)
 		defer cancel()
-		defer a.c.markCatchingUp(server)()
 		reply, err := peer.CatchUp(ctx, &dfsv1.CatchUpRequest{
 			Config: a.cfg.wire, Source: uint64(a.c.srv.ID()), KeepSeq: uint64(keep), Whole: whole, Activation: a.number, LastSeq: uint64(a.own.last),
 		})

@@ -35,7 +35,8 @@ type chunk struct {
 	// token is the lock for changing the log and the role. A send acquires it.
 	token chan struct{}
 
-	copied atomic.Int64 // bytes of the log that this server has sent or received; see withCopyTimeout
+	copied    atomic.Int64 // bytes of the log that this server has sent or received; see withCopyTimeout
+	peerWaits atomic.Int32 // the running calls of awaitPeers
 
 	// refs and usedAt are guarded by chunkTable.mu.
 	refs   int
@@ -104,9 +105,7 @@ type primaryState struct {
 	faults     int      // reactivations since the last commit
 	toldBorn   bool     // the chunk has been queued for a heartbeat as born
 
-	openingUntil time.Time       // see markOpening; zero at other times
-	catchingUp   []dfs.ServerID  // the secondaries for whose CatchUp the activation waits
-	abandoned    async.Broadcast // ends the waits for an activation that a hung disk blocks
+	abandoned async.Broadcast // ends the waits for an activation that a hung disk blocks
 }
 
 // secondaryState holds the streams on which a secondary answers. chunk.mu guards it. Only a frame

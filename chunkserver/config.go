@@ -56,6 +56,9 @@ type Config struct {
 	// Logger gets messages for the operator; nil: none.
 	Logger hclog.Logger
 
+	// DisksReturned, if not nil, is called when the disks that hung during Start answer again. Only
+	// a new Server uses them. The function must not wait for Close.
+	DisksReturned func()
 	// PeerTimeout bounds one short call to another chunkserver. [5 s]
 	PeerTimeout time.Duration
 	// CopyTimeout bounds the catch-up of one replica, which may copy a whole log. It starts again

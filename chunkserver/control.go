@@ -35,7 +35,7 @@ func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv
 		return nil, err
 	}
 	if req.GetExact() {
-		if err := c.busyBehindSlowLink(ctx, func(ctx context.Context) error { return c.makeExact(ctx, req) }); err != nil {
+		if err := c.orBusy(ctx, func(ctx context.Context) error { return c.makeExact(ctx, req) }); err != nil {
 			return nil, err
 		}
 	}
@@ -152,7 +152,7 @@ func (c *chunk) describe() (*dfsv1.ReplicaState, error) {
 		CommittedSeq: uint64(state.Committed), Length: state.Length, DiskBytes: state.DiskBytes, State: "valid",
 		LastVersion: uint64(endOf(state).lastVersion()), CutVersion: uint64(state.TruncVersion), Discarded: rep.Discarded(),
 		Old: rep.Stale(), Unusable: err != nil || state.Structural, DiskFailed: rep.OnFailedDisk(), CopyBytes: state.CopyBytes,
-		Torn: rep.Torn(),
+		Torn: rep.Torn(), DiskWritable: !rep.OnFailedDisk(),
 	}
 	for _, pin := range state.Pins {
 		out.Pins = append(out.Pins, uint64(pin))
@@ -304,6 +304,9 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 // copyFrom durably replaces any local replica with a copy of the source's. The copy serves no
 // requests until a primary prepares it.
 func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, pull pullRequest) (dfs.Seq, error) {
+	if c.srv.store().Hung(c.id) { // each attempt would hold a slot and a thread
+		return 0, c.srv.errHung(c.id)
+	}
 	// Each pinned state can make the replica larger by a chunk. The source reports the real size.
 	ctx, cancel := context.WithTimeout(ctx, c.srv.copyTimeout(cfg.chunkSize)*time.Duration(1+len(cfg.pins)))
 	defer cancel()

@@ -1,6 +1,7 @@
 package chunkserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -113,7 +114,7 @@ func (c *chunk) receiveLog(ctx context.Context, stream grpc.ServerStreamingClien
 	s, header := c.srv, new(dfsv1.LogHeader)
 	frame := rpc.Frame{Header: header}
 	for off := int64(0); ; {
-		if err := stream.RecvMsg(&frame); err != nil {
+		if err := c.awaitPeers(func() error { return stream.RecvMsg(&frame) }); err != nil {
 			if errors.Is(err, io.EOF) {
 				return recv, dfserr.Errorf(dfserr.ErrCorrupt, "copied log stops after %d bytes without an end marker", off)
 			}
@@ -148,7 +149,7 @@ func (c *chunk) receiveLog(ctx context.Context, stream grpc.ServerStreamingClien
 		s.meter.Copied.Add(n)
 		c.copied.Add(n)
 		off += n
-		if err := recv.Spend(ctx, p.share, n); err != nil {
+		if err := cmp.Or(recv.Spend(ctx, p.share, n), s.store().SpendReceiving(ctx, p.share, n)); err != nil {
 			return recv, err
 		}
 		if header.GetEnd() {
@@ -201,11 +202,11 @@ func (s *Server) sendLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream) e
 	if free := req.GetRoomBytes(); free > 0 && size > free {
 		return dfserr.Errorf(dfserr.ErrNoSpace, "copy of chunk %s needs %d bytes, but the receiver has only %d free", c.id, size, free)
 	}
-	header := new(dfsv1.LogHeader)
+	ctx, share, header := stream.Context(), dfs.Share(req.GetShare()), new(dfsv1.LogHeader)
 	for off := int64(0); ; {
 		// A small log counts as a full frame, which takes about as long as its seek.
 		cost := min(dfs.FrameSize, max(size, dfs.FrameSize, off)-off)
-		if err := rep.Spend(stream.Context(), dfs.Share(req.GetShare()), cost); err != nil {
+		if err := cmp.Or(rep.Spend(ctx, share, cost), s.store().SpendSending(ctx, share, min(cost, size))); err != nil {
 			return err
 		}
 		buf := s.buffers.Frame()

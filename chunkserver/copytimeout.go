@@ -15,6 +15,7 @@ import (
 
 const (
 	// minCopyProgress is how many bytes must be copied within a timeout for it to start again.
+	// Behind a link with a verdict, any progress is enough.
 	minCopyProgress = dfs.DefaultChunkSize / 2
 	// scannedPerTimeout is the length of log for which a copy gets one more timeout before its
 	// first byte, because its source begins with a scan.
@@ -39,8 +40,10 @@ func (c *chunk) withCopyTimeout(ctx context.Context, timeout time.Duration) (con
 	seen := c.copied.Load()
 	var check func()
 	check = func() {
-		now := c.copied.Load()
-		if ctx.Err() != nil || now-seen < minCopyProgress {
+		c.mu.Lock()
+		now, slow := c.copied.Load(), c.hasSlowMemberLocked()
+		c.mu.Unlock()
+		if ctx.Err() != nil || now == seen || now-seen < minCopyProgress && !slow {
 			cancel(errCopyTooSlow)
 			return
 		}

@@ -35,24 +35,9 @@ func (v *verdicts) slowLink(server dfs.ServerID) bool {
 	return slices.Contains(v.last.Load().GetSlowLinks(), uint64(server))
 }
 
-// busyBehindSlowLink calls wait, which may wait for mutations to commit. If an active primary has a
-// secondary with a slow link, it returns ErrBusy shortly before the caller's deadline. The leader
-// would take a timeout for a failure of the primary.
-func (c *chunk) busyBehindSlowLink(ctx context.Context, wait func(context.Context) error) error {
-	c.mu.Lock()
-	slow := c.ready && c.role == rolePrimary && slices.ContainsFunc(c.cfg.replicas[1:], c.srv.verdicts.slowLink)
-	c.mu.Unlock()
-	deadline, ok := ctx.Deadline()
-	if !slow || !ok {
-		return wait(ctx)
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/10*9)
-	defer cancel()
-	err := wait(ctx)
-	if err != nil && ctx.Err() != nil {
-		return dfserr.Errorf(dfserr.ErrBusy, "chunk %s waits for a replica with a slow link", c.id)
-	}
-	return err
+// hasSlowMemberLocked reports whether any replica of the chunk lies behind a slow link.
+func (c *chunk) hasSlowMemberLocked() bool {
+	return c.cfg != nil && slices.ContainsFunc(c.cfg.replicas, c.srv.verdicts.slowLink)
 }
 
 // addEvidence adds the link's figures to a heartbeat, and to each degraded part the chunks that

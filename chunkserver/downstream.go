@@ -370,8 +370,8 @@ func (d *downstream) makesProgress(now time.Time, timeout time.Duration) bool {
 }
 
 // blocked reports whether the successor has stopped reading: the current send has lasted longer
-// than timeout, or progressFactor times as long if the connection still carries data. A full window
-// is no fault of a successor that waits for the next server.
+// than timeout, or progressFactor times as long if the connection still carries data over links
+// without a verdict. A full window is no fault of a successor that waits for the next server.
 func (d *downstream) blocked(now time.Time, timeout time.Duration) bool {
 	if addr, err := d.srv.members.lookup(d.server); err == nil {
 		if n := d.srv.data.LaneTraffic(addr, d.server, d.lane).Sent; n >= d.sentBytes+rpc.Moved {
@@ -381,5 +381,6 @@ func (d *downstream) blocked(now time.Time, timeout time.Duration) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	took := now.Sub(d.sendingAt)
-	return d.sending && took > timeout && !d.waitsForNext(timeout) && (now.Sub(d.progressAt) > timeout || took > progressFactor*timeout)
+	slow := d.srv.verdicts.slowLink(d.server) || d.srv.verdicts.slowLink(d.srv.ID())
+	return d.sending && took > timeout && !d.waitsForNext(timeout) && (now.Sub(d.progressAt) > timeout || took > progressFactor*timeout && !slow)
 }

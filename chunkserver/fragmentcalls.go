@@ -44,6 +44,9 @@ func (h *handlers) ComputeFragment(req *dfsv1.ComputeFragmentRequest, stream grp
 		off := int64(0)
 		return s.fragments.Compute(stream.Context(), req, func(p fragments.Piece) error {
 			off += p.Len()
+			if err := s.store().SpendSending(stream.Context(), dfs.ShareMove, p.Len()); err != nil {
+				return err
+			}
 			return s.sendPiece(stream, off-p.Len(), p)
 		})
 	})

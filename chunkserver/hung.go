@@ -30,6 +30,7 @@ const (
 type diskWatch struct {
 	held        bool               // the token was held at the last check
 	frame       *work              // chunk.current at that check
+	movedAt     time.Time          // when that work last changed, or waited for something other than this disk
 	stopLeaving context.CancelFunc // ends keepLeaving; nil unless work waits for a hung disk
 	outOf       dfs.Version        // a version that lacks this replica, which refuses frames of lower ones
 }
@@ -43,6 +44,9 @@ func (c *chunk) watchDisk(now time.Time) (blocked bool) {
 	held := len(c.token) > 0 && c.copying == 0 && !c.id.IsStripe()
 	stuck := held && w.held && w.frame == c.current
 	w.held, w.frame = held, c.current
+	if !stuck || c.peerWaits.Load() > 0 {
+		w.movedAt = now
+	}
 	if stuck || c.syncing && now.Sub(c.syncBeganAt) >= housekeepingInterval {
 		c.srv.store().Suspect(c.id)
 	}
@@ -156,8 +160,10 @@ func (c *chunk) othersHaveSynced(ctx context.Context, cfg *chunkConfig) (bool, e
 		})
 	}
 	err := g.Wait()
-	if err == nil && !confirmed.Load() { // all disks pause, so the leader must not blame a primary
-		c.markOpening()
+	if err == nil && !confirmed.Load() { // all disks pause, so the work does not wait for this one alone
+		c.mu.Lock()
+		c.watch.movedAt = time.Now()
+		c.mu.Unlock()
 	}
 	return err == nil && confirmed.Load(), err
 }

@@ -38,9 +38,13 @@ func unlessStuck[T any](
 		case <-time.After(stuckInterval):
 		}
 		if i := slices.IndexFunc(logs, stuck); i >= 0 {
-			return none, dfserr.Errorf(dfserr.ErrUnavailable, "chunk %s: its disk on chunkserver %s hangs", logs[i], s.ID())
+			return none, s.errHung(logs[i])
 		}
 	}
+}
+
+func (s *Server) errHung(id dfs.ChunkID) error {
+	return dfserr.Errorf(dfserr.ErrUnavailable, "chunk %s: its disk on chunkserver %s hangs", id, s.ID())
 }
 
 // sendUnlessStuck runs the handler of a stream that sends a log. The handler may go on while it

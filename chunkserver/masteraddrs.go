@@ -3,6 +3,7 @@ package chunkserver
 import (
 	"strings"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/resolver"
 	"dfs/internal/vfs"
@@ -68,14 +69,22 @@ func SavedMasters(dir vfs.FS, deployment dfs.Deployment) []string {
 	return lines
 }
 
-// saveMasters writes mastersFile to all its directories.
+// saveMasters writes mastersFile to all its directories. Heartbeats wait for it, so it does not
+// wait long for a disk.
 func (s *Server) saveMasters(addrs []string) {
 	if s.cfg.Deployment != "" {
 		addrs = append([]string{deploymentLine + string(s.cfg.Deployment)}, addrs...)
 	}
-	for _, dir := range s.mastersPlaces() {
-		if err := vfs.WriteFile(dir, mastersFile, []byte(strings.Join(addrs, "\n")+"\n"), 0o644); err != nil {
-			s.log.Warn("cannot save the master addresses; after a restart a configured master may have to be reachable", "error", err)
+	done := make(chan struct{})
+	s.start(func() {
+		defer close(done)
+		s.savingList.Lock()
+		defer s.savingList.Unlock()
+		for _, dir := range s.mastersPlaces() {
+			if err := vfs.WriteFile(dir, mastersFile, []byte(strings.Join(addrs, "\n")+"\n"), 0o644); err != nil {
+				s.log.Warn("cannot save the master addresses; after a restart a configured master may have to be reachable", "error", err)
+			}
 		}
-	}
+	})
+	_, _ = async.WaitFor(s.ctx, done, firstInterval)
 }

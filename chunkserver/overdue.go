@@ -1,6 +1,7 @@
 package chunkserver
 
 import (
+	"slices"
 	"time"
 
 	"dfs/internal/dfs"
@@ -20,6 +21,14 @@ func (c *chunk) overdueLocked(now time.Time) (dfs.ServerID, error) {
 	return c.overdueSyncLocked(now)
 }
 
+// behindSlowLinkLocked reports whether a slow link explains the wait for a stream that still moves.
+// No time runs then. The leader replaces that replica if it can, and a dropped one would only be
+// copied back over the same link.
+func (c *chunk) behindSlowLinkLocked(d *downstream, now time.Time) bool {
+	within := busyFactor * c.srv.cfg.StallTimeout
+	return d != nil && c.hasSlowMemberLocked() && (now.Sub(d.progressAt) <= within || d.waitsForNext(within))
+}
+
 func (c *chunk) overdueWriteLocked(now time.Time) (dfs.ServerID, error) {
 	stall, used := c.srv.cfg.StallTimeout, c.activeLinksLocked()
 	for i := range used {
@@ -33,10 +42,11 @@ func (c *chunk) overdueWriteLocked(now time.Time) (dfs.ServerID, error) {
 		}
 		late := now.Sub(l.progressAt) > stall
 		unsent := late && l.down != nil && l.down.hasQueued(c.id) // housekeeping detects a blocked stream
-		if unsent || c.localSeq <= l.acked || c.srv.store().Hung(c.id) {
+		slow := late && c.behindSlowLinkLocked(l.down, now)
+		if unsent || slow || c.localSeq <= l.acked || c.srv.store().Hung(c.id) {
 			l.progressAt = now
 		}
-		if l.down != nil && l.down.makesProgress(now, timeout) {
+		if slow || l.down != nil && l.down.makesProgress(now, timeout) {
 			timeout *= progressFactor
 			if late {
 				c.repeatAckLocked()
@@ -54,7 +64,8 @@ func (c *chunk) overdueSyncLocked(now time.Time) (dfs.ServerID, error) {
 	for _, l := range c.direct {
 		most = max(most, l.synced)
 	}
-	if most == c.syncedLocked() {
+	slow := func(l link) bool { return l.synced < most && c.behindSlowLinkLocked(l.down, now) }
+	if most == c.syncedLocked() || slices.ContainsFunc(c.direct, slow) {
 		c.syncLevelAt = now
 	}
 	check := func(synced dfs.Seq, since time.Time) error {

@@ -34,7 +34,7 @@ func TestSlowTailBlocksTheChain(t *testing.T) {
 
 // The leader dropped a healthy primary that was sending its log to a secondary with a slow link.
 func TestCatchUpOverSlowLink(t *testing.T) {
-	for slow, want := range []error{context.DeadlineExceeded, dfserr.ErrBusy} {
+	for slow := range 2 {
 		inBubble(t, 3, nil, func(w *world) {
 			w.master.configure(testChunk, nil, w.nodes...)
 			w.retry(0, text(1, 1000), 9, 1)
@@ -47,8 +47,8 @@ func TestCatchUpOverSlowLink(t *testing.T) {
 			ctx, cancel := context.WithTimeout(w.ctx, 15*time.Second)
 			defer cancel()
 			_, err := w.client(w.nodes[0]).Activate(ctx, &dfsv1.ActivateRequest{Config: w.master.configure(testChunk, nil, w.nodes...)})
-			if !errors.Is(err, want) {
-				w.t.Errorf("server %d is slow, and the leader gets %v, want %v", slow, err, want)
+			if !errors.Is(err, dfserr.ErrBusy) {
+				w.t.Errorf("server %d is slow, and the leader gets %v", slow, err)
 			}
 		})
 	}
@@ -56,7 +56,7 @@ func TestCatchUpOverSlowLink(t *testing.T) {
 
 // The leader dropped a healthy primary whose appends were on their way over a slow link.
 func TestLengthBehindSlowLink(t *testing.T) {
-	for slow, want := range []error{context.DeadlineExceeded, dfserr.ErrBusy} {
+	for slow := range 2 {
 		inBubble(t, 2, nil, func(w *world) {
 			cfg, data := w.master.configure(testChunk, nil, w.nodes...), text(2, dfs.FrameSize)
 			w.retry(0, text(1, 1000), 9, 1)
@@ -69,8 +69,8 @@ func TestLengthBehindSlowLink(t *testing.T) {
 			ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
 			defer cancel()
 			req := &dfsv1.ChunkStatRequest{Chunk: cfg.GetChunk(), Version: cfg.GetVersion(), Exact: true, HoldAppends: true}
-			if _, err := w.client(w.nodes[0]).Stat(ctx, req); !errors.Is(err, want) {
-				w.t.Errorf("server %d has the verdict, and the leader gets %v, want %v", slow, err, want)
+			if _, err := w.client(w.nodes[0]).Stat(ctx, req); !errors.Is(err, dfserr.ErrBusy) {
+				w.t.Errorf("server %d has the verdict, and the leader gets %v", slow, err)
 			}
 		})
 	}

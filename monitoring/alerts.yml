@@ -95,7 +95,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} chunkservers have a failed disk."
+          summary: "{{ $value }} chunkservers have a failed or hung disk."
           description: "Run 'dfs admin health' to see which, and 'dfs admin fsck /' before you replace the disk."
       - alert: DfsChunkserverFull
         expr: max(dfs_master_health_finding{finding="chunkservers-full"}) > 0
@@ -138,7 +138,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A chunkserver's link is slow.{{ range query `dfs_master_slow_link > 0` }} {{ .Labels.chunkserver }}: {{ .Labels.evidence }}.{{ end }}"
-          description: "Check the speed and the errors of its network interface, its cable and its switch port."
+          description: "Check the speed and the errors of its network interface, its cable and its switch port. Also check whether the machine swaps."
       - alert: DfsScrubOverdue
         expr: max(dfs_master_health_finding{finding="scrub-overdue"}) > 0
         for: 1h

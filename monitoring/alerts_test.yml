@@ -80,7 +80,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "A chunkserver's link is slow. cs2:7410: its link takes long."
-              description: "Check the speed and the errors of its network interface, its cable and its switch port."
+              description: "Check the speed and the errors of its network interface, its cable and its switch port. Also check whether the machine swaps."
   - name: "an impaired master is named"
     interval: 1m
     input_series:

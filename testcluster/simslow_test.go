@@ -67,7 +67,7 @@ func (p *simSlowParts) start(s *sim) (heal func()) {
 		takes.Store(0)
 	})
 	s.repeat(&wg, stop, 12801, 5*time.Second, func(rng *rand.Rand) {
-		if !wait(25 * time.Second) { // a verdict needs the link's past with each partner
+		if !wait(25 * time.Second) { // the other link has its time for comparison by then
 			return
 		}
 		s.count("slow link")

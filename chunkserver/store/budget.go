@@ -42,9 +42,15 @@ const (
 	scrubPercent   = 2
 )
 
+// schedule is the clock of some shares, and the lock for the time that they have spent.
+type schedule struct {
+	epoch time.Time
+	mu    sync.Mutex
+}
+
 // budget divides the time of one device. It is safe for concurrent use.
 type budget struct {
-	epoch time.Time
+	schedule
 	// Until when clients, repairs and moves use the device, in nanoseconds since epoch.
 	clientsUntil, repairsUntil, movesUntil atomic.Int64
 	// Likewise, until when the device counts as busy.
@@ -52,7 +58,6 @@ type budget struct {
 
 	reads readQueue // those of clients, while the device is busy or repairs use it
 
-	mu sync.Mutex
 	// Guarded by mu: the time since epoch up to which each share is spent.
 	repairs, moves, scrubs time.Duration
 }
@@ -64,7 +69,7 @@ func (s *Store) budgetFor(device string) *budget {
 			return d.budget
 		}
 	}
-	return &budget{epoch: time.Now()}
+	return &budget{schedule: schedule{epoch: time.Now()}}
 }
 
 // Budgets returns the number of devices with a working disk.
@@ -106,11 +111,16 @@ func (b *budget) endRead(beganAt int64) {
 func (d *disk) take(ctx context.Context, spent *time.Duration, percent int, n int64) error {
 	slowness := min(1, float64(d.latency.median())/float64(hardDiskProbe))
 	cost := time.Duration(slowness * float64(n) / hardDiskRate * float64(time.Second))
-	d.budget.mu.Lock()
-	now := time.Since(d.budget.epoch)
+	return d.budget.await(ctx, spent, cost*100/time.Duration(percent))
+}
+
+// await books the next span of a share's time, and waits until it begins.
+func (b *schedule) await(ctx context.Context, spent *time.Duration, span time.Duration) error {
+	b.mu.Lock()
+	now := time.Since(b.epoch)
 	begin := max(*spent, now-budgetCredit)
-	*spent = begin + cost*100/time.Duration(percent)
-	d.budget.mu.Unlock()
+	*spent = begin + span
+	b.mu.Unlock()
 	if begin <= now {
 		return nil
 	}

@@ -30,6 +30,7 @@ type disk struct {
 
 	// failure marks the disk as failed, permanently. A failed disk refuses writes but tries reads.
 	failure atomic.Pointer[error]
+	aside   atomic.Bool // see aside.go
 
 	// used is the total size of the replicas' logs, maintained by Replica.setBytes.
 	used atomic.Int64

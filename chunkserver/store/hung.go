@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -128,12 +127,15 @@ func (s *Store) diskOf(id dfs.ChunkID) *disk {
 // Hung reports whether the disk of a chunk's replica is hung, or all disks if there is no replica.
 // It does no I/O.
 func (s *Store) Hung(id dfs.ChunkID) bool {
-	return slices.ContainsFunc(s.disks, (*disk).hung) && s.diskOf(id).hung()
+	return s.AnyHung() && s.diskOf(id).hung()
 }
 
 // HungWithin is like Hung, but also counts a hang that has ended within the given time.
 func (s *Store) HungWithin(id dfs.ChunkID, within time.Duration) bool {
-	p := &s.diskOf(id).progress
+	return s.diskOf(id).progress.hungWithin(within)
+}
+
+func (p *progress) hungWithin(within time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.hungForLocked() > 0 || time.Since(p.hungAt) < within

@@ -1,9 +1,9 @@
 package store
 
 import (
-	"cmp"
 	"errors"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,8 +24,8 @@ const (
 	// No probe is slow below fastProbe, and each is from slowProbe on, however busy the disk is.
 	fastProbe = 100 * time.Millisecond
 	slowProbe = 5 * time.Second
-	// requestTime is the least that a hard disk needs for a request with a seek.
-	requestTime = 5 * time.Millisecond
+	// requestTime is what a hard disk needs for a request with a seek.
+	requestTime = 8 * time.Millisecond
 )
 
 // latencies holds a disk's recent probe times. The zero value is empty.
@@ -34,8 +34,7 @@ type latencies struct {
 	last    []time.Duration // guarded by mu; at most latencySamples, the newest last
 	begunAt time.Time       // guarded by mu; start of the running probe; zero: there is none
 	load    vfs.Load        // guarded by mu; at begunAt
-	best    time.Duration   // guarded by mu; the least median so far
-	trend   dfs.Trend       // guarded by mu
+	excess  []time.Duration // guarded by mu; by how much each of last was above its limit
 }
 
 // median returns the median latency, or 0 without samples.
@@ -47,28 +46,27 @@ func (l *latencies) median() time.Duration {
 
 func (l *latencies) addLocked(fsys vfs.FS) {
 	took := max(time.Microsecond, time.Since(l.begunAt))
-	l.last = append(l.last[max(0, len(l.last)+1-latencySamples):], took)
-	l.best = min(cmp.Or(l.best, dfs.SlowDiskTime/dfs.SlowFactor), dfs.UsualTime(l.last))
-	l.trend.Add(took, l.expectedLocked(fsys), latencySamples/2+1)
+	l.last = dfs.Latest(latencySamples, l.last, took)
+	l.excess = dfs.Latest(latencySamples, l.excess, took-l.limitLocked(fsys))
 }
 
-// expectedLocked returns the time that the disk's past, or the requests that it has served
-// meanwhile, explain for the running probe.
-func (l *latencies) expectedLocked(fsys vfs.FS) time.Duration {
+// limitLocked returns the time from which the running probe is slow. It grows with the requests
+// that the disk has served meanwhile.
+func (l *latencies) limitLocked(fsys vfs.FS) time.Duration {
 	now, known := vfs.LoadOf(fsys)
 	if !known {
-		return dfs.SlowDiskTime / dfs.SlowFactor
+		return dfs.SlowDiskTime
 	}
-	const probeRequests = 4
-	work := time.Duration(now.Requests-l.load.Requests)*max(requestTime, l.best/probeRequests) +
+	work := time.Duration(now.Requests-l.load.Requests)*requestTime +
 		time.Duration(float64(now.Bytes-l.load.Bytes)/hardDiskRate*float64(time.Second))
-	return min(max(l.best, work, fastProbe/dfs.SlowFactor), slowProbe/dfs.SlowFactor)
+	return min(max(dfs.SlowFactor*work, fastProbe), slowProbe)
 }
 
+// degraded reports whether most of the recent probes were slow.
 func (l *latencies) degraded() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.trend.Degraded()
+	return len(l.excess) > latencySamples/2 && slices.Sorted(slices.Values(l.excess))[(len(l.excess)-1)/2] >= 0
 }
 
 // begin reports whether a probe may start. If one is still running, its time so far counts as a
@@ -99,6 +97,7 @@ func (l *latencies) end(fsys vfs.FS) {
 // ProbeDisks makes each disk write, sync and read back one block in the background. A disk that
 // fails the probe is marked as failed. The caller must call it periodically.
 func (s *Store) ProbeDisks() {
+	s.updateAside()
 	for _, d := range s.disks {
 		if d.failed() == nil && d.latency.begin(d.FS) {
 			d.startProbe(0)
@@ -114,7 +113,7 @@ func (d *disk) startProbe(quiet time.Duration) {
 		return
 	}
 	d.s.wg.Go(func() {
-		if err := d.probe(); err != nil {
+		if err := d.classify("write and read "+probeFile, d.probe()); err != nil {
 			d.logger.Debug("cannot measure disk latency", "disk", d.Name, "error", err)
 		}
 		d.progress.endProbe() // first, or a sample could begin that no probe ends
@@ -147,7 +146,7 @@ func (d *disk) probe() error {
 		}
 		err = errors.Join(err, f.Close())
 	}
-	return d.classify("write and read "+probeFile, err)
+	return err
 }
 
 // SyncTimes returns the latencies of log syncs since the store was opened, by disk.

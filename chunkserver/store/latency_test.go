@@ -99,7 +99,7 @@ func TestDegradedDisk(t *testing.T) {
 	}{
 		"ten times slower":        {15 * ms, 150 * ms, idle, true},
 		"still fast":              {ms, 90 * ms, idle, false},
-		"always slow":             {150 * ms, 600 * ms, idle, false},
+		"always slow":             {150 * ms, 150 * ms, idle, true},
 		"always very slow":        {1000 * ms, 1000 * ms, idle, true},
 		"seeking":                 {15 * ms, 3000 * ms, seeks, false},
 		"streaming":               {15 * ms, 3000 * ms, vfs.Load{Requests: 2, Bytes: 300e6}, false},

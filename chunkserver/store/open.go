@@ -35,6 +35,9 @@ func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
 		s.unopened = append(s.unopened, DiskUsage{Name: name, Failed: err})
 		broken = err
 	}
+	for _, name := range s.opts.Aside {
+		skip(name, errAside(name))
+	}
 	for _, cfg := range configs {
 		switch d, err := s.openDisk(cfg); {
 		case err == nil:

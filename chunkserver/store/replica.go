@@ -444,7 +444,8 @@ func (r *Replica) removeIncomplete(cause error) error {
 }
 
 // LostLogs counts the logs that Chunks may have listed, but that turned out to be empty. A crash
-// leaves such files, and so does damage.
+// leaves such files, and so does damage. A disk that returns from being set aside counts too,
+// because it also outdates the chunk report.
 func (s *Store) LostLogs() uint64 { return s.lostLogs.Load() }
 
 // shutdown closes the log. With clean set it first syncs the log, unless it is corrupt, and writes

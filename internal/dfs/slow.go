@@ -1,7 +1,6 @@
 package dfs
 
 import (
-	"math/bits"
 	"slices"
 	"time"
 )
@@ -11,7 +10,7 @@ const (
 	// SlowFactor is how many times longer than expected a slow part takes.
 	SlowFactor = 5
 	// SlowDiskTime is the time for a small synced write from which a disk is degraded, if its load
-	// is unknown. No past excuses it.
+	// is unknown.
 	SlowDiskTime = time.Second
 	// SlowLinkBacklog is the number of waiting machines with which a server declines reads while
 	// its link is slow. A real count stays far below half of it.
@@ -29,26 +28,10 @@ func MuchSlower(took, expected time.Duration, already bool) bool {
 	return took >= SlowFactor*expected
 }
 
-// Trend judges a part by its last five probes. The zero value is a healthy part.
-type Trend struct {
-	slow     uint8 // a bit for each probe
-	degraded bool
+// Latest appends a sample to a list, and keeps the last n.
+func Latest[T any](n int, list []T, sample T) []T {
+	return append(list[max(0, len(list)+1-n):], sample)
 }
-
-// Add records a probe. The part is degraded from when needed probes are slow, until at most one is.
-func (t *Trend) Add(took, expected time.Duration, needed int) {
-	if t.slow = t.slow << 1 & 0b11111; MuchSlower(took, expected, t.degraded) {
-		t.slow |= 1
-	}
-	n := bits.OnesCount8(t.slow)
-	t.degraded = n >= needed || t.degraded && n > 1
-}
-
-// Degraded reports whether the part keeps taking much longer than expected.
-func (t *Trend) Degraded() bool { return t.degraded }
-
-// Suspect reports whether any of the probes was slow.
-func (t *Trend) Suspect() bool { return t.slow != 0 }
 
 // UsualTime returns the median of the known latencies, or the lower of the two middle values. In
 // both the input and the result, 0 means unknown.

@@ -143,7 +143,7 @@ func mayImport() map[string][]string {
 		"chunkserver/scrub": {"chunkserver/store", "internal/async", "internal/dfs", "internal/dfserr"},
 		"chunkserver":       {"chunkserver/…", "proto/…", "internal/…"},
 
-		"chunkserver/internal/linkprobe": {"internal/dfs"},
+		"chunkserver/internal/linkprobe": {"internal/async", "internal/dfs"},
 		"chunkserver/internal/fragments": {
 			"chunkserver/store", "proto/…", "internal/dfs", "internal/dfserr", "internal/erasure", "internal/lru", "internal/rpc",
 		},

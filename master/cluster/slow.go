@@ -11,8 +11,8 @@ import (
 	"dfs/internal/wording"
 )
 
-// A disk or a link is slow if its server finds it degraded, and it also takes much longer than its
-// peers (docs/design/slow-servers.md).
+// A disk or a link is slow if its server finds it degraded, and it also takes much longer than the
+// peers of its class (docs/design/slow-servers.md).
 
 // verdictHold is how long a verdict outlasts its evidence, so that it does not follow each pause of
 // a fault that comes and goes.
@@ -65,12 +65,18 @@ func (b *Beat) parts(yield func(part, Speed) bool) {
 	yield(part{link: true}, b.Link)
 }
 
-// typicalTime returns the median time of the connected servers' links or disks.
-func (s *State) typicalTime(links bool) time.Duration {
+// peerGroup stands for the links or the disks of one class.
+type peerGroup struct {
+	links bool
+	class string
+}
+
+// typicalTime returns the median time of a group's parts on the connected servers.
+func (s *State) typicalTime(g peerGroup) time.Duration {
 	var all []time.Duration
 	for _, sv := range s.streams {
 		for p, speed := range sv.beat.parts {
-			if p.link == links {
+			if g == (peerGroup{p.link, sv.class}) {
 				all = append(all, speed.Takes)
 			}
 		}
@@ -80,7 +86,7 @@ func (s *State) typicalTime(links bool) time.Duration {
 
 // judge begins, prolongs and ends verdicts.
 func (s *State) judge(now time.Time) {
-	typical := map[bool]time.Duration{} // by part.link; seldom needed
+	typical := map[peerGroup]time.Duration{} // seldom needed
 	var slow []*server
 	for _, sv := range s.servers {
 		since := sv.suspectSince
@@ -89,10 +95,11 @@ func (s *State) judge(now time.Time) {
 			if !speed.Degraded || sv.stream == 0 {
 				continue
 			}
-			if typical[p.link] == 0 {
-				typical[p.link] = max(time.Microsecond, s.typicalTime(p.link))
+			g := peerGroup{p.link, sv.class}
+			if typical[g] == 0 {
+				typical[g] = max(time.Microsecond, s.typicalTime(g))
 			}
-			sv.suspect(p, speed.Takes, typical[p.link], cmp.Or(since[p], now), now)
+			sv.suspect(p, speed.Takes, typical[g], cmp.Or(since[p], now), now)
 		}
 		if len(sv.verdicts) == 0 {
 			continue

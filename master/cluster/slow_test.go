@@ -60,7 +60,7 @@ func TestVerdicts(t *testing.T) {
 		"one of two":                {"0,2000! 0,20", "DAW"},
 		"no peer":                   {"0,2000! 0,0", ""},
 		"all are degraded":          {"90!,5000! 80!,2000! 80!,900!", ""},
-		"always slow":               {"80,100 8,1 8,1", ""},
+		"busy, or below the floor":  {"80,100 8,1 8,1", ""},
 		"it has another disk":       {"0,2000!,20 0,20", "DW"},
 		"its other disk has failed": {"0,2000!,-1! 0,20", "DAW"},
 		"a link":                    {"80!,20 8,20 8,20", "LAW"},
@@ -94,7 +94,7 @@ func TestFailedDiskIsNoPeer(t *testing.T) {
 	s := New(Config{}, epoch())
 	judged(t, s, 0, "0,200 0,1")
 	s.servers[2].beat.Disks[0].Failed = true
-	if got := s.typicalTime(false); got != 200*time.Millisecond {
+	if got := s.typicalTime(peerGroup{}); got != 200*time.Millisecond {
 		t.Errorf("a typical disk takes %v", got)
 	}
 }

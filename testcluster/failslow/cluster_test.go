@@ -169,3 +169,12 @@ func (c *cluster) health() health.Verdict {
 	check(c.t, err)
 	return health.Judge(report, masters, time.Now())
 }
+
+// restart kills a chunkserver, and starts it again after a change.
+func (c *cluster) restart(server int, change func()) {
+	check(c.t, c.KillChunkserver(c.ctx, server))
+	change()
+	ctx, cancel := context.WithTimeout(c.ctx, time.Minute)
+	defer cancel()
+	check(c.t, c.StartChunkserver(ctx, server))
+}

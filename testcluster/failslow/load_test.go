@@ -2,6 +2,7 @@ package failslow
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -85,6 +86,22 @@ func (c *cluster) newFiles(size int) work {
 	data := randomBytes(size)
 	return func(cl *client.Client, id int) func(int) error {
 		return func(n int) error { return cl.WriteFile(c.ctx, fmt.Sprintf("/new-%d-%d", id, n), data, 0o644) }
+	}
+}
+
+// syncedFiles is newFiles with a sync of each file, and a pause after it.
+func (c *cluster) syncedFiles(size int, pause time.Duration) work {
+	data := randomBytes(size)
+	return func(cl *client.Client, id int) func(int) error {
+		return func(n int) error {
+			defer time.Sleep(pause)
+			f, err := cl.Create(c.ctx, fmt.Sprintf("/synced-%d-%d", id, n), 0o644)
+			if err != nil {
+				return err
+			}
+			_, err = f.Write(data)
+			return errors.Join(err, f.Sync(c.ctx), f.Close())
+		}
 	}
 }
 

@@ -21,6 +21,8 @@ const (
 	thinFile = 4 * dfs.MiB / 16
 )
 
+const gigabit = 1e9 / 8
+
 func (c *cluster) slowLink(server int, slowdown int64) {
 	c.Net.SetRate(testcluster.ChunkserverHost(server), c.linkRate/slowdown)
 }
@@ -99,6 +101,44 @@ func TestNewFilesLeaveSlowLink(t *testing.T) {
 	}
 }
 
+func TestPartsThatAreSlowFromTheStart(t *testing.T) {
+	suite.Later(t)
+	for culprit, fault := range map[string]func(*cluster){
+		testcluster.ChunkserverHost(0): func(c *cluster) { c.slowLink(0, 100) },
+		"disk-0-0":                     func(c *cluster) { c.disks[0][0].TakeTime(12) },
+	} {
+		t.Run(culprit, func(t *testing.T) {
+			run(t, hardware{servers: 4, linkRate: gigabit}, func(c *cluster) {
+				c.start(1, c.syncedFiles(dfs.MiB/2, 150*time.Millisecond)).keeps(0.7, func() { c.restart(0, func() { fault(c) }) })
+				c.accuses(culprit)
+			})
+		})
+	}
+}
+
+// The server runs a fifth of the time. The model stops all its connections, but not its timers.
+func TestWritersLeavePausingServer(t *testing.T) {
+	suite.Later(t)
+	for _, period := range []time.Duration{100 * time.Millisecond, time.Second} {
+		t.Run(period.String(), func(t *testing.T) {
+			run(t, hardware{servers: 4, linkRate: gigabit}, func(c *cluster) {
+				host := testcluster.ChunkserverHost(0)
+				pause := func(int) error {
+					c.Net.Pause(host)
+					time.Sleep(period * 4 / 5)
+					c.Net.Resume(host)
+					time.Sleep(period / 5)
+					return nil
+				}
+				c.start(1, c.syncedFiles(100*dfs.KiB, 100*time.Millisecond)).keeps(0.7, func() {
+					c.start(1, func(*client.Client, int) func(int) error { return pause })
+				})
+				c.accuses(host)
+			})
+		})
+	}
+}
+
 // The first frame of each file would take over two minutes to reach the slow server.
 func TestNewChunksLeaveBeforeTheirFirstFrame(t *testing.T) {
 	run(t, hardware{linkRate: thinLink}, func(c *cluster) {
@@ -172,6 +212,28 @@ func TestThreeServersKeepASlowOne(t *testing.T) {
 	})
 }
 
+// Syncs wait behind the frames of other files for over a minute.
+func TestThreeServersKeepReplicasBehindAQueue(t *testing.T) {
+	suite.Later(t)
+	patient := func(cfg *testcluster.Config) { cfg.Client = func(c *client.Config) { c.OpTimeout = time.Hour } }
+	run(t, hardware{servers: 3, linkRate: thinLink, adjust: patient}, func(c *cluster) {
+		logs := c.openLogs(12)
+		before := logs.verify()
+		l := c.start(1, logs.syncedAppends)
+		time.Sleep(25 * time.Second)
+		c.slowLink(0, 10)
+		time.Sleep(45 * time.Second)
+		l.stop()
+		if text := fmt.Sprint(c.health().Problems); !strings.Contains(text, "Stop it until it is repaired") {
+			t.Errorf("health does not advise stopping the server: %s", text)
+		}
+		t.Logf("the longest wait is %v", logs.append(dfs.MiB))
+		if after := logs.verify(); after != before {
+			t.Errorf("the versions went from %s to %s", before, after)
+		}
+	})
+}
+
 // hotFile starts clients that read a file with one replica.
 func (c *cluster) hotFile(clients, blockSize int) {
 	data := randomBytes(2 * dfs.MiB)
@@ -190,10 +252,14 @@ func TestHealthyServersGetNoVerdict(t *testing.T) {
 				c.slowLink(i, 10)
 			}
 		}},
-		"a thin link among wide ones": {func(c *cluster) { c.slowLink(0, 10) }, writers},
+		"1 Gb/s among 10 Gb/s": {func(c *cluster) {
+			for i := range c.disks {
+				c.Net.SetRate(testcluster.ChunkserverHost(i), gigabit*int64(1+9*min(i, 1)))
+			}
+		}, writers},
 		"hard disks among SSDs": {func(c *cluster) {
 			for i, d := range c.disks {
-				d[0].TakeTime(i % 2 * 10)
+				d[0].TakeTime(i % 2 * 3)
 			}
 		}, writers},
 		"a hot disk":    {func(c *cluster) { c.slowAllDisks(3) }, func(c *cluster) { c.hotFile(24, 4*dfs.KiB) }},
@@ -224,4 +290,19 @@ func TestHealthyServersGetNoVerdict(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSlowerClassGetsNoVerdict(t *testing.T) {
+	suite.Later(t)
+	classes := onChunkservers(func(s *chunkserver.Config) {
+		if s.Disks[0].Name < "disk-2" {
+			s.Class = "archive"
+		}
+	})
+	run(t, hardware{linkRate: thinLink, adjust: classes}, func(c *cluster) {
+		time.Sleep(25 * time.Second)
+		c.disks[0][0].TakeTime(30)
+		c.disks[1][0].TakeTime(30)
+		c.keepsAccusing(time.Minute)
+	})
 }

@@ -1,6 +1,7 @@
 package fragments
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -141,7 +142,9 @@ func (b *build) fromReplicas(ctx context.Context, replicas []*dfsv1.ServerAddr) 
 		req := &dfsv1.ComputeFragmentRequest{Stripe: b.wire, Index: uint32(b.index), Version: uint64(b.version), Permit: a.GetPermit()}
 		d, err := b.draft(ctx, true, func(add func(Piece) error) error {
 			if server := dfs.ServerID(a.GetServer()); server != b.s.cfg.Server {
-				return b.s.cfg.Peers.Compute(ctx, server, req, add)
+				return b.s.cfg.Peers.Compute(ctx, server, req, func(p Piece) error {
+					return cmp.Or(add(p), b.s.cfg.Store.SpendReceiving(ctx, b.share, p.Len()))
+				})
 			}
 			return b.s.Compute(ctx, req, add)
 		})
@@ -161,8 +164,9 @@ func (b *build) fromFragments(ctx context.Context, servers []*dfsv1.ServerAddr) 
 	}
 	r.forLog, r.careful, r.patient, r.copied = true, true, true, b.s.cfg.Copied
 	r.share = b.share
+	sources := int64(b.Code.Data)
 	if r.latencies = b.s.forRebuilds; servers[b.index].GetAlive() && !r.isLocal(b.index) {
-		r.latencies = b.s.forCopies
+		r.latencies, sources = b.s.forCopies, 1
 	}
 	if in, err := b.s.inspect(b.id); err == nil && r.own < 0 { // a stray, which the new log will replace
 		if r.own = in.index; r.own < 0 || r.own >= len(servers) {
@@ -171,6 +175,9 @@ func (b *build) fromFragments(ctx context.Context, servers []*dfsv1.ServerAddr) 
 	}
 	return b.draft(ctx, false, func(add func(Piece) error) error {
 		read := func(ctx context.Context, off, n int64) (Piece, error) {
+			if err := b.s.cfg.Store.SpendReceiving(ctx, b.share, sources*n); err != nil {
+				return Piece{}, err
+			}
 			return r.readBlocks(ctx, erasure.Span{Fragment: b.index, Off: off, Len: n})
 		}
 		if err := pipe(ctx, b.FragmentBytes(), read, add); err != nil || b.index < b.Code.Data {

@@ -1,6 +1,7 @@
 package fragments
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -178,7 +179,7 @@ func (s *Service) AwaitRead(ctx context.Context, stripe dfs.ChunkID, share dfs.S
 	if err != nil {
 		return nil // the read reports it
 	}
-	return rep.Spend(ctx, share, dfs.FrameSize)
+	return cmp.Or(rep.Spend(ctx, share, dfs.FrameSize), s.cfg.Store.SpendSending(ctx, share, dfs.FrameSize))
 }
 
 // localCRCs returns the checksums of a local fragment's blocks, even if those are damaged.

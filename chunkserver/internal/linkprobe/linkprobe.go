@@ -1,14 +1,16 @@
-// Package linkprobe finds out whether a chunkserver's link has become slow. It times small
+// Package linkprobe finds out whether a chunkserver's link or process is slow. It times small
 // transfers to and from a few other servers, because the time of a client's write also depends on
 // disks and on the rest of its chain (docs/design/slow-servers.md).
 package linkprobe
 
 import (
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 )
 
@@ -19,20 +21,18 @@ const (
 	MaxBytes = dfs.MiB
 	// idleInterval is the time between two probes of a link that carries almost nothing.
 	idleInterval = 5 * time.Minute
-	// partners is how many servers take turns as the other end.
+	// partners is how many servers take turns as the other end. The probes with all must be slow.
 	partners = 4
-	// A transfer grows from minBytes to at most MaxBytes, until it takes leastTime.
-	minBytes  = 4 * dfs.KiB
-	leastTime = 10 * time.Millisecond
+	// gigabit is the time for a MiB at 1 Gb/s. No link is slow that needs less than floor for one.
+	gigabit = 8 * time.Millisecond
+	floor   = dfs.SlowFactor * gigabit
+	// A transfer grows from minBytes to at most MaxBytes, until it takes as long as floor.
+	minBytes = 4 * dfs.KiB
 	// mostTime ends a transfer, so that a very slow link is not found later than others.
 	mostTime = 3 * time.Second
-	// busyShare is the share of its highest rate at which a link is busy rather than slow.
-	busyShare = 1.0 / 3
-	// slowProbes is how many of the last five probes must be slow. With two partners, three could
-	// all be the fault of one.
-	slowProbes = 4
-	// recentProbes is the number of probes whose best time is the link's own.
-	recentProbes = 3
+	// The server measures its own pauses with selfCalls calls, each after a sleep of selfCallGap.
+	selfCalls   = 10
+	selfCallGap = 40 * time.Millisecond
 )
 
 // Network is a server's view of the others.
@@ -49,23 +49,17 @@ type Network interface {
 // Prober measures one server's link. Calls of Step must not overlap.
 type Prober struct {
 	net      Network
-	next     int // the index of the next partner among the peers
-	answered int // partners that have answered since next was 0
-	paths    map[dfs.ServerID]path
-	peaks    map[string]float64 // the highest rate of each counter during one Interval
-	fastest  float64            // the highest rate of a probe
-	stepped  reading            // at the last Step
-	probed   reading            // at the end of the last probe
+	next     int     // the index of the next partner among the peers
+	answered int     // partners that have answered since next was 0
+	bytes    int     // the size of a transfer
+	stepped  reading // at the last Step
+	probed   reading // at the end of the last probe
 
-	mu     sync.Mutex
-	recent []time.Duration // guarded by mu; times for a MiB
-	trend  dfs.Trend       // guarded by mu
-}
-
-// path is the past of the transfers with one partner.
-type path struct {
-	bytes int           // the size of a transfer
-	best  time.Duration // its least time
+	// mu guards these times for a MiB, from the last few probes.
+	mu       sync.Mutex
+	took     []time.Duration
+	unloaded []time.Duration // without what the link's load explains
+	others   []time.Duration // what the partners have measured for themselves
 }
 
 // reading has the counters of LinkBytes at one time.
@@ -75,18 +69,22 @@ type reading struct {
 }
 
 // New returns a Prober that has measured nothing.
-func New(n Network) *Prober {
-	return &Prober{net: n, paths: map[dfs.ServerID]path{}, peaks: map[string]float64{}}
-}
+func New(n Network) *Prober { return &Prober{net: n, bytes: minBytes} }
 
 // State returns the link's time for a MiB, or 0, and whether it is degraded.
 func (p *Prober) State() (takes time.Duration, degraded bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.recent) == 0 {
+	if len(p.took) == 0 {
 		return 0, false
 	}
-	return slices.Min(p.recent), p.trend.Degraded()
+	return slices.Min(p.took), len(p.unloaded) == partners && slices.Min(p.unloaded) >= p.limitLocked()
+}
+
+// limitLocked returns the time from which a probe is slow. Slow or busy partners raise it, by
+// the factor that prolongs a verdict at the leader.
+func (p *Prober) limitLocked() time.Duration {
+	return max(floor, dfs.SlowFactor*slices.Min(p.others)/2)
 }
 
 // Step probes the path to the next partner, if a probe is due.
@@ -95,102 +93,106 @@ func (p *Prober) Step(ctx context.Context) {
 	if p.stepped = now; len(now.bytes) == 0 {
 		return
 	}
-	for name, n := range before.bytes {
-		p.peaks[name] = max(p.peaks[name], float64(now.bytes[name]-n)/max(Interval, now.at.Sub(before.at)).Seconds())
-	}
 	peers := p.net.Peers()
+	if len(peers) == 0 {
+		return
+	}
 	if p.next >= len(peers) || p.answered >= partners {
 		p.next, p.answered = 0, 0
 	}
-	if len(peers) == 0 || !p.due(p.paths[peers[p.next]], now) {
-		return
+	if pause := p.measurePause(ctx); pause >= gigabit || p.due(now) {
+		if p.probe(ctx, peers[p.next], pause, carried(before, now)) == nil {
+			p.answered++
+		}
+		p.next, p.probed = p.next+1, p.read()
 	}
-	// Some drivers update their counters too seldom for the time of a probe.
-	if p.probe(ctx, peers[p.next], p.busy(before, now)) == nil {
-		p.answered++
-	}
-	p.next, p.probed = p.next+1, p.read()
 }
 
 func (p *Prober) read() reading { return reading{time.Now(), p.net.LinkBytes()} }
 
-// due reports whether the link is in use, is suspect, or lacks a recent probe.
-func (p *Prober) due(next path, now reading) bool {
+// due reports whether the link is in use, is suspect, or lacks recent probes.
+func (p *Prober) due(now reading) bool {
 	for name, n := range now.bytes {
-		if n-p.probed.bytes[name] >= int64(2*next.bytes) { // more than the probes of others
+		if n-p.probed.bytes[name] >= int64(2*p.bytes) { // more than the probes of others
 			return true
 		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.trend.Suspect() || now.at.Sub(p.probed.at) >= idleInterval
+	return len(p.unloaded) < partners || slices.Max(p.unloaded) >= p.limitLocked() || now.at.Sub(p.probed.at) >= idleInterval
 }
 
-// busy reports whether a link has carried too much between two readings to be slow.
-func (p *Prober) busy(from, to reading) bool {
+// carried returns the time for a MiB of the link's whole traffic between two readings. The link is
+// at least that fast, however long a probe has to queue.
+func carried(from, to reading) time.Duration {
+	perMiB := math.Inf(1)
 	for name, n := range from.bytes {
-		if float64(to.bytes[name]-n) > busyShare*max(p.peaks[name], p.fastest)*to.at.Sub(from.at).Seconds() {
-			return true
+		perMiB = min(perMiB, float64(to.at.Sub(from.at))*dfs.MiB/float64(max(1, to.bytes[name]-n)))
+	}
+	return time.Duration(min(perMiB, float64(time.Hour)))
+}
+
+// measurePause returns how long a request waits for this process on average, or 0 if the server
+// cannot call itself. A transfer misses that, because it always begins while the process runs.
+func (p *Prober) measurePause(ctx context.Context) time.Duration {
+	dueAt := time.Now().Add(selfCalls * selfCallGap)
+	for range selfCalls {
+		if _, err := p.ping(ctx, 0); err != nil || async.Sleep(ctx, selfCallGap) != nil {
+			return 0
 		}
 	}
-	return false
+	return time.Since(dueAt) / selfCalls
 }
 
-// probe compares a transfer with all that could explain its time: the path's past, the partner's
-// own link, a lack of CPU time, and this link's load.
-func (p *Prober) probe(ctx context.Context, with dfs.ServerID, wasBusy bool) error {
-	past := p.paths[with]
-	bytes := max(minBytes, past.bytes)
-	r, err := p.measure(ctx, with, bytes)
-	for err == nil && r.took < leastTime && bytes < MaxBytes {
-		bytes *= 4
-		r, err = p.measure(ctx, with, bytes)
+func (p *Prober) ping(ctx context.Context, with dfs.ServerID) (itsTime time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, Interval)
+	defer cancel()
+	return p.net.Transfer(ctx, with, 0, 0)
+}
+
+// probe records the time of a transfer plus the process's pause. lately is the result of carried
+// for the last Interval, because some drivers update their counters too seldom for one transfer.
+func (p *Prober) probe(ctx context.Context, with dfs.ServerID, pause, lately time.Duration) error {
+	other, err := p.ping(ctx, with)
+	if err != nil {
+		return err
+	}
+	took, meanwhile, err := p.measure(ctx, with)
+	for err == nil && took < floor+dfs.SlowFactor*pause && p.bytes < MaxBytes {
+		p.bytes *= 2
+		took, meanwhile, err = p.measure(ctx, with)
 	}
 	if err != nil {
 		return err
 	}
-	if bytes != past.bytes || r.took < past.best {
-		past = path{bytes, r.took}
-		p.paths[with], p.fastest = past, max(p.fastest, float64(bytes)/r.took.Seconds())
-	}
-	perMiB := time.Duration(dfs.MiB / bytes)
-	expected := max(past.best, r.partnerTakes/perMiB, leastTime/dfs.SlowFactor)
-	if wasBusy || r.busy {
-		expected = r.took
-	} else if r.took >= 2*expected {
-		own, _ := p.measure(ctx, 0, bytes) // a server that cannot call itself has no such excuse
-		expected = max(expected, own.took)
+	perMiB := took * time.Duration(dfs.MiB/p.bytes)
+	unloaded := min(perMiB, meanwhile)
+	if unloaded >= floor {
+		if own, _, err := p.measure(ctx, 0); err == nil && own < mostTime && !dfs.MuchSlower(took, own, false) {
+			// A lack of CPU time counts only in pause. A larger transfer may still show a slow link.
+			unloaded, p.bytes = 0, min(4*p.bytes, MaxBytes)
+		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.recent = append(p.recent[max(0, len(p.recent)+1-recentProbes):], r.took*perMiB)
-	p.trend.Add(r.took, expected, slowProbes)
+	// took forgets sooner, so that the peers have reported a common slowdown before one is degraded.
+	p.took, p.others = dfs.Latest(partners-1, p.took, perMiB+pause), dfs.Latest(2, p.others, other)
+	p.unloaded = dfs.Latest(partners, p.unloaded, min(unloaded+pause, lately))
 	return nil
 }
 
-// result describes the slower direction of a transfer.
-type result struct {
-	took         time.Duration // at most about mostTime
-	busy         bool
-	partnerTakes time.Duration
-}
-
-func (p *Prober) measure(ctx context.Context, with dfs.ServerID, bytes int) (r result, err error) {
-	connect, cancel := context.WithTimeout(ctx, Interval)
+// measure returns the time of a transfer's slower direction, and the result of carried for it.
+func (p *Prober) measure(ctx context.Context, with dfs.ServerID) (took, meanwhile time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, mostTime)
 	defer cancel()
-	if r.partnerTakes, err = p.net.Transfer(connect, with, 0, 0); err != nil {
-		return result{}, err
-	}
-	ctx, cancel = context.WithTimeout(ctx, mostTime)
-	defer cancel()
-	for _, send := range []int{bytes, 0} {
+	for _, send := range []int{p.bytes, 0} {
 		before := p.read()
-		if _, err := p.net.Transfer(ctx, with, send, bytes-send); err != nil && ctx.Err() == nil {
-			return result{}, err
+		if _, err := p.net.Transfer(ctx, with, send, p.bytes-send); err != nil && ctx.Err() == nil {
+			return 0, 0, err
 		}
-		if took := max(time.Microsecond, time.Since(before.at)); took > r.took {
-			r.took, r.busy = took, p.busy(before, p.read())
+		if t := max(time.Microsecond, time.Since(before.at)); t > took {
+			took, meanwhile = t, carried(before, p.read())
 		}
 	}
-	return r, nil
+	return took, meanwhile, nil
 }

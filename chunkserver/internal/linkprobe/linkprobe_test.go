@@ -17,6 +17,7 @@ const healthy = 8 * time.Millisecond
 // model is a server's network. Its times are for a MiB.
 type model struct {
 	out, in, cpu time.Duration
+	pause        time.Duration    // what each call waits for the process
 	partner      [7]time.Duration // by id: the server's own link; negative if it is dead
 	distance     [7]time.Duration // by id: what the path adds
 	traffic      float64          // the share of a healthy link that others use
@@ -38,8 +39,11 @@ func (m *model) LinkBytes() map[string]int64 {
 }
 
 func (m *model) Transfer(ctx context.Context, with dfs.ServerID, send, receive int) (time.Duration, error) {
-	m.transfers++
-	m.carried += m.burst
+	if with != 0 {
+		m.transfers++
+		m.carried += m.burst
+	}
+	time.Sleep(m.pause)
 	takes := m.cpu
 	switch {
 	case m.partner[with] < 0:
@@ -55,7 +59,7 @@ func (m *model) Transfer(ctx context.Context, with dfs.ServerID, send, receive i
 // steps reports whether the link is degraded after n steps.
 func steps(t *testing.T, p *Prober, n int) bool {
 	for range n {
-		time.Sleep(Interval)
+		time.Sleep(time.Until(time.Now().Truncate(Interval).Add(Interval)))
 		p.Step(t.Context())
 	}
 	_, degraded := p.State()
@@ -77,7 +81,8 @@ func TestProber(t *testing.T) {
 		"almost stopped":   {nothing, func(m *model) { m.in = time.Hour }, true},
 		"a dead partner":   {func(m *model) { m.partner[1] = -1 }, throttle, true},
 		"somewhat slower":  {nothing, func(m *model) { m.in = 4 * healthy }, false},
-		"always slow":      {throttle, nothing, false},
+		"always slow":      {throttle, nothing, true},
+		"pausing":          {nothing, func(m *model) { m.pause = slow }, true},
 		"still fast":       {func(m *model) { m.out, m.in = healthy/10, healthy/10 }, func(m *model) { m.in = healthy }, false},
 		"busy":             {nothing, func(m *model) { m.out, m.traffic = slow, 0.9 }, false},
 		"busy in bursts":   {nothing, func(m *model) { m.out, m.burst = slow, 9*dfs.MiB }, false},
@@ -90,9 +95,9 @@ func TestProber(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			m := &model{out: healthy, in: healthy, traffic: 0.01, countedAt: time.Now()}
 			tc.always(m)
-			p, out, in := New(m), m.out, m.in
-			steps(t, p, 10)
-			if tc.later(m); steps(t, p, slowProbes-1) {
+			p := New(m)
+			before := steps(t, p, 10)
+			if tc.later(m); steps(t, p, partners-1) && !(before && tc.want) {
 				t.Errorf("%s: degraded too early", name)
 			}
 			for range 3 {
@@ -100,7 +105,7 @@ func TestProber(t *testing.T) {
 					t.Errorf("%s: degraded is %v", name, got)
 				}
 			}
-			if m.out, m.in, m.traffic = out, in, 0; steps(t, p, 6) {
+			if m.out, m.in, m.traffic, m.pause = healthy, healthy, 0, 0; steps(t, p, 6) {
 				t.Errorf("%s: degraded after the recovery", name)
 			}
 		})
@@ -113,10 +118,10 @@ func TestIdleLinkIsSeldomProbed(t *testing.T) {
 		p := New(m)
 		steps(t, p, partners)
 		m.transfers, m.out = 0, 10*healthy
-		if steps(t, p, int(idleInterval/Interval)-1); m.transfers > 0 {
+		if steps(t, p, int(idleInterval/Interval)); m.transfers > 0 {
 			t.Errorf("%d transfers on an idle link", m.transfers)
 		}
-		if !steps(t, p, slowProbes) {
+		if !steps(t, p, partners) {
 			t.Error("the slow link has not been found")
 		}
 	})

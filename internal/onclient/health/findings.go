@@ -113,7 +113,7 @@ func Findings() []Finding {
 		},
 		disksFailed: {
 			"failed-disks", Warning, "DfsDiskFailed", "1m",
-			"{{ $value }} chunkservers have a failed disk.",
+			"{{ $value }} chunkservers have a failed or hung disk.",
 			"Run 'dfs admin health' to see which, and 'dfs admin fsck /' before you replace the disk.",
 		},
 		serversFull: {
@@ -145,7 +145,7 @@ func Findings() []Finding {
 		linksSlow: {
 			"slow-links", Warning, "DfsLinkSlow", "10m",
 			"A chunkserver's link is slow.{{ range query `dfs_master_slow_link > 0` }} {{ .Labels.chunkserver }}: {{ .Labels.evidence }}.{{ end }}",
-			"Check the speed and the errors of its network interface, its cable and its switch port.",
+			"Check the speed and the errors of its network interface, its cable and its switch port. Also check whether the machine swaps.",
 		},
 		scrubsOverdue: {
 			"scrub-overdue", Warning, "DfsScrubOverdue", "1h",

@@ -147,6 +147,7 @@ func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []St
 		return []Step{see("A restarting chunkserver reconnects within a minute. If this one does not, check its log on " + host + ".")}
 	case what == failedDisks:
 		return []Step{see("The cluster repairs the affected replicas automatically. The log on " + host + " names the disk. " +
+			"A disk that is only set aside returns by itself when it answers again. " +
 			"Unless 'dfs admin fsck /' says to leave it in place, stop the chunkserver, replace the disk with an empty one, " +
 			"chown its directory to the chunkserver's user (dfs, with the packages), and start the chunkserver again.")}
 	case what == manyFiles:

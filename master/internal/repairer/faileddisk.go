@@ -57,6 +57,8 @@ func (r *Repairer) completeReplicas(ctx context.Context, id dfs.ChunkID, rec *ch
 		state, err := r.Calls.Stat(ctx, s, id)
 		end := logEnd{state.GetLastVersion(), state.GetSeq()}
 		switch {
+		case records.UpToDate(s, rec) && state.GetDiskWritable(): // it is only set aside, or has returned
+			return nil, dfserr.Errorf(dfserr.ErrBusy, "chunk %s: its replica on server %s may still take writes", id, s)
 		case records.UpToDate(s, rec):
 			complete = append(complete, s)
 			if err == nil && !flaw.Any(state, flaw.Unusable) {

@@ -18,6 +18,7 @@ func TestAdoptCopies(t *testing.T) {
 
 		"readonly joining+!Stat":                "1 (2), failed",
 		"readonly+!Stat joining":                "1 (2), failed",
+		"readonly+writable joining":             "1 (2), failed",
 		"readonly+unusable joining":             "1 (2), failed",
 		"restarted+readonly+torn dead joining":  "1 2 (3), failed",
 		"readonly+away dead joining":            "1 2 (3), failed",

@@ -228,20 +228,35 @@ func ChunkserverCommand(env *cli.Env) *cobra.Command {
 			}
 			adaptGCPercent(cmd.Context(), env)
 			FitRuntime(cmd.Context(), env, 0)
-			s, err := NewChunkserver(env, settings, log)
-			if err != nil {
-				return err
+			for err == nil && cmd.Context().Err() == nil {
+				err = runChunkserver(cmd.Context(), env, settings, log)
 			}
-			return serveWith(cmd.Context(), s, env.Version, log,
-				pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.Version, s.(*chunkServer)))
+			return err
 		},
 	}
 	l.AddFlags(c.Flags())
 	return c
 }
 
+// runChunkserver serves until ctx ends, or until the server has to start again to use disks that
+// have returned.
+func runChunkserver(ctx context.Context, env *cli.Env, settings *config.Chunkserver, log hclog.Logger) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	s, err := newChunkserver(env, settings, log, stop)
+	if err != nil {
+		return err
+	}
+	return serveWith(ctx, s, env.Version, log,
+		pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.Version, s.(*chunkServer)))
+}
+
 // NewChunkserver opens the data directories, creating missing ones, and constructs the server.
 func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Server, error) {
+	return newChunkserver(env, s, log, nil)
+}
+
+func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disksReturned func()) (Server, error) {
 	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure, log)
 	if err != nil {
 		return nil, err
@@ -312,7 +327,7 @@ func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Serv
 		log.Warn("advertised address does not belong to this machine and may be unreachable; check the advertise setting", "advertise", advertise)
 	}
 	c, err := chunkserver.New(chunkserver.Config{
-		Spare: spare, DataConns: DataConns(), MaxOpen: maxOpenLogs(),
+		Spare: spare, DataConns: DataConns(), MaxOpen: maxOpenLogs(), DisksReturned: disksReturned,
 		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
 		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Class: s.Class, Reserve: int64(s.Reserve),
 		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: env.Version, Logger: log,
