@@ -26,8 +26,11 @@ const (
 	// gigabit is the time for a MiB at 1 Gb/s. No link is slow that needs less than floor for one.
 	gigabit = 8 * time.Millisecond
 	floor   = dfs.SlowFactor * gigabit
-	// A transfer grows from minBytes to at most MaxBytes, until it takes as long as floor.
-	minBytes = 4 * dfs.KiB
+	// A transfer grows from minBytes to at most MaxBytes, until it takes leastTime.
+	minBytes  = 4 * dfs.KiB
+	leastTime = floor / 2
+	// relapseWithin is for how long after its recovery a link is degraded again one probe sooner.
+	relapseWithin = time.Minute
 	// mostTime ends a transfer, so that a very slow link is not found later than others.
 	mostTime = 3 * time.Second
 	// The server measures its own pauses with selfCalls calls, each after a sleep of selfCallGap.
@@ -60,6 +63,9 @@ type Prober struct {
 	took     []time.Duration
 	unloaded []time.Duration // without what the link's load explains
 	others   []time.Duration // what the partners have measured for themselves
+
+	degraded   bool      // guarded by mu
+	degradedAt time.Time // of the last probe that has found it so
 }
 
 // reading has the counters of LinkBytes at one time.
@@ -78,7 +84,7 @@ func (p *Prober) State() (takes time.Duration, degraded bool) {
 	if len(p.took) == 0 {
 		return 0, false
 	}
-	return slices.Min(p.took), len(p.unloaded) == partners && slices.Min(p.unloaded) >= p.limitLocked()
+	return slices.Min(p.took), p.degraded
 }
 
 // limitLocked returns the time from which a probe is slow. Slow or busy partners raise it, by
@@ -158,7 +164,7 @@ func (p *Prober) probe(ctx context.Context, with dfs.ServerID, pause, lately tim
 		return err
 	}
 	took, meanwhile, err := p.measure(ctx, with)
-	for err == nil && took < floor+dfs.SlowFactor*pause && p.bytes < MaxBytes {
+	for err == nil && took < leastTime+dfs.SlowFactor*pause && p.bytes < MaxBytes {
 		p.bytes *= 2
 		took, meanwhile, err = p.measure(ctx, with)
 	}
@@ -178,6 +184,13 @@ func (p *Prober) probe(ctx context.Context, with dfs.ServerID, pause, lately tim
 	// took forgets sooner, so that the peers have reported a common slowdown before one is degraded.
 	p.took, p.others = dfs.Latest(partners-1, p.took, perMiB+pause), dfs.Latest(2, p.others, other)
 	p.unloaded = dfs.Latest(partners, p.unloaded, min(unloaded+pause, lately))
+	counted := p.unloaded
+	if time.Since(p.degradedAt) < relapseWithin {
+		counted = counted[1:]
+	}
+	if p.degraded = len(p.unloaded) == partners && slices.Min(counted) >= p.limitLocked(); p.degraded {
+		p.degradedAt = time.Now()
+	}
 	return nil
 }
 

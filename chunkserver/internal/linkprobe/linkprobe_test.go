@@ -126,3 +126,18 @@ func TestIdleLinkIsSeldomProbed(t *testing.T) {
 		}
 	})
 }
+
+// The leader's verdict ended while a fault came and went.
+func TestRelapseIsFoundSooner(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := &model{out: 10 * healthy, in: healthy, traffic: 0.01, countedAt: time.Now()}
+		p := New(m)
+		steps(t, p, partners)
+		if m.out = healthy; steps(t, p, partners) {
+			t.Error("degraded after the recovery")
+		}
+		if m.out = 10 * healthy; !steps(t, p, partners-1) {
+			t.Error("not degraded after the relapse")
+		}
+	})
+}
