@@ -86,9 +86,13 @@ func TestFinalizedLengthIsNoRepair(t *testing.T) {
 func TestCopyCannotBeReverted(t *testing.T) {
 	mirrored(t, setUp{}, "", func(primary, standby *cluster) {
 		primary.do(primary.write("/p/f", 0, 9000))
+		reset := standby.takeImage()
 		standby.round("")
-		standby.loseDisk()
-		for _, file := range []string{"/p/f", "/p/.snapshot/" + standby.snapshots()[0].Name + "/f"} {
+		time.Sleep(time.Minute)
+		reset()
+		time.Sleep(time.Minute)
+		snapshots := standby.snapshots()
+		for _, file := range []string{"/p/f", "/p/.snapshot/" + snapshots[len(snapshots)-1].Name + "/f"} {
 			if got, _ := standby.Admin().RevertFile(standby.ctx, file, client.RevertOptions{}); len(got) != 1 || !strings.Contains(got[0].Refusal, "--checksum") {
 				t.Errorf("the revert of %s returns %+v", file, got)
 			}
