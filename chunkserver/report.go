@@ -70,8 +70,8 @@ func (s *Server) sendReport(ctx context.Context, addr string) error {
 	s.awaitAbandonedConversions(ctx)
 	round := s.store().GarbageRound()
 	stale, readOnly := s.store().SuspectReplicas()
-	// An earlier leader would assume that these replicas can never take another write.
-	if s.verdicts.last.Load().GetSupportedLevel() >= dfs.LevelPowerFailures {
+	// A leader below this level would assume that these replicas can never take another write.
+	if s.verdicts.last.Load().GetSupportedLevel() >= dfs.LevelPartialRounds {
 		readOnly = append(readOnly, s.store().OnDisksAside()...)
 		slices.Sort(readOnly)
 		readOnly = slices.Compact(readOnly)
