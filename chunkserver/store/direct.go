@@ -67,7 +67,7 @@ func (w *seekWatch) seeks() bool {
 // seekless reports whether the disk is known to be fast. Its own claim would not do, because
 // virtual disks claim to rotate.
 func (d *disk) seekless() bool {
-	probe := d.latency.median()
+	probe := d.latency.least() // The others may have waited behind writers.
 	return probe > 0 && probe < seeklessProbe && !d.seeking.seeks()
 }
 

@@ -53,7 +53,7 @@ func (f directFile) ReadDirect(p []byte, off int64) (int, error) {
 func (d *directDisk) replica(t *testing.T, probe time.Duration) *Replica {
 	d.FS = formatted(t, vfstest.NewMem())
 	s := openStore(t, d, testOptions())
-	s.disks[0].latency.last = []time.Duration{probe}
+	s.disks[0].latency.last = []time.Duration{20 * probe, probe, 20 * probe}
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
 	return r

@@ -44,6 +44,16 @@ func (l *latencies) median() time.Duration {
 	return dfs.UsualTime(l.last)
 }
 
+// least returns the shortest recent latency, or 0 without samples.
+func (l *latencies) least() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.last) == 0 {
+		return 0
+	}
+	return slices.Min(l.last)
+}
+
 func (l *latencies) addLocked(fsys vfs.FS) {
 	took := max(time.Microsecond, time.Since(l.begunAt))
 	l.last = dfs.Latest(latencySamples, l.last, took)
