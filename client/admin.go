@@ -21,7 +21,8 @@ package client
 //     [Admin.PolicyStatus].
 //   - Mirrors: [Admin.Mirrors], [Admin.Mirror], [Admin.AddMirror], [Admin.OpenMirrorRound],
 //     [Admin.FinishMirrorRound], [Admin.FailMirrorRound], [Admin.StopMirror],
-//     [Admin.PromoteMirror], [Admin.DemoteMirror], [Admin.RemoveMirror].
+//     [Admin.PromoteMirror], [Admin.DemoteMirror], [Admin.RemoveMirror],
+//     [Admin.FinishPartialRound], [Admin.PromotePartialRound].
 //   - Data loss: [Admin.Losses], [Admin.ClearLosses], [Admin.RevertFile], [Admin.RevertTree],
 //     [Admin.GiveUpChunk].
 //

@@ -336,13 +336,13 @@ func (t *Tree[A]) PutPage(m Mark, dir dfs.InodeID, after string, page Page[A]) {
 	}
 	n := t.nodeLocked(dir)
 	n.parent = page.Parent
-	follows := after == n.listed
+	follows := after <= n.listed
 	for _, e := range entries {
 		t.setNameLocked(n, e.Name, e.Inode) // for a name being changed, this survives only if the change is refused
 	}
 	if follows && len(n.names) >= len(entries) { // otherwise setNameLocked has dropped the names
 		if len(entries) > 0 {
-			n.listed = entries[len(entries)-1].Name
+			n.listed = max(n.listed, entries[len(entries)-1].Name)
 		}
 		n.complete = n.complete || end
 	}
