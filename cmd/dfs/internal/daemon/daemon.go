@@ -159,6 +159,7 @@ func MasterCommand(env *cli.Env) *cobra.Command {
 			logMemory(log, settings, machine)
 			raiseGCPercent(env)
 			raiseMaxProcs(env)
+			relaxTimers()
 			limitMemory(cmd.Context(), env, settings.MemoryLimit)
 			limitProcs(env)
 			settings.Configured, settings.Existing = l.ClusterSettings(), l.DirFromInit()

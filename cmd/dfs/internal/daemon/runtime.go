@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -100,5 +101,14 @@ func DataConns() int { return min(max(1, runtime.GOMAXPROCS(0)/2), 4) }
 func raiseMaxProcs(env *cli.Env) {
 	if env.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(4, runtime.GOMAXPROCS(0)))
+	}
+}
+
+// relaxTimers lets a master's timers fire a millisecond late. Go's monitor thread otherwise wakes
+// about ten times during each commit. This needs CAP_SYS_NICE, so the systemd unit does the same.
+func relaxTimers() {
+	threads, _ := os.ReadDir("/proc/self/task") // Later threads inherit the setting.
+	for _, thread := range threads {
+		_ = os.WriteFile("/proc/"+thread.Name()+"/timerslack_ns", []byte("1000000"), 0)
 	}
 }
