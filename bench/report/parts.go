@@ -24,6 +24,7 @@ func parts() []part {
 		{name: "writes", flags: "-peers", rows: "^stream: write"},
 		{name: "reads", flags: "-peers", rows: "^stream: read"},
 		{name: "small", flags: "-peers", rows: "^small"},
+		{name: "programs", flags: "-peers -systems ^dfs$|MooseFS -rounds 11", rows: "^tree"},
 		{name: "disks", flags: "-hard-disks"},
 		{name: "trees", rows: "^per file: (cp|cat)"},
 		{name: "coding", rows: "^coding"},

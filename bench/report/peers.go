@@ -30,6 +30,16 @@ func peerRows() []peerRow {
 	}
 }
 
+// programs returns the table of everyday programs on a new mount.
+func (f *figures) programs() string {
+	var rows []peerRow
+	for _, program := range []string{"cp -r", "tar x", "git clone", "rm -r", "find -name", "cat", "ls -f", "ls -l"} {
+		rows = append(rows, peerRow{"`" + program + "`, files/s", "programs", "tree: " + program})
+	}
+	table, _ := f.compare(rows, []string{"dfs"}, []string{"MooseFS"})
+	return table
+}
+
 func hardDiskRows() []peerRow {
 	return []peerRow{
 		{"Write eight streams to disk, MiB/s", "disks", "stream: write until sync, 8 streams"},

@@ -13,7 +13,7 @@ func (f *figures) blocks() map[string]string {
 		"extract": extract + fmt.Sprintf("When the leader of three masters is killed, metadata changes pause for %.1f seconds.\n",
 			f.row("failover", "leader killed: next change", "").Value),
 		"peers": peers, "hard-disks": hardDisks, "trees": f.trees(), "coding": f.coding(), "hadoop": f.hadoop(),
-		"failover": f.failover(), "slow": f.slowParts(), "paper": f.paper(), "long-links": f.longLinks(),
+		"programs": f.programs(), "failover": f.failover(), "slow": f.slowParts(), "paper": f.paper(), "long-links": f.longLinks(),
 	}
 }
 
