@@ -68,7 +68,8 @@ func (i Inodes) skim(
 	return dfs.InodeID(reply.GetParent()), reply.GetEnd(), nil
 }
 
-// fillSkimmed fetches the attributes of the skimmed page that has a name, and reports whether it has.
+// fillSkimmed fetches the attributes of the skimmed page that has a name, and reports whether it
+// has.
 func (i Inodes) fillSkimmed(ctx context.Context, who Caller, dir InodeID, name []byte) bool {
 	p, ok := i.c.skims.Take(dir, string(name))
 	if !ok || !i.c.may(who, dir, namespace.Read|namespace.Exec) {

@@ -190,7 +190,8 @@ func certify(
 }
 
 // peer returns the user at the other end of a socket, with the groups of the account and of the
-// process, to which systemd or a container may have given more. The process's own group comes first.
+// process, to which systemd or a container may have given more. The process's own group comes
+// first.
 func peer(conn *net.UnixConn) (uid uint32, groups []uint32, err error) {
 	uid, gid, err := platform.Peer(conn)
 	if err != nil {

@@ -113,7 +113,8 @@ func Peer(conn *net.UnixConn) (uid, gid uint32, err error) {
 	return cred.Uid, cred.Gid, nil
 }
 
-// PeerGroups returns the supplementary groups that the process at the other end had when it connected.
+// PeerGroups returns the supplementary groups that the process at the other end had when it
+// connected.
 func PeerGroups(conn *net.UnixConn) ([]uint32, error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {

@@ -67,8 +67,8 @@ const (
 	// ioBufferSize is the size of a connection's read and write buffers, in bytes. Every byte is
 	// copied through both, so they should fit in the CPU cache.
 	ioBufferSize = 64 * dfs.KiB
-	// tlsWriteBuffer replaces it for the writes of authenticated peers. With the overhead of TLS, it
-	// just fits two of the kernel's largest packets. A connection holds it only while it sends.
+	// tlsWriteBuffer replaces it for the writes of authenticated peers. With the overhead of TLS,
+	// it just fits two of the kernel's largest packets. A connection holds it only while it sends.
 	tlsWriteBuffer = 130_500
 	// noReadBuffer turns gRPC's read buffer off. Package tls already holds a decrypted record, so a
 	// second buffer above it would only add a copy.

@@ -175,13 +175,15 @@ func (p *Prober) probe(ctx context.Context, with dfs.ServerID, pause, lately tim
 	unloaded := min(perMiB, meanwhile)
 	if unloaded >= floor {
 		if own, _, err := p.measure(ctx, 0); err == nil && own < mostTime && !dfs.MuchSlower(took, own, false) {
-			// A lack of CPU time counts only in pause. A larger transfer may still show a slow link.
+			// A lack of CPU time counts only in pause. A larger transfer may still show a slow
+			// link.
 			unloaded, p.bytes = 0, min(4*p.bytes, MaxBytes)
 		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// took forgets sooner, so that the peers have reported a common slowdown before one is degraded.
+	// took forgets sooner, so that the peers have reported a common slowdown before one is
+	// degraded.
 	p.took, p.others = dfs.Latest(partners-1, p.took, perMiB+pause), dfs.Latest(2, p.others, other)
 	p.unloaded = dfs.Latest(partners, p.unloaded, min(unloaded+pause, lately))
 	counted := p.unloaded

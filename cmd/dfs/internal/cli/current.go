@@ -48,7 +48,8 @@ func (t Target) DialError(err error) error {
 	return fmt.Errorf("%s the cluster at %s (from %s): %w%s", what, strings.Join(t.Masters, ","), t.Source, err, t.bracketsHint())
 }
 
-// portInAddress matches an IPv6 address that got the default port, and whose last group may be a port.
+// portInAddress matches an IPv6 address that got the default port, and whose last group may be a
+// port.
 var portInAddress = regexp.MustCompile(`^\[(.*::.+):(\d{4})\]:` + DefaultMasterPort + `$`)
 
 func (t Target) bracketsHint() string {
