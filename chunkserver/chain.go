@@ -22,6 +22,7 @@ type link struct {
 	sent           dfs.Seq     // last mutation sent to it
 	acked          dfs.Seq     // last mutation that it and the rest of the chain have
 	progressAt     time.Time   // when acked last rose, or sent rose above it
+	excusedAt      time.Time   // when housekeeping last found that the server was not to blame for the wait
 	synced         dfs.Seq     // direct links only: last mutation that it has synced on request in this activation
 	syncProgressAt time.Time   // when synced last rose, or syncRequested rose above it
 }

@@ -16,7 +16,7 @@ import (
 
 // passLogs starts passing log descriptors to local clients, if Config.LocalSocket is set.
 func (s *Server) passLogs() {
-	if s.cfg.LocalSocket == "" {
+	if s.cfg.LocalSocket == "" || s.liesAside(s.cfg.LocalSocket) {
 		return
 	}
 	p, err := fdpass.Listen(s.cfg.LocalSocket, s.openLog)

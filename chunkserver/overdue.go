@@ -12,6 +12,10 @@ import (
 // leaves (hung.go). It may run an earlier release, or only one of its files may hang. A replica's
 // time runs only while another has done the same work, so a common pause accuses none.
 
+// maxSlowLinkWait bounds the wait that a slow link explains. Other chunks keep a stream moving
+// while one file hangs.
+const maxSlowLinkWait = 10 * time.Minute
+
 // overdueLocked returns a replica that has run out of time, and why. The error is nil if there is
 // none. Only housekeeping may call it.
 func (c *chunk) overdueLocked(now time.Time) (dfs.ServerID, error) {
@@ -24,9 +28,15 @@ func (c *chunk) overdueLocked(now time.Time) (dfs.ServerID, error) {
 // behindSlowLinkLocked reports whether a slow link explains the wait for a stream that still moves.
 // No time runs then. The leader replaces that replica if it can, and a dropped one would only be
 // copied back over the same link.
-func (c *chunk) behindSlowLinkLocked(d *downstream, now time.Time) bool {
+func (c *chunk) behindSlowLinkLocked(d *downstream, since, now time.Time) bool {
 	within := busyFactor * c.srv.cfg.StallTimeout
-	return d != nil && c.hasSlowMemberLocked() && (now.Sub(d.progressAt) <= within || d.waitsForNext(within))
+	moves := d != nil && (now.Sub(d.progressAt) <= within || d.waitsForNext(within))
+	return moves && c.hasSlowMemberLocked() && now.Sub(since) < maxSlowLinkWait
+}
+
+// waited returns for how long the link's time has run.
+func (l *link) waited(now time.Time) time.Duration {
+	return min(now.Sub(l.progressAt), now.Sub(l.excusedAt))
 }
 
 func (c *chunk) overdueWriteLocked(now time.Time) (dfs.ServerID, error) {
@@ -34,17 +44,17 @@ func (c *chunk) overdueWriteLocked(now time.Time) (dfs.ServerID, error) {
 	for i := range used {
 		l := &used[i]
 		timeout := busyFactor * (stall + time.Duration(len(l.rest))*stall/2)
-		if c.role == rolePrimary && l.acked > c.localSeq && now.Sub(l.progressAt) > timeout {
+		if c.role == rolePrimary && l.acked > c.localSeq && l.waited(now) > timeout {
 			return c.srv.ID(), dfserr.Errorf(dfserr.ErrUnavailable, "its disk is not completing writes")
 		}
 		if l.sent == l.acked {
 			continue
 		}
-		late := now.Sub(l.progressAt) > stall
+		late := l.waited(now) > stall
 		unsent := late && l.down != nil && l.down.hasQueued(c.id) // housekeeping detects a blocked stream
-		slow := late && c.behindSlowLinkLocked(l.down, now)
+		slow := late && c.behindSlowLinkLocked(l.down, l.progressAt, now)
 		if unsent || slow || c.localSeq <= l.acked || c.srv.store().Hung(c.id) {
-			l.progressAt = now
+			l.excusedAt = now
 		}
 		if slow || l.down != nil && l.down.makesProgress(now, timeout) {
 			timeout *= progressFactor
@@ -52,7 +62,7 @@ func (c *chunk) overdueWriteLocked(now time.Time) (dfs.ServerID, error) {
 				c.repeatAckLocked()
 			}
 		}
-		if now.Sub(l.progressAt) > timeout {
+		if l.waited(now) > timeout {
 			return l.server, dfserr.Errorf(dfserr.ErrUnavailable, "no acknowledgment for %v", timeout)
 		}
 	}
@@ -64,7 +74,7 @@ func (c *chunk) overdueSyncLocked(now time.Time) (dfs.ServerID, error) {
 	for _, l := range c.direct {
 		most = max(most, l.synced)
 	}
-	slow := func(l link) bool { return l.synced < most && c.behindSlowLinkLocked(l.down, now) }
+	slow := func(l link) bool { return l.synced < most && c.behindSlowLinkLocked(l.down, l.syncProgressAt, now) }
 	if most == c.syncedLocked() || slices.ContainsFunc(c.direct, slow) {
 		c.syncLevelAt = now
 	}

@@ -3,11 +3,14 @@ package chunkserver
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
+	"dfs/internal/vfs/vfstest"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -93,5 +96,26 @@ func TestSmallWriteBehindLargeFrame(t *testing.T) {
 		if c.localSeq != 3 {
 			w.t.Errorf("the primary has written %d of 3 mutations", c.localSeq)
 		}
+	})
+}
+
+// Later frames kept the stream moving, so a slow link excused the hung sync for ever.
+func TestSlowLinkExcusesNoEndlessWait(t *testing.T) {
+	cannotLeave := func(_ context.Context, _, method string) rpc.Fault {
+		return rpc.Fault{DropRequest: strings.HasSuffix(method, "/ConfirmSync")}
+	}
+	withHangs(t, "sync", cannotLeave, func(w hangWorld) {
+		w.master.mu.Lock()
+		w.master.slowLinks = []uint64{uint64(w.nodes[2].srv().ID())}
+		w.master.mu.Unlock()
+		w.disks[1].Hang(vfstest.OpSync)
+		go w.client(w.nodes[0]).Sync(w.ctx, &dfsv1.SyncRequest{Chunk: testChunk})
+		for i := range uint64(72) {
+			if w.retry(0, text(2, 16*dfs.KiB), 9, 2+i); i == 30 {
+				w.wantOut()
+			}
+			time.Sleep(10 * time.Second)
+		}
+		w.wantOut(1)
 	})
 }

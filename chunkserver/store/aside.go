@@ -1,14 +1,11 @@
 package store
 
 import (
-	"errors"
-	"io/fs"
 	"slices"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/vfs"
 )
 
 // A disk that hangs for long is set aside: the store reports it like a failed one, so that the
@@ -54,16 +51,3 @@ func (s *Store) OnDisksAside() (ids []dfs.ChunkID) {
 
 // AnyHung reports whether any disk is hung. It does no I/O.
 func (s *Store) AnyHung() bool { return slices.ContainsFunc(s.disks, (*disk).hung) }
-
-// Works reports whether a disk is formatted, has not failed, and completes a synced write. It needs
-// no lock, and does no harm if it returns late, because it changes only probeFile.
-func Works(d Disk) bool {
-	if _, err := ReadIdentity(d); err != nil {
-		return false
-	}
-	if _, err := d.FS.Stat(failedFile); !errors.Is(err, fs.ErrNotExist) {
-		return false
-	}
-	err := (&disk{Disk: d}).probe()
-	return err == nil || vfs.IsNoSpace(err)
-}

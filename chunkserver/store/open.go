@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"strings"
-	"sync"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -35,9 +34,6 @@ func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
 		s.unopened = append(s.unopened, DiskUsage{Name: name, Failed: err})
 		broken = err
 	}
-	for _, name := range s.opts.Aside {
-		skip(name, errAside(name))
-	}
 	for _, cfg := range configs {
 		switch d, err := s.openDisk(cfg); {
 		case err == nil:
@@ -48,12 +44,10 @@ func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
 			return err
 		}
 	}
-	listings := make([]listing, len(s.disks))
-	var wg sync.WaitGroup
-	for i, d := range s.disks {
-		wg.Go(func() { listings[i] = d.list(ctx) })
+	listings := s.listDisks(ctx)
+	for _, name := range s.opts.Aside.Names {
+		skip(name, errAside(name))
 	}
-	wg.Wait()
 	files := 0
 	for _, l := range listings {
 		if l.err != nil && !errors.Is(l.err, dfserr.ErrDiskFailed) {

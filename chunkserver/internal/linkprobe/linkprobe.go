@@ -4,8 +4,10 @@
 package linkprobe
 
 import (
+	"cmp"
 	"context"
 	"math"
+	"math/bits"
 	"slices"
 	"sync"
 	"time"
@@ -29,6 +31,8 @@ const (
 	// A transfer grows from minBytes to at most MaxBytes, until it takes leastTime.
 	minBytes  = 4 * dfs.KiB
 	leastTime = floor / 2
+	// maxRoundTrip is the longest distance to a partner that explains a slow transfer.
+	maxRoundTrip = 10 * time.Millisecond
 	// relapseWithin is for how long after its recovery a link is degraded again one probe sooner.
 	relapseWithin = time.Minute
 	// mostTime ends a transfer, so that a very slow link is not found later than others.
@@ -58,6 +62,8 @@ type Prober struct {
 	stepped  reading // at the last Step
 	probed   reading // at the end of the last probe
 
+	roundTrips map[dfs.ServerID]time.Duration // the shortest to each partner, which has met no queue
+
 	// mu guards these times for a MiB, from the last few probes.
 	mu       sync.Mutex
 	took     []time.Duration
@@ -75,7 +81,9 @@ type reading struct {
 }
 
 // New returns a Prober that has measured nothing.
-func New(n Network) *Prober { return &Prober{net: n, bytes: minBytes} }
+func New(n Network) *Prober {
+	return &Prober{net: n, bytes: minBytes, roundTrips: map[dfs.ServerID]time.Duration{}}
+}
 
 // State returns the link's time for a MiB, or 0, and whether it is degraded.
 func (p *Prober) State() (takes time.Duration, degraded bool) {
@@ -159,12 +167,14 @@ func (p *Prober) ping(ctx context.Context, with dfs.ServerID) (itsTime time.Dura
 // probe records the time of a transfer plus the process's pause. lately is the result of carried
 // for the last Interval, because some drivers update their counters too seldom for one transfer.
 func (p *Prober) probe(ctx context.Context, with dfs.ServerID, pause, lately time.Duration) error {
+	sentAt := time.Now()
 	other, err := p.ping(ctx, with)
 	if err != nil {
 		return err
 	}
+	p.roundTrips[with] = min(cmp.Or(p.roundTrips[with], maxRoundTrip), max(1, time.Since(sentAt)))
 	took, meanwhile, err := p.measure(ctx, with)
-	for err == nil && took < leastTime+dfs.SlowFactor*pause && p.bytes < MaxBytes {
+	for err == nil && took-p.slowStart(with) < leastTime+dfs.SlowFactor*pause && p.bytes < MaxBytes {
 		p.bytes *= 2
 		took, meanwhile, err = p.measure(ctx, with)
 	}
@@ -172,7 +182,7 @@ func (p *Prober) probe(ctx context.Context, with dfs.ServerID, pause, lately tim
 		return err
 	}
 	perMiB := took * time.Duration(dfs.MiB/p.bytes)
-	unloaded := min(perMiB, meanwhile)
+	unloaded := min(max(0, took-p.slowStart(with))*time.Duration(dfs.MiB/p.bytes), meanwhile)
 	if unloaded >= floor {
 		if own, _, err := p.measure(ctx, 0); err == nil && own < mostTime && !dfs.MuchSlower(took, own, false) {
 			// A lack of CPU time counts only in pause. A larger transfer may still show a slow
@@ -194,6 +204,12 @@ func (p *Prober) probe(ctx context.Context, with dfs.ServerID, pause, lately tim
 		p.degradedAt = time.Now()
 	}
 	return nil
+}
+
+// slowStart returns the part of a transfer's time that the distance explains. TCP needs a round
+// trip for each doubling of its window.
+func (p *Prober) slowStart(with dfs.ServerID) time.Duration {
+	return p.roundTrips[with] * time.Duration(bits.Len(uint(p.bytes/minBytes)))
 }
 
 // measure returns the time of a transfer's slower direction, and the result of carried for it.

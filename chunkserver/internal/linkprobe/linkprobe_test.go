@@ -2,6 +2,7 @@ package linkprobe
 
 import (
 	"context"
+	"math/bits"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ const healthy = 8 * time.Millisecond
 type model struct {
 	out, in, cpu time.Duration
 	pause        time.Duration    // what each call waits for the process
+	roundTrip    time.Duration    // to every partner
 	partner      [7]time.Duration // by id: the server's own link; negative if it is dead
 	distance     [7]time.Duration // by id: what the path adds
 	traffic      float64          // the share of a healthy link that others use
@@ -42,6 +44,7 @@ func (m *model) Transfer(ctx context.Context, with dfs.ServerID, send, receive i
 	if with != 0 {
 		m.transfers++
 		m.carried += m.burst
+		time.Sleep(m.roundTrip * time.Duration(1+bits.Len(uint(send+receive)/14_000))) // TCP's slow start
 	}
 	time.Sleep(m.pause)
 	takes := m.cpu
@@ -90,6 +93,8 @@ func TestProber(t *testing.T) {
 		"short of CPU":     {nothing, func(m *model) { m.cpu = slow }, false},
 		"slow partners":    {nothing, func(m *model) { m.partner = all }, false},
 		"distant partners": {func(m *model) { m.distance = all; m.distance[1] = 0 }, nothing, false},
+		"far away":         {func(m *model) { m.roundTrip = maxRoundTrip }, nothing, false},
+		"far and slow":     {func(m *model) { m.roundTrip = maxRoundTrip }, throttle, true},
 		"two slow paths":   {nothing, func(m *model) { m.distance[1], m.distance[3] = slow, slow }, false},
 	} {
 		bubble.Test(t, func(t *testing.T) {
