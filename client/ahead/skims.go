@@ -59,7 +59,7 @@ func (s *Skims) Add(dir dfs.InodeID, p SkimmedPage) {
 		s.dirs.Put(dir, d)
 	}
 	p.Last = strings.Clone(p.Last) // It may share the memory of the whole page.
-	d.pages = append(d.pages[max(0, len(d.pages)+1-skimmedPages):], p)
+	d.pages = dfs.Latest(skimmedPages, d.pages, p)
 }
 
 // Take forgets and returns the page whose range has a name.

@@ -114,14 +114,20 @@ func (n *Node) callVoters(voters []raftlog.Member, own *dfsv1.MasterVitals) (nea
 
 // measureCPUWait returns the delay of about as many wake-ups as a call needs. A call to this master
 // itself would also include the delays of its network, and so excuse them.
-func measureCPUWait() time.Duration {
-	const wakeUps = 8
-	dueAt := time.Now().Add(wakeUps * time.Millisecond)
+func measureCPUWait() (wait time.Duration) {
+	const (
+		wakeUps = 8
+		slack   = 1500 * time.Microsecond // A master's timers may be this late on an idle machine.
+	)
 	for range wakeUps {
+		dueAt := time.Now().Add(time.Millisecond)
 		<-time.After(time.Millisecond)
 		runtime.Gosched() // a timer's goroutine goes ahead of those that wait
+		if late := time.Since(dueAt); late > slack {
+			wait += late
+		}
 	}
-	return time.Since(dueAt)
+	return wait
 }
 
 // callVoter returns the time that one exchange takes, or 0 if it fails.

@@ -97,8 +97,9 @@ func callsPerDisk(threads, disks int) int {
 // FitRuntime keeps Go's runtime within the limits of the process, until ctx ends. heap is the soft
 // limit of the heap on a large machine, or 0 for none.
 func FitRuntime(ctx context.Context, env *cli.Env, heap conf.Size) {
-	useHugePages(Memory())
-	limitMemory(ctx, env, fitHeap(heap, Memory()))
+	memory := Memory()
+	useHugePages(memory)
+	limitMemory(ctx, env, fitHeap(heap, memory))
 	limitProcs(env)
 }
 
