@@ -53,8 +53,12 @@ func TestDiskHangsWhileItIsListed(t *testing.T) {
 				disks = append(disks, d)
 			}
 			var aside Aside
+			began := time.Now()
 			s, err := Open(t.Context(), disks, Options{Aside: &aside})
 			must(t, err)
+			if took := time.Since(began); tc.want != nil && took > time.Minute {
+				t.Errorf("%s: the store has opened after %v", name, took)
+			}
 			if !slices.Equal(aside.Names, tc.want) || len(s.unopened) != len(tc.want) || aside.Returned() {
 				t.Errorf("%s: the disks %v are set aside, and have returned: %v", name, aside.Names, aside.Returned())
 			}
