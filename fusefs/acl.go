@@ -3,6 +3,7 @@ package fusefs
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"bazil.org/fuse"
 
@@ -91,7 +92,10 @@ func (s *Server) setACL(ctx context.Context, h *fuse.Header, name string, value 
 	return err
 }
 
-// listable removes the extended attributes that programs cannot read from a list of names.
+// listable removes the extended attributes that programs cannot read, or should not copy, from a
+// list of names.
 func (s *Server) listable(names []string) []string {
-	return slices.DeleteFunc(names, func(name string) bool { return !s.opts.acl && namespace.IsACLName(name) })
+	return slices.DeleteFunc(names, func(name string) bool {
+		return !s.opts.acl && namespace.IsACLName(name) || strings.HasPrefix(name, namespace.HoldPrefix)
+	})
 }

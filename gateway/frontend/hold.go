@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/namespace"
 )
 
 // An upload's file has no name, so its directory may look empty to S3, which would prune it. S3
@@ -18,7 +19,7 @@ import (
 const (
 	// RecordAttr is the extended attribute in which S3 describes an object or a directory.
 	RecordAttr = "user.s3"
-	holdPrefix = RecordAttr + ".hold."
+	holdPrefix = namespace.HoldPrefix
 )
 
 // A hold expires, because its gateway may be killed. The difference between these times allows for

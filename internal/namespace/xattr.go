@@ -240,3 +240,7 @@ func forXattr(r Reader, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, erro
 	}
 	return id, n, mayXattr(env.Caller, id, &n, space, name, Write)
 }
+
+// HoldPrefix begins the names of the extended attributes by which an upload keeps S3 from pruning
+// its directory.
+const HoldPrefix = "user.s3.hold."

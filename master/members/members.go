@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"dfs/internal/async"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -30,6 +31,7 @@ type Service struct {
 	replicas   *replicas.Replicas
 	deployment dfs.Deployment
 	admissions atomic.Pointer[[]*dfsv1.Admission]
+	naming     async.Mutex // held from the check of a provisioner's name until its token is committed
 }
 
 // New returns the service for a term. The caller then calls ApplyExpulsions.
@@ -287,6 +289,11 @@ func (s *Service) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, er
 		}
 	}
 	if o.Provisioner {
+		s.naming.Lock()
+		defer s.naming.Unlock()
+		var release context.CancelFunc
+		ctx, release = s.Detach(ctx) // the lock must outlast the proposal
+		defer release()
 		if err := s.checkProvisionerName(ctx, name); err != nil {
 			return auth.Token{}, err
 		}

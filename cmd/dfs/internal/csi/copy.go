@@ -125,6 +125,7 @@ func (s *store) dropUnusedCloneSnapshots(ctx context.Context, volume string) err
 // It never continues an earlier attempt, because that would lose hard links and the times of
 // directories.
 func (s *store) copy(ctx context.Context, r volumeRecord, from source, dst string, progress func(client.RestoreTotals)) (flags client.Flags, err error) {
+	defer s.keepFresh(ctx, r.Name)()
 	progress(client.RestoreTotals{})
 	if r.Volume == "" {
 		err = s.awaitFreed(ctx, from.volume)

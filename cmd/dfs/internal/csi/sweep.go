@@ -15,7 +15,7 @@ const (
 	sweepInterval = time.Minute
 	// sweepPace is the pause after each volume, which bounds the load on the leader.
 	sweepPace = 100 * time.Millisecond
-	// abandonedAge is how long an unfinished volume is kept after its last attempt began. Until
+	// abandonedAge is how long an unfinished volume is kept after the last work on it. Until
 	// then, another controller may be copying it.
 	abandonedAge = 24 * time.Hour
 )
@@ -53,6 +53,17 @@ func (c *controller) sweep(ctx context.Context, s *store) {
 			c.log.Warn("cannot check a volume", "volume", volume, "error", plain(err))
 		}
 	}
+}
+
+// keepFresh keeps another controller from taking a volume for abandoned, until stop is called.
+func (s *store) keepFresh(ctx context.Context, volume string) (stop func()) {
+	ctx, stop = context.WithCancel(ctx)
+	go func() {
+		for async.Sleep(ctx, sweepInterval) == nil {
+			_ = s.c.Chtimes(ctx, s.dir(volume), time.Time{}, time.Now()) // one success in a day is enough
+		}
+	}()
+	return stop
 }
 
 // discardUnfinished removes what interrupted calls have left of a volume that has no data, once

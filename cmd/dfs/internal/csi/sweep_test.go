@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"path"
+	"strings"
 	"testing"
 	"time"
 
@@ -107,6 +108,21 @@ func TestSweepSparesARunningCopy(t *testing.T) {
 	})
 }
 
+func TestSweepSparesAnotherControllersCopy(t *testing.T) {
+	inMemory(t, func(r *rig) {
+		r.do(create(volumeRequest("a", "")))
+		r.fill("a")
+		r.killAt(create(volumeRequest("clone", r.id("a"))), adopting)
+		before := r.layout()
+		r.backdate(abandonedAge - 3*sweepInterval/2)
+		r.restart(nil)
+		defer r.ctl.store.keepFresh(r.ctx, "clone")()
+		passSweep()
+		passSweep()
+		r.expectLayout("after a day of copying", before)
+	})
+}
+
 func TestSweepLimitsAnUndeletedVolume(t *testing.T) {
 	inMemory(t, func(r *rig) {
 		r.restart(nil)
@@ -200,5 +216,28 @@ func TestProvisionersShareNoNames(t *testing.T) {
 		expect("k8s-prod", client.ErrInvalid)
 		r.must(r.admin.Admin().RevokeMember(r.ctx, "client", "k8s-n1"))
 		expect("k8s-prod", nil)
+	})
+}
+
+func TestProvisionersRaceForNames(t *testing.T) {
+	inMemory(t, func(r *rig) {
+		const racers = 8
+		results := make(chan error)
+		for i := range racers {
+			go func() {
+				o := client.TokenOptions{Role: "client", Life: time.Hour, Joins: 1, Users: &client.Users{Path: "/other"}, Provisioner: true}
+				o.Name = "lab" + strings.Repeat("-a", i)
+				results <- second(r.admin.Admin().CreateJoinToken(r.ctx, o))
+			}()
+		}
+		accepted := 0
+		for range racers {
+			if <-results == nil {
+				accepted++
+			}
+		}
+		if accepted != 1 {
+			r.t.Errorf("the leader has accepted %d names that overlap", accepted)
+		}
 	})
 }
