@@ -135,7 +135,9 @@ func (c *chunk) activate(ctx context.Context) error {
 			if stale++; stale > 2 {
 				return dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: %v", c.id, grant.cfg.version, err)
 			}
-		case (errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil) && c.srv.store().HungWithin(c.id, c.srv.openTimeout()):
+		case ctx.Err() != nil:
+			// The steps together have used up the time, which is no peer's fault.
+		case errors.Is(err, context.DeadlineExceeded) && c.srv.store().HungWithin(c.id, c.srv.openTimeout()):
 			// The primary's disk has paused too, so no peer is to blame.
 		case errors.As(err, &peer):
 			if errors.Is(err, context.DeadlineExceeded) {

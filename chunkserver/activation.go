@@ -106,7 +106,7 @@ func (a *activation) prepareOthers(ctx context.Context) error {
 		Settled: !a.needsSeedOrTrunc, LastSeq: uint64(a.own.last), LastVersion: uint64(a.own.lastVersion()),
 	}
 	a.others = make([]peerLog, len(a.cfg.replicas)-1)
-	err := a.forEachPeer(func(i int, server dfs.ServerID) error {
+	return a.forEachPeer(func(i int, server dfs.ServerID) error {
 		ctx, cancel := context.WithTimeout(ctx, a.prepareTimeout)
 		defer cancel()
 		peer, err := a.c.srv.peerUp(ctx, server)
@@ -124,10 +124,6 @@ func (a *activation) prepareOthers(ctx context.Context) error {
 		a.others[i] = peerLog{server, end, reply.GetReady()}
 		return nil
 	})
-	if err != nil && ctx.Err() != nil { // earlier steps have used up the time, which is no peer's fault
-		return dfserr.Errorf(dfserr.ErrUnavailable, "activate chunk %s: %v", a.c.id, context.Cause(ctx))
-	}
-	return err
 }
 
 // forEachPeer calls f concurrently for every other replica. It returns the first failure, in chain

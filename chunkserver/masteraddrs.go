@@ -75,16 +75,16 @@ func (s *Server) saveMasters(addrs []string) {
 	if s.cfg.Deployment != "" {
 		addrs = append([]string{deploymentLine + string(s.cfg.Deployment)}, addrs...)
 	}
-	done := make(chan struct{})
-	s.start(func() {
-		defer close(done)
-		s.savingList.Lock()
-		defer s.savingList.Unlock()
-		for _, dir := range s.mastersPlaces() {
+	for i, dir := range s.mastersPlaces() {
+		done := make(chan struct{})
+		s.start(func() {
+			defer close(done)
+			s.savingList[i].Lock()
+			defer s.savingList[i].Unlock()
 			if err := vfs.WriteFile(dir, mastersFile, []byte(strings.Join(addrs, "\n")+"\n"), 0o644); err != nil {
 				s.log.Warn("cannot save the master addresses; after a restart a configured master may have to be reachable", "error", err)
 			}
-		}
-	})
-	_, _ = async.WaitFor(s.ctx, done, firstInterval)
+		})
+		_, _ = async.WaitFor(s.ctx, done, firstInterval)
+	}
 }

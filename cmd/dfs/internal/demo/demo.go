@@ -461,8 +461,7 @@ func (d *demo) watchRepair(ctx context.Context) error {
 		return err
 	}
 	defer fsys.Close() // nothing was written
-	ctx, cancel := context.WithTimeout(ctx, demoRepairTimeout)
-	defer cancel()
+	late := time.After(demoRepairTimeout)
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -485,7 +484,7 @@ func (d *demo) watchRepair(ctx context.Context) error {
 			}
 		}
 		select {
-		case <-ctx.Done():
+		case <-late:
 			return fmt.Errorf("repair did not finish within %s: %d chunks are under-replicated and %d are missing",
 				demoRepairTimeout, r.UnderReplicated, r.Missing)
 		case <-tick.C:
