@@ -126,3 +126,14 @@ func (c *Client) SetFlags(ctx context.Context, path string, flags Flags) error {
 	}
 	return c.setAttr(ctx, "chattr", path, false, func(r *dfsv1.SetAttrRequest) { r.Flags = new(uint32(flags)) })
 }
+
+// CheckAccess returns ErrPermission unless the mode and the ACL grant a user the wanted access. It
+// asks no master and ignores capabilities. Pass the identity that Client.CountsAs returns.
+func (a *Attr) CheckAccess(who Caller, want ACLPerm) error {
+	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, permissionsOf(a), want)
+}
+
+// permissionsOf returns the fields of an inode on which access depends.
+func permissionsOf(a *Attr) *namespace.Inode {
+	return &namespace.Inode{Mode: namespace.StatMode(a.Mode), UID: a.UID, GID: a.GID, ACL: a.ACL, Flags: a.Flags}
+}

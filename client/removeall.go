@@ -176,11 +176,6 @@ func (r removal) check(ctx context.Context, dir *FileInfo) error {
 	})
 }
 
-// permissionsOf returns the fields of an inode on which access depends.
-func permissionsOf(a *Attr) *namespace.Inode {
-	return &namespace.Inode{Mode: namespace.StatMode(a.Mode), UID: a.UID, GID: a.GID, ACL: a.ACL, Flags: a.Flags}
-}
-
 // dryRun returns the error that the removal of one name would give. Its batch removes the name
 // twice, so it always fails and changes nothing.
 func (r removal) dryRun(ctx context.Context, dir *dfsv1.Ref, name string) error {

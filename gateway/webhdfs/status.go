@@ -160,12 +160,10 @@ func (q *request) cannotChange(a *client.Attr) bool {
 // may returns ErrPermission unless the user has the wanted access. It applies the same check as the
 // master.
 func (q *request) may(a *client.Attr, want namespace.Access) error {
-	who := q.FS.CountsAs(q.User)
-	n := namespace.Inode{Mode: client.StatMode(a.Mode), UID: a.UID, GID: a.GID, ACL: a.ACL}
 	if want&namespace.Write != 0 && q.cannotChange(a) {
 		return client.ErrPermission
 	}
-	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, &n, want)
+	return a.CheckAccess(q.FS.CountsAs(q.User), want)
 }
 
 // home returns the user's home directory by the HDFS convention, or the key's directory if the home

@@ -30,13 +30,6 @@ const (
 	search = namespace.Exec
 )
 
-// may applies the master's check of permissions to an inode.
-func (s *Store) may(a *client.Attr, want client.ACLPerm) error {
-	who := s.caller()
-	n := namespace.Inode{Mode: client.StatMode(a.Mode), UID: a.UID, GID: a.GID, ACL: a.ACL}
-	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, &n, want)
-}
-
 // othersMay checks the permissions of "others". The master's check is not enough for an anonymous
 // request, because the user nobody owns the files of squashed users.
 func othersMay(a *client.Attr, want client.ACLPerm) bool { return client.ACLPerm(a.Mode)&want == want }

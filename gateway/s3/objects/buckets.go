@@ -80,7 +80,7 @@ func (b Bucket) Check(ctx context.Context) error {
 // enter is directory for a user who must be able to search it.
 func (b Bucket) enter(ctx context.Context) (*client.FileInfo, error) {
 	info, err := b.directory(ctx)
-	if err == nil && (b.may(&info.Attr, search) != nil || b.Anonymous && !othersMay(&info.Attr, search)) {
+	if err == nil && (info.Attr.CheckAccess(b.caller(), search) != nil || b.Anonymous && !othersMay(&info.Attr, search)) {
 		return nil, &fs.PathError{Op: "enter", Path: b.dir, Err: client.ErrPermission}
 	}
 	return info, err
@@ -183,7 +183,7 @@ func (b Bucket) SetTags(ctx context.Context, tags []Tag) error {
 
 // errExists says whether the user can use what has the bucket's name. info may be nil.
 func (b Bucket) errExists(info *client.FileInfo) error {
-	if info != nil && info.IsDir() && (info.Attr.UID == b.caller().UID || b.may(&info.Attr, write) == nil || strings.HasPrefix(b.Path, b.dir+"/")) {
+	if info != nil && info.IsDir() && (info.Attr.UID == b.caller().UID || info.Attr.CheckAccess(b.caller(), write) == nil || strings.HasPrefix(b.Path, b.dir+"/")) {
 		return s3err.New(s3err.BucketAlreadyOwnedByYou, "Your previous request to create the named bucket succeeded and you already own it.")
 	}
 	return s3err.New(s3err.BucketAlreadyExists, "The requested bucket name is not available. Please select a different name and try again.")

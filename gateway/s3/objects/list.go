@@ -73,7 +73,7 @@ func (b Bucket) List(ctx context.Context, q Query) (Listing, error) {
 }
 
 func (b Bucket) othersMayList(dir *client.Attr) bool {
-	return othersMay(dir, read|search) && b.may(dir, read|search) == nil
+	return othersMay(dir, read|search) && dir.CheckAccess(b.caller(), read|search) == nil
 }
 
 // afterAll returns the least string that sorts after every key with a prefix.

@@ -150,7 +150,7 @@ func (b Bucket) lastClosedDepth(ctx context.Context, to *destination) int {
 		return -1
 	}
 	for depth, key := range slices.Backward(ancestorKeys(parentKey(to.dirKey))) {
-		if dir, err := b.stat(ctx, b.path(key)); err == nil && b.may(&dir.Attr, write) != nil {
+		if dir, err := b.stat(ctx, b.path(key)); err == nil && dir.Attr.CheckAccess(b.caller(), write) != nil {
 			return depth
 		}
 	}

@@ -114,7 +114,7 @@ func (b Bucket) checkReplace(ctx context.Context, key string, d *destination) er
 		}
 		return errIsDirectory(key)
 	case d.object != nil:
-		return b.may(&d.info.Attr, write) // The master would ask only for access to the directory.
+		return d.info.Attr.CheckAccess(b.caller(), write) // The master would ask only for access to the directory.
 	case d.info.Type() != fs.ModeSymlink:
 		return s3err.New(s3err.OperationAborted, "The key %q is a fifo, a socket or a device.", key)
 	}

@@ -11,7 +11,6 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/internal/namespace"
 )
 
 // FS is the shell's client. It overrides the calls that the master can refuse for lack of
@@ -51,9 +50,7 @@ func (c *FS) URI() string { return cli.Scheme + c.Masters()[0] }
 // May reports whether the mode and ACL of an inode grant the user an access: want is 4 to read, 2
 // to write, 1 to execute.
 func (c *FS) May(info *FileInfo, want fs.FileMode) bool {
-	who := namespace.Caller{UID: c.IDs.UID, GID: c.IDs.GID, Groups: c.IDs.Groups}
-	inode := namespace.Inode{Mode: uint32(info.Mode.Perm()), UID: info.UID, GID: info.GID, ACL: info.ACL}
-	return who.UID == 0 || namespace.Check(who, info.Inode, &inode, namespace.Access(want)) == nil
+	return c.IDs.UID == 0 || info.CheckAccess(callerOf(c.IDs), client.ACLPerm(want)) == nil
 }
 
 // FileInfo is what the shell prints about one inode. Name is the last name of the path asked for.
