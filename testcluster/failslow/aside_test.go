@@ -79,6 +79,25 @@ func TestHungDiskIsSetAside(t *testing.T) {
 	}
 }
 
+// The server could not delete the replaced replicas, so a new leader refused its chunk report.
+func TestNewLeaderUsesServerWithDiskAside(t *testing.T) {
+	run(t, hardware{servers: 4, disks: 2}, func(c *cluster) {
+		data, bad := randomBytes(100*dfs.KiB), c.disks[0][0]
+		defer bad.Resume()
+		idle := c.writeFiles("/idle", 12, data)
+		time.Sleep(40 * time.Second)
+		hangAll(bad)
+		time.Sleep(90 * time.Second)
+		check(t, c.admin.Admin().TransferLeadership(c.ctx, master2))
+		time.Sleep(30 * time.Second)
+		report, err := c.admin.ClusterReport(c.ctx)
+		if check(t, err); !report.RepairsScanned || report.UnderReplicated > 0 {
+			t.Errorf("%d chunks lack replicas; the leader has scanned them: %v", report.UnderReplicated, report.RepairsScanned)
+		}
+		c.wantIntact(idle, data)
+	})
+}
+
 func TestOnlyReplicaOutlastsHungDisk(t *testing.T) {
 	suite.Later(t)
 	run(t, hardware{servers: 2, disks: 2}, func(c *cluster) {

@@ -23,6 +23,8 @@ const newerLogged = 10
 type Pass struct {
 	Server dfs.ServerID
 	Newer  int64 // strays that are newer than their records
+	// Stuck has the strays on disks that have failed or are set aside. A question about one may hang.
+	Stuck map[dfs.ChunkID]bool
 }
 
 // Absence says what it means if a stray's chunk has no record.
@@ -76,7 +78,7 @@ func (rm *Remover) DropStrays(ctx context.Context, pass *Pass, items []chunkcall
 		case slices.Contains(r.Replicas, server):
 		case rm.repairs.Copying(it.Chunk, server): // it remains a stray if that fails
 			spared = append(spared, chunkcalls.Item{Chunk: it.Chunk, Version: r.Version})
-		case rm.repairs.KeepsStray(it.Chunk, server, &r):
+		case rm.repairs.KeepsStray(it.Chunk, server, &r), r.Coded != nil && pass.Stuck[it.Chunk]:
 			keep = append(keep, chunkcalls.Item{Chunk: it.Chunk, Version: r.Version})
 		default:
 			if newer, err := rm.newerThanStripe(ctx, server, it.Chunk, &r); err != nil {
@@ -89,17 +91,17 @@ func (rm *Remover) DropStrays(ctx context.Context, pass *Pass, items []chunkcall
 		}
 	}
 	for _, part := range []struct {
-		items []chunkcalls.Item
+		items *[]chunkcalls.Item
 		how   chunkcalls.Removal
-	}{{deleted, chunkcalls.DeleteLazily}, {gone, chunkcalls.DeleteNow}, {keep, chunkcalls.FenceOnly}} {
-		if len(part.items) == 0 {
+	}{{&deleted, chunkcalls.DeleteLazily}, {&gone, chunkcalls.DeleteNow}, {&keep, chunkcalls.FenceOnly}} {
+		if len(*part.items) == 0 {
 			continue
 		}
-		done, err := rm.Calls.Delete(ctx, server, part.items, part.how)
+		done, err := rm.Calls.Delete(ctx, server, *part.items, part.how)
 		if err != nil {
 			return err
 		}
-		for _, it := range part.items {
+		for _, it := range *part.items {
 			if done[it.Chunk] {
 				if part.how != chunkcalls.DeleteLazily { // a lazily deleted replica is still served for a while
 					rm.Fleet.Exclusions.Fenced(it.Chunk, server)
@@ -109,9 +111,9 @@ func (rm *Remover) DropStrays(ctx context.Context, pass *Pass, items []chunkcall
 				}
 				continue
 			}
-			switch err := rm.explainKept(ctx, server, it, &pass.Newer); {
+			switch err := rm.explainKept(ctx, pass, it); {
 			case errors.Is(err, dfserr.ErrDiskFailed), errors.Is(err, dfserr.ErrCorrupt), errors.Is(err, dfserr.ErrFormat):
-				keep = append(keep, it) // it cannot be served either, and is deleted later
+				keep = append(keep, it) // it is fenced now, which needs no disk, and deleted later
 			case err != nil:
 				return err
 			}
@@ -126,7 +128,11 @@ func (rm *Remover) DropStrays(ctx context.Context, pass *Pass, items []chunkcall
 // explainKept examines a replica that the server did not delete. If the replica is newer than its
 // record, this master has lost committed state or the server belongs to another cluster. The
 // replica is then kept, and an error is logged.
-func (rm *Remover) explainKept(ctx context.Context, server dfs.ServerID, it chunkcalls.Item, newer *int64) error {
+func (rm *Remover) explainKept(ctx context.Context, pass *Pass, it chunkcalls.Item) error {
+	server := pass.Server
+	if pass.Stuck[it.Chunk] {
+		return dfserr.ErrDiskFailed
+	}
 	state, err := rm.Calls.Stat(ctx, server, it.Chunk)
 	if records.IsGone(err) {
 		return nil
@@ -135,7 +141,7 @@ func (rm *Remover) explainKept(ctx context.Context, server dfs.ServerID, it chun
 		return err
 	}
 	if dfs.Version(state.GetVersion()) > it.Version {
-		if *newer++; *newer > newerLogged {
+		if pass.Newer++; pass.Newer > newerLogged {
 			return nil
 		}
 		rm.Log.Error("replica is newer than the master's record: the master may have lost committed state; the replica is kept",

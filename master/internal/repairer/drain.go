@@ -120,7 +120,7 @@ func (mv *Mover) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.Sket
 	sketch := repair.NewSketch(spaces)
 	states := maps.Clone(mv.Fleet.States())
 	leaving := states[id]
-	leaving.Draining = true
+	leaving.Draining, leaving.Reported = true, true // its replicas count before its chunk report too
 	states[id] = leaving
 	err := mv.eachChunk(ctx, records.OnServers(slices.Collect(maps.Keys(drainingIn(states)))...), func(c *repair.Chunk) {
 		if slices.ContainsFunc(c.Members, func(m repair.Replica) bool { return m.Health == repair.Draining }) {

@@ -16,6 +16,7 @@ func TestDrainRefusals(t *testing.T) {
 		"dead whole whole":                      "it is dead",
 		"away whole whole":                      "no heartbeats",
 		"whole whole whole other+full":          "not have enough free space",
+		"unreported whole whole other+full":     "not have enough free space",
 		"rackB whole whole":                     "span two racks",
 		"whole whole whole other+silent":        "there are 2, and 3 are needed. Start",
 		"single: whole other+draining":          "there are 2, and 3 are needed. Start",

@@ -61,7 +61,7 @@ func (rc *Receiver) ReportChunks(stream reportStream) error {
 	}
 	from := repairer.Reporter{Server: id, Complete: rc.Fleet.Complete(id), Since: dfs.Index(first.GetRunningSince()), Listed: listed}
 	rc.garbage.Unrecorded.Forget(id)
-	j := &reportJoin{rc: rc, Reporter: from, pass: garbage.Pass{Server: id}, found: map[dfs.ChunkID]repairer.Defect{}}
+	j := &reportJoin{rc: rc, Reporter: from, pass: garbage.Pass{Server: id, Stuck: map[dfs.ChunkID]bool{}}, found: map[dfs.ChunkID]repairer.Defect{}}
 	err = j.run(ctx, stream, first)
 	if err != nil {
 		rc.Fleet.ReportFailed(id, streamID)
@@ -245,6 +245,7 @@ func (j *reportJoin) compare(v *fsm.View, id dfs.ChunkID, facts repairer.Replica
 			r.Version = dfs.Version(v.Index())
 		}
 		j.strays++
+		j.pass.Stuck[id] = facts.ReadOnly
 		if _, discarded := slices.BinarySearch(j.discarded, uint64(id)); discarded {
 			j.garbage = append(j.garbage, chunkcalls.Item{Chunk: id, Version: r.Version})
 		} else {
@@ -267,5 +268,6 @@ func (j *reportJoin) flush(ctx context.Context) error {
 		}
 	}
 	j.pending, j.garbage = nil, nil
+	clear(j.pass.Stuck)
 	return nil
 }
