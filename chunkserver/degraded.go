@@ -3,7 +3,6 @@ package chunkserver
 import (
 	"cmp"
 	"context"
-	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -96,10 +95,9 @@ func (n probeNetwork) LinkBytes() map[string]int64 { return rpc.LinkBytes(n.srv.
 
 // Peers begins with the next higher id, so that each server is the partner of equally many.
 func (n probeNetwork) Peers() (ids []dfs.ServerID) {
-	own, _, _ := net.SplitHostPort(n.srv.Addr())
-	self := n.srv.ID()
+	self, own := n.srv.ID(), dfs.MachineOf(n.srv.Addr())
 	for _, m := range n.srv.members.list() {
-		if host, _, _ := net.SplitHostPort(m.GetAddr()); host != own {
+		if dfs.MachineOf(m.GetAddr()) != own {
 			ids = append(ids, dfs.ServerID(m.GetServer()))
 		}
 	}

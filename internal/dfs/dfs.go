@@ -293,9 +293,6 @@ const LevelPolicies = 20
 // LevelLosses is the apply level from which the masters record enough to report every loss of data.
 const LevelLosses = 21
 
-// LevelPowerFailures is the apply level from which the masters recover from a power failure.
-const LevelPowerFailures = 24
-
 // LevelMirrors is the apply level that added mirrors.
 const LevelMirrors = 22
 

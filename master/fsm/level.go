@@ -84,7 +84,7 @@ const (
 	// LevelAdoptionKeepsLag made the lag of a copy go on when it is adopted.
 	LevelAdoptionKeepsLag = 23
 	// LevelPowerFailures marks the files that may have unsynced writes, and accepts their loss.
-	LevelPowerFailures = dfs.LevelPowerFailures
+	LevelPowerFailures = 24
 	// LevelPartialRounds added MirrorStep.partial and knows_partial, which no older log contains.
 	LevelPartialRounds = dfs.LevelPartialRounds
 	// Level is the highest apply level that this version supports.
