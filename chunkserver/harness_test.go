@@ -58,6 +58,7 @@ type fakeMaster struct {
 	corrupt  []uint64
 	reported map[uint64][]uint64
 	garbage  []uint64 // the discarded replicas of all reports
+	readOnly []uint64 // likewise, those on disks that have failed or are set aside
 	copied   []*dfsv1.ReplicaCopiedRequest
 	refuse   func(method string) error // tests: fails calls
 	frozen   bool                      // reports change nothing
@@ -176,7 +177,7 @@ func (m *fakeMaster) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 }
 
 func (m *fakeMaster) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]) error {
-	var all, garbage []uint64
+	var all, garbage, readOnly []uint64
 	var id uint64
 	for {
 		r, err := stream.Recv()
@@ -188,12 +189,14 @@ func (m *fakeMaster) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkR
 		}
 		id = r.GetServer()
 		all, garbage = append(all, r.GetChunks()...), append(garbage, r.GetDiscarded()...)
+		readOnly = append(readOnly, r.GetStuck()...)
 	}
 	if err := cmp.Or(m.refused("ReportChunks"), stream.Context().Err()); err != nil {
 		return err
 	}
 	m.mu.Lock()
 	m.reported[id], m.garbage = all, append(m.garbage, garbage...)
+	m.readOnly = append(m.readOnly, readOnly...)
 	m.mu.Unlock()
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
 }

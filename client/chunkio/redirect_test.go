@@ -115,3 +115,21 @@ func TestWriterLearnsOfNewPrimaryWhileItWaits(t *testing.T) {
 		}
 	})
 }
+
+func TestSlowSyncEndsOnlyForANewPrimary(t *testing.T) {
+	const takes = 12 * time.Second
+	for _, replaced := range []bool{false, true} {
+		run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
+			b.fill(t, 100)
+			old, began := b.Primary(b.chunk), time.Now()
+			old.OnSync = func(*dfsv1.SyncRequest) error { return async.Sleep(t.Context(), takes) }
+			if replaced {
+				time.AfterFunc(time.Second, func() { b.Reconfigure(b.chunk, b.Servers[(slices.Index(b.Servers, old)+1)%3]) })
+			}
+			err := b.x.Sync(t.Context(), b.loc())
+			if took := time.Since(began); err != nil || took < takes != replaced || (b.Primary(b.chunk) != old) != replaced {
+				t.Errorf("replaced: %v; the sync has taken %v: %v", replaced, took, err)
+			}
+		})
+	}
+}

@@ -132,3 +132,13 @@ func TestCommonSlowdownGetsNoVerdict(t *testing.T) {
 		}
 	}
 }
+
+func TestPartsAreJudgedWithinTheirClass(t *testing.T) {
+	s := New(Config{}, epoch())
+	judgedOnce(t, s, 0, "8,1 8,1 8,1 80!,200! 80!,200!")
+	s.servers[4].class, s.servers[5].class = "archive", "archive"
+	s.judge(epoch().Add(diskSuspectFor))
+	if got := s.servers[4].verdicts; len(got) > 0 {
+		t.Errorf("a server that is as fast as its class has the verdicts %v", got)
+	}
+}
