@@ -99,3 +99,17 @@ func TestSavingMastersOutlastsHungDisk(t *testing.T) {
 		}
 	})
 }
+
+func TestSpareGetsMastersBesideHungDisk(t *testing.T) {
+	spare, disk := vfstest.NewMem(), vfstest.NewHardDisk(vfstest.NewMem())
+	inBubble(t, 1, func(c *Config) { c.Spare, c.Disks[0].FS = spare, disk }, func(w *world) {
+		disk.Hang(vfstest.OpSync)
+		defer disk.Resume()
+		for _, addr := range []string{"old:1", "new:1"} {
+			w.nodes[0].srv().saveMasters([]string{addr})
+		}
+		if got := SavedMasters(spare, ""); !slices.Equal(got, []string{"new:1"}) {
+			w.t.Errorf("the spare directory has %v", got)
+		}
+	})
+}

@@ -26,6 +26,16 @@ func callHoldWrites(ctx context.Context, w *world) error {
 	return err
 }
 
+func callSync(ctx context.Context, w *world) error {
+	_, err := w.client(w.nodes[0]).Sync(ctx, &dfsv1.SyncRequest{Chunk: testChunk})
+	return err
+}
+
+func callActivateEmpty(ctx context.Context, w *world) error {
+	_, err := w.client(w.nodes[0]).Activate(ctx, &dfsv1.ActivateRequest{Config: w.master.config(testChunk + 1)})
+	return err
+}
+
 // whileBusy repeats a call for at most five minutes, and returns the first other answer than
 // ErrBusy, and the time until then.
 func (w *world) whileBusy(call leaderCall) (time.Duration, error) {
@@ -69,6 +79,11 @@ func TestWaitingPrimaryAnswersBusy(t *testing.T) {
 		"the primary catches up": {callActivate, func(w *world) { w.rejoinSlowly(0, wait) }},
 		"a secondary syncs":      {callHoldWrites, func(w *world) { w.nodes[1].delays().syncs <- wait }},
 		"the primary syncs":      {callHoldWrites, func(w *world) { w.nodes[0].delays().syncs <- wait }},
+		"a sync was asked for":   {callSync, func(w *world) { w.nodes[1].delays().syncs <- wait }},
+		"an empty log syncs": {callActivateEmpty, func(w *world) {
+			w.master.configure(testChunk+1, nil, w.nodes...)
+			w.nodes[0].delays().syncs <- 20 * time.Second
+		}},
 		"a write is on its way": {callHoldWrites, func(w *world) {
 			w.net.SetRate(w.nodes[1].host, int64(dfs.FrameSize/wait.Seconds()))
 			w.startWrites(1, dfs.FrameSize)
@@ -104,6 +119,10 @@ func TestActivationOutOfTimeAnswersBusy(t *testing.T) {
 		if err := callActivate(ctx, w); !errors.Is(err, dfserr.ErrBusy) {
 			w.t.Errorf("the leader gets %v", err)
 		}
+		if err := callActivate(ctx, w); err != nil {
+			w.t.Errorf("the next call gets %v", err)
+		}
+		hangWorld{world: w}.wantOut()
 	})
 }
 

@@ -193,7 +193,7 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 	}
 	v, err := c.fullyPreparedView(ctx, cfg.version)
 	if err == nil && !cfg.born && v.committed == 0 {
-		err = c.syncEmpty(cfg, v.rep)
+		err = c.orBusy(ctx, func(ctx context.Context) error { return c.syncEmpty(ctx, cfg, v.rep) })
 	}
 	if err != nil {
 		return nil, err
@@ -208,7 +208,7 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 // syncEmpty makes the replicas of an unwritten chunk durable before the leader marks it as born. No
 // fsync covers them, so a power failure would turn a hole into a lost chunk. It does not wait for
 // the secondaries, because repair can copy the primary's replica.
-func (c *chunk) syncEmpty(cfg *chunkConfig, own *store.Replica) error {
+func (c *chunk) syncEmpty(ctx context.Context, cfg *chunkConfig, own *store.Replica) error {
 	for _, server := range cfg.replicas[1:] {
 		c.srv.start(func() {
 			ctx, cancel := context.WithTimeout(c.srv.ctx, c.srv.cfg.PeerTimeout)
@@ -218,7 +218,20 @@ func (c *chunk) syncEmpty(cfg *chunkConfig, own *store.Replica) error {
 			}
 		})
 	}
-	return own.Sync()
+	if err := c.lock(ctx); err != nil { // housekeeping watches the work of the token's holder
+		return err
+	}
+	synced := make(chan error, 1)
+	c.srv.start(func() {
+		defer c.unlock()
+		synced <- own.Sync()
+	})
+	select {
+	case err := <-synced:
+		return err
+	case <-ctx.Done():
+		return dfserr.Errorf(ctx.Err(), "sync chunk %s", c.id)
+	}
 }
 
 // reactivate makes an active primary prepare its replicas again, because some may have restarted.

@@ -81,7 +81,7 @@ func TestDiskReturnsFromBeingSetAside(t *testing.T) {
 // The leader must not conclude that the replicas on such a disk are gone for good.
 func TestDiskAsideAtTheStartIsAbsent(t *testing.T) {
 	opts := testOptions()
-	opts.Aside = []string{"hung"}
+	opts.Aside = &Aside{Names: []string{"hung"}}
 	s := openStore(t, formatted(t, vfstest.NewMem()), opts)
 	defer s.Kill()
 	if s.MarkStaleDisks(0, true); s.DisksPresent() {
@@ -97,7 +97,7 @@ func TestWhichDisksWork(t *testing.T) {
 	for name, fsys := range map[string]vfs.FS{
 		"healthy": formatted(t, vfstest.NewMem()), "unformatted": vfstest.NewMem(), "failed": failed, "broken": broken,
 	} {
-		if got := Works(Disk{Name: name, FS: fsys}); got != (name == "healthy") {
+		if got := works(Disk{Name: name, FS: fsys}); got != (name == "healthy") {
 			t.Errorf("the %s disk works: %v", name, got)
 		}
 	}
