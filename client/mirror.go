@@ -54,7 +54,7 @@ type Mirror struct {
 
 	Synced      time.Time     // when the last complete round asked for its target; zero if there was none
 	Lag, MaxLag time.Duration // Lag counts from Synced, or else from AddMirror
-	Failure     string        // why the last run failed
+	Failure     string        // why the last run failed, or what the promotion has left out
 	Stopped     string        // why no round may be opened
 
 	Kept string // the name of a snapshot that the call has left to the administrator
@@ -200,7 +200,8 @@ func (a Admin) DemoteMirror(ctx context.Context, dir string) (Mirror, error) {
 }
 
 // RemoveMirror makes a directory an ordinary one. It deletes the snapshot of the pair, unless the
-// copy is Unfinished or Partial. Only Path, Dir and Kept of the result mean anything.
+// copy is Unfinished or Partial, or its promotion has left files out. Only Path, Dir and Kept of
+// the result mean anything.
 func (a Admin) RemoveMirror(ctx context.Context, dir string) (Mirror, error) {
 	return a.mirrorStep(ctx, "remove mirror", Mirror{Path: dir}, &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_REMOVE})
 }
@@ -208,7 +209,8 @@ func (a Admin) RemoveMirror(ctx context.Context, dir string) (Mirror, error) {
 // mirrorStep returns the mirror after a step, or m with an error.
 func (a Admin) mirrorStep(ctx context.Context, op string, m Mirror, step *dfsv1.MirrorStep) (Mirror, error) {
 	defer a.c.masters.Snapshots.Doubt()
-	if step.GetPartial() != nil { // an earlier leader would take the round for a complete one
+	lacksFiles := step.GetKind() == dfsv1.MirrorStep_PROMOTE && step.GetReason() != ""
+	if step.GetPartial() != nil || lacksFiles { // an earlier leader would take the round for a complete one
 		if ok, err := a.c.hasLevel(ctx, partialFeature.level); !ok {
 			return m, explainedErr(op, m.Path, a.c.explainUnsupported(ctx, partialFeature, cmp.Or(err, ErrUnsupported)))
 		}

@@ -13,6 +13,7 @@ type PartialRound struct {
 	Pair     MirrorPair
 	Outdated []OutdatedEntry // Admin.Mirrors and MirrorReport have only a few of them
 	Synced   time.Time       // when it asked for its target; zero after an adoption
+	Undone   bool            // the last promotion has returned to the complete round instead
 }
 
 // OutdatedEntry is a name that a round has not brought up to date. Paths are relative to the
@@ -31,7 +32,25 @@ func (a Admin) FinishPartialRound(ctx context.Context, m Mirror, outdated []Outd
 
 // PromotePartialRound is PromoteMirror for a copy that equals its partial round.
 func (a Admin) PromotePartialRound(ctx context.Context, m Mirror) (Mirror, error) {
-	return a.mirrorStep(ctx, "promote", m, &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_PROMOTE, Partial: &dfsv1.PartialRound{}})
+	return a.PromoteMirrorWith(ctx, m, PromoteMirrorOptions{Partial: true})
+}
+
+// PromoteMirrorOptions configures Admin.PromoteMirrorWith.
+type PromoteMirrorOptions struct {
+	Partial bool // the caller has chosen the partial round
+	// LeftOut describes any files that the rollback could not put back. It becomes
+	// Mirror.Failure, and the round keeps its snapshot.
+	LeftOut string
+}
+
+// PromoteMirrorWith is PromoteMirror for a copy, with options. Earlier masters refuse both options
+// with ErrUnsupported.
+func (a Admin) PromoteMirrorWith(ctx context.Context, m Mirror, o PromoteMirrorOptions) (Mirror, error) {
+	step := &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_PROMOTE, Reason: o.LeftOut}
+	if o.Partial {
+		step.Partial = &dfsv1.PartialRound{}
+	}
+	return a.mirrorStep(ctx, "promote", m, step)
 }
 
 func (p *PartialRound) message() *dfsv1.PartialRound {
@@ -49,7 +68,7 @@ func partialRoundOf(r *dfsv1.PartialRound) *PartialRound {
 	if r == nil {
 		return nil
 	}
-	p := &PartialRound{Pair: MirrorPair{Index(r.GetPair().GetOwn()), Index(r.GetPair().GetSource())}}
+	p := &PartialRound{Pair: MirrorPair{Index(r.GetPair().GetOwn()), Index(r.GetPair().GetSource())}, Undone: r.GetUndone()}
 	for _, e := range r.GetOutdated() {
 		p.Outdated = append(p.Outdated, OutdatedEntry{string(e.GetPath()), e.GetReason(), string(e.GetKeptFor())})
 	}

@@ -275,19 +275,34 @@ func (m *mirrorOp) promote() (err error) {
 	case toPartial && m.Partial == nil:
 		return dfserr.Errorf(dfserr.ErrInvalid, "the copy has no partial round")
 	case toPartial:
+		m.Partial.Undone = false
 		m.fenceRound()
 		m.closeRound()
 	case m.IsCopy() && m.Partial != nil && (!m.Unfinished || m.Pair == nil):
 		return dfserr.Errorf(dfserr.ErrConflict, "the copy has outdated entries, and must first be rolled back to a complete round")
 	case m.Unfinished:
-		if m.Partial != nil {
-			m.Partial.Undone = true
-		}
-		err = m.complete(m.Pair.GetSource())
+		err = m.finishRollback()
+	}
+	if m.IsCopy() {
+		m.Failure = m.step.GetReason()
 	}
 	m.pauseExpiry()
-	m.State, m.Stopped, m.Failure = dfsv1.MirrorRecord_PROMOTED, "", ""
+	m.State, m.Stopped = dfsv1.MirrorRecord_PROMOTED, ""
 	return err
+}
+
+// finishRollback closes a rollback to the last complete round. A tree that lacks files does not
+// equal the source's snapshot, so the old pair then stays.
+func (m *mirrorOp) finishRollback() error {
+	if m.Partial != nil {
+		m.Partial.Undone = true
+	}
+	if m.step.GetReason() == "" {
+		return m.complete(m.Pair.GetSource())
+	}
+	m.fenceRound()
+	m.closeRound()
+	return nil
 }
 
 func (m *mirrorOp) remove() error {
@@ -303,7 +318,8 @@ func (m *mirrorOp) remove() error {
 
 // releasePair deletes the pair's snapshot, unless that may be the only consistent state.
 func (m *mirrorOp) releasePair() error {
-	if m.Pair == nil || m.Unfinished || m.Partial != nil {
+	lacksFiles := !m.IsCopy() && m.Failure != ""
+	if m.Pair == nil || m.Unfinished || m.Partial != nil || lacksFiles {
 		m.kept = m.t.snapshot(dfs.Index(m.Pair.GetOwn())).GetName()
 		return nil
 	}

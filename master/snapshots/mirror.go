@@ -68,7 +68,7 @@ func (s *Service) checkStep(ctx context.Context, c *dfsv1.Caller, step *dfsv1.Mi
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can change a mirror")
 	case kind < dfsv1.MirrorStep_ADD || kind > dfsv1.MirrorStep_REMOVE:
 		return dfserr.Errorf(dfserr.ErrUnsupported, "step %d of a mirror", kind)
-	case s.Level < fsm.LevelPartialRounds && (step.GetPartial() != nil || step.GetKnowsPartial()):
+	case s.Level < fsm.LevelPartialRounds && (step.GetPartial() != nil || step.GetKnowsPartial() || kind == dfsv1.MirrorStep_PROMOTE && step.GetReason() != ""):
 		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support partial rounds")
 	case proto.Size(step.GetPartial()) > maxPartialBytes:
 		return dfserr.Errorf(dfserr.ErrTooBig, "too many entries are outdated: their list exceeds %d bytes", maxPartialBytes)

@@ -166,7 +166,7 @@ type MirrorRecord struct {
 	SyncedNs      int64                  `protobuf:"varint,10,opt,name=synced_ns,json=syncedNs,proto3" json:"synced_ns,omitempty"` // target_ns of the last complete round; 0 if there was none
 	AddedNs       int64                  `protobuf:"varint,11,opt,name=added_ns,json=addedNs,proto3" json:"added_ns,omitempty"`
 	MaxLagNs      int64                  `protobuf:"varint,12,opt,name=max_lag_ns,json=maxLagNs,proto3" json:"max_lag_ns,omitempty"` // health reports a greater lag
-	Failure       string                 `protobuf:"bytes,14,opt,name=failure,proto3" json:"failure,omitempty"`                      // why the last run failed
+	Failure       string                 `protobuf:"bytes,14,opt,name=failure,proto3" json:"failure,omitempty"`                      // why the last run failed, or what the promotion has left out
 	Stopped       string                 `protobuf:"bytes,15,opt,name=stopped,proto3" json:"stopped,omitempty"`                      // why no round may be opened
 	Note          []byte                 `protobuf:"bytes,16,opt,name=note,proto3" json:"note,omitempty"`                            // what one run leaves for the next
 	Partial       *PartialRound          `protobuf:"bytes,17,opt,name=partial,proto3" json:"partial,omitempty"`                      // absent unless the last finished round had outdated entries; from apply level 25
@@ -570,7 +570,7 @@ type MirrorStep struct {
 	Pair        *MirrorPair            `protobuf:"bytes,5,opt,name=pair,proto3" json:"pair,omitempty"`                                     // for ADOPT
 	Target      uint64                 `protobuf:"varint,6,opt,name=target,proto3" json:"target,omitempty"`                                // for OPEN
 	TargetAgeNs int64                  `protobuf:"varint,7,opt,name=target_age_ns,json=targetAgeNs,proto3" json:"target_age_ns,omitempty"` // for OPEN: how long ago the run asked for the target
-	Reason      string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`                                 // for FAIL and STOP
+	Reason      string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`                                 // for FAIL and STOP; from apply level 25 also for PROMOTE, if the rollback has left files out
 	Note        []byte                 `protobuf:"bytes,9,opt,name=note,proto3" json:"note,omitempty"`                                     // from ADD to FAIL
 	// ADOPT takes its pair and its entries, and FINISH its entries. With PROMOTE it is empty, and chooses that round.
 	Partial       *PartialRound `protobuf:"bytes,10,opt,name=partial,proto3" json:"partial,omitempty"`
