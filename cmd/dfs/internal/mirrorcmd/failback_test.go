@@ -83,7 +83,7 @@ func TestFailbackPastHeldFiles(t *testing.T) {
 		standby.ok("run /p", "")
 		standby.ok("promote /p", "")
 		lock, _, err := primary.Lock(ctx, "/p/guarded")
-		primary.do(err, standby.SetFlags(ctx, "/p/immutable", 0))
+		primary.do(err, standby.SetFlags(ctx, "/p/immutable", 0), standby.Chmod(ctx, "/p/guarded", 0o600))
 		for _, name := range []string{"/p/guarded", "/p/immutable", "/p/z"} {
 			standby.put(name, "newer")
 		}

@@ -1,6 +1,8 @@
 package mirrorcmd
 
 import (
+	"errors"
+	"io/fs"
 	"strings"
 	"testing"
 
@@ -63,42 +65,68 @@ func TestOutdatedFileLosesOneName(t *testing.T) {
 	}
 }
 
-func TestRollbackPastLostFiles(t *testing.T) {
+func TestLastVersionFollowsRestrictions(t *testing.T) {
 	suite.NoRace(t)
-	for _, next := range []string{"rm /p", "promote /p"} {
-		mirrored(t, setUp{}, "d/renamed", func(primary, standby *cluster) {
-			ctx, lost := primary.ctx, []string{"/p/d/deleted", "/p/d/changed", "/p/d/linked", "/p/link"}
-			for _, name := range lost[:3] {
-				primary.do(primary.write(name, 0, 9000))
-			}
-			primary.do(primary.Link(ctx, "/p/d/linked", "/p/link"))
+	const files = "mode owner group acl widened linked former moved replaced"
+	for _, when := range []string{"at once", "when outdated"} {
+		mirrored(t, setUp{}, files, func(primary, standby *cluster) {
+			ctx, user := primary.ctx, standby.As(client.Caller{UID: 7, GID: 7})
+			primary.do(primary.Lchown(ctx, "/p/owner", 7, 0), primary.Chmod(ctx, "/p/owner", 0o600), primary.Lchown(ctx, "/p/group", 0, 7),
+				primary.Chmod(ctx, "/p/group", 0o640), primary.Chmod(ctx, "/p/widened", 0o600), primary.Mkdir(ctx, "/p/private", 0o700),
+				primary.Link(ctx, "/p/linked", "/p/link"), primary.Link(ctx, "/p/replaced", "/p/stays"))
 			standby.round("")
-			last := primary.tree("/p")
-			primary.do(primary.Remove(ctx, lost[0]), primary.Rename(ctx, "/p/d/renamed", "/p/new"))
-			for _, name := range []string{lost[1], lost[2], "/p/new"} {
-				primary.put(name, "newer")
+			primary.do(primary.Remove(ctx, "/p/replaced"))
+			for name := range strings.FieldsSeq(files) {
+				primary.do(primary.write("/p/"+name, 0, 9000))
 			}
-			primary.do(primary.Rename(ctx, "/p/d", "/p/e"))
-			standby.almostRound()
-			standby.outage(func() {
-				_, out := standby.command(ctx, "promote /p", nil)
-				if standby.record().State != client.MirrorCopy {
-					t.Errorf("an incomplete tree is promoted: %s", out)
+			primary.do(primary.Rename(ctx, "/p/former", "/p/renamed"))
+			primary.outage(func() {
+				if when == "when outdated" {
+					standby.fails("run /p", "has copied everything else")
 				}
-				for _, name := range lost {
-					if _, err := standby.Stat(ctx, name); err == nil || !strings.Contains(out, name) {
-						t.Errorf("%s is half restored, or not named: %s", name, out)
+				for _, name := range []string{"/p/mode", "/p/linked", "/p/renamed", "/p/replaced"} {
+					primary.do(primary.Chmod(ctx, name, 0o660))
+				}
+				acl := []client.ACLEntry{{Tag: client.ACLOwner, Perm: 6}, {Tag: client.ACLUser, ID: 7}, {Tag: client.ACLOwnerGroup, Perm: 4}, {Tag: client.ACLOther, Perm: 4}}
+				primary.do(primary.Lchown(ctx, "/p/owner", 8, 0), primary.Lchown(ctx, "/p/group", 0, 8), primary.SetACL(ctx, "/p/acl", acl),
+					primary.Chmod(ctx, "/p/widened", 0o644), primary.Rename(ctx, "/p/moved", "/p/private/moved"))
+				for range 2 {
+					standby.fails("run /p", "has copied everything else")
+					for name := range strings.FieldsSeq(files) {
+						standby.holds("/p/"+name, name)
+						if _, err := user.ReadFile(ctx, "/p/"+name); !errors.Is(err, client.ErrPermission) {
+							t.Errorf("%s: another user reads %s: %v", when, name, err)
+						}
+					}
+					for name, want := range map[string]fs.FileMode{"mode": 0o640, "link": 0o640, "widened": 0o600, "stays": 0o644, "owner": 0, "group": 0} {
+						if got := must(standby.Stat(ctx, "/p/"+name)).Mode(); got != want {
+							t.Errorf("%s: %s has the mode %v, want %v", when, name, got, want)
+						}
 					}
 				}
-				standby.holds("/p/d/renamed", "d/renamed")
 			})
-			if standby.ok(next, ""); next == "rm /p" {
-				standby.keeps(last)
-				for _, name := range lost {
-					delete(last, strings.TrimPrefix(name, "/p"))
-				}
-			}
-			standby.has("/p", last)
+			standby.round("")
 		})
 	}
+}
+
+// An outdated file with several names waits for the second walk, but the first opens its directory.
+func TestLastVersionStaysPrivateUntilReplaced(t *testing.T) {
+	mirrored(t, setUp{}, "d/f", func(primary, standby *cluster) {
+		ctx, user := primary.ctx, standby.As(client.Caller{UID: 7, GID: 7})
+		primary.do(primary.Chmod(ctx, "/p/d", 0o700), primary.Link(ctx, "/p/d/f", "/p/d/link"))
+		standby.round("")
+		primary.do(primary.write("/p/d/f", 0, 9000))
+		primary.outage(func() { standby.fails("run /p", "2 outdated entries") })
+		primary.do(primary.Chmod(ctx, "/p/d", 0o755))
+		standby.command(ctx, "run /p", func(far bool, _ string) rpc.Fault {
+			if far {
+				if data, _ := user.ReadFile(ctx, "/p/d/f"); string(data) == "d/f" {
+					t.Error("another user reads the last version")
+				}
+			}
+			return rpc.Fault{}
+		})
+		standby.has("/p", primary.tree("/p"))
+	})
 }

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"context"
 	"errors"
+	"io/fs"
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
@@ -71,12 +72,46 @@ func (w *walk) protect(ctx context.Context) error {
 
 // hide closes a file or directory to all users until it is patched. While its permissions or its
 // place change, its old readers must not see its new contents, nor its new readers the old ones.
-func (w *walk) hide(ctx context.Context, live *client.Attr) error {
+func (w *walk) hide(ctx context.Context, live *client.Attr) error { return w.limit(ctx, live, 0) }
+
+// limit takes all permissions but some from a file or directory.
+func (w *walk) limit(ctx context.Context, live *client.Attr, keep fs.FileMode) error {
 	if err := w.unprotect(ctx, live); err != nil || !live.Mode.IsDir() && !live.Mode.IsRegular() {
 		return err
 	}
-	_, err := w.inodes.SetAttr(ctx, client.Caller{}, live.Inode, client.AttrChange{Mode: new(uint32(0))})
+	_, err := w.inodes.SetAttr(ctx, client.Caller{}, live.Inode, client.AttrChange{Mode: new(uint32(live.Mode.Perm() & keep))})
 	return err
+}
+
+// guardsLike reports whether the target's directory e, or one above it, keeps out all the users
+// that another directory keeps out.
+func (e *entry) guardsLike(other *client.Attr) bool {
+	for above := e; above != nil; above = above.dir {
+		if above.from.SameAccess(other) {
+			return true
+		}
+	}
+	return other.Mode&0o555 == 0o555 && other.ACL == ""
+}
+
+// restrictedTo returns the last version of a file without the permissions that the target denies
+// for e. It never gains any, because new readers may not see the old data.
+func (v version) restrictedTo(e *entry) version {
+	old, now := v.old, e.from
+	if v.hidden || old == nil || !old.Mode.IsRegular() || !now.Mode.IsRegular() {
+		return v
+	}
+	keep := old.Mode & now.Mode
+	if !old.SameAccess(now) && (old.UID != now.UID || old.GID != now.GID || old.ACL != "" || now.ACL != "") {
+		keep = 0
+	}
+	for above := e.dir; above != nil; above = above.dir {
+		if !v.dir.guardsLike(above.from) {
+			keep = 0
+		}
+	}
+	v.hidden, v.keep = keep != old.Mode, keep.Perm()
+	return v
 }
 
 // opens reports whether the target's dir may admit users who cannot reach or list oldDir in t.
@@ -86,11 +121,7 @@ func (t *snapshotTree) opens(ctx context.Context, oldDir string, dir *entry) (bo
 		if err != nil {
 			return false, err
 		}
-		kept := old == nil || old.Mode&0o555 == 0o555 && old.ACL == ""
-		for above := dir; above != nil && !kept; above = above.dir {
-			kept = above.from.SameAccess(old)
-		}
-		if !kept || oldDir == "" {
+		if kept := old == nil || dir.guardsLike(old); !kept || oldDir == "" {
 			return !kept, nil
 		}
 	}
@@ -102,8 +133,7 @@ func (w *walk) opensOwn(ctx context.Context, e *entry) (bool, error) {
 	case w.Pair != nil:
 		return w.copyPair.opens(ctx, e.dir.oldPath, e.dir)
 	case w.Isolate.Earlier != nil:
-		earlier := snapshotTree{c: w.Copy.Client, root: w.Isolate.Earlier}
-		return earlier.opens(ctx, e.dir.path(), e.dir)
+		return w.earlier.opens(ctx, e.dir.path(), e.dir)
 	}
 	return false, nil
 }

@@ -31,7 +31,7 @@ func (w *walk) file(ctx context.Context, e *entry) error {
 	}
 	if e.unequal && e.from.Nlink > 1 && !w.recreate[e.from.Inode] { // the pair may have split its names
 		w.refuse(e)
-		return nil
+		return w.withdraw(ctx, failure{entry: e})
 	}
 	err := w.anyName(ctx, e)
 	switch {

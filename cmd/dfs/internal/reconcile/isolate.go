@@ -164,6 +164,9 @@ func (r *restorer) keepNames(ctx context.Context, f failure) error {
 		r.kept[former] = true
 	}
 	for _, v := range all {
+		if f.reason != protectedOutside {
+			v = v.restrictedTo(f.entry)
+		}
 		if err := r.restore(ctx, v); err != nil {
 			return err
 		}
@@ -176,8 +179,7 @@ func (w *walk) ownVersion(ctx context.Context, e *entry) (v version, err error) 
 	switch v = (version{dir: e.dir, name: e.name, old: e.namesake}); {
 	case w.Pair != nil:
 	case w.Isolate.Earlier != nil:
-		earlier := snapshotTree{c: w.Copy.Client, root: w.Isolate.Earlier}
-		v.old, err = earlier.find(ctx, e.path())
+		v.old, err = w.earlier.find(ctx, e.path())
 	case e.live != nil && e.live.Mode.Perm() != 0: // it is more than the beginning of a new file
 		err = errors.New("no snapshot has it")
 	}

@@ -77,6 +77,7 @@ type walk struct {
 	inodes                  client.Inodes   // of the copy
 	slots                   async.Slots
 	sourcePair, copyPair    snapshotTree
+	earlier                 snapshotTree // of Isolation.Earlier
 	written, moved, deleted atomic.Int64
 	repaired, unverified    atomic.Int64
 	outdated                []client.OutdatedEntry
@@ -134,6 +135,9 @@ func (w *walk) run(ctx context.Context) error {
 		root.paired = &w.Pair.Copy.Info.Attr
 		w.copyPair = snapshotTree{c: w.Copy.Client, root: root.paired}
 		w.sourcePair = snapshotTree{c: w.Source.Client, root: &w.Pair.Source.Info.Attr}
+	}
+	if w.Isolate != nil {
+		w.earlier = snapshotTree{c: w.Copy.Client, root: w.Isolate.Earlier}
 	}
 	if err := w.findLot(ctx, root); err != nil {
 		return err

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"context"
+	"io/fs"
 
 	"dfs/client"
 )
@@ -20,14 +21,15 @@ type version struct {
 	dir    *entry
 	name   string
 	old    *client.Attr // in the snapshot; nil if the name stays free
-	hidden bool         // its former directories may have kept more users out
+	hidden bool         // its former directories, or the target, may keep more users out
+	keep   fs.FileMode  // the permissions that a hidden version keeps
 }
 
 // attr returns the attributes for a new inode of the version.
 func (v version) attr() *client.Attr {
 	a := unprotected(v.old)
 	if v.hidden && (a.Mode.IsRegular() || a.Mode.IsDir()) {
-		a.Mode, a.ACL = a.Mode.Type(), ""
+		a.Mode, a.ACL = a.Mode.Type()|v.keep, ""
 	}
 	return a
 }
@@ -112,7 +114,7 @@ func (r *restorer) put(ctx context.Context, v version, parkedIn *client.Attr, pa
 	}
 	live, err := r.inodes.GetAttr(ctx, file.Inode)
 	if err == nil && v.hidden {
-		err = r.hide(ctx, &live)
+		err = r.limit(ctx, &live, v.keep)
 	}
 	if err != nil {
 		return err
