@@ -119,6 +119,9 @@ func checkAdoption(ctx context.Context, sh *shell.Shell, own, source *site) erro
 	} else if empty {
 		return cli.Failuref(source.Shown, "is empty, so the mirror would delete everything in %s; check the order of the operands", own.Shown)
 	}
+	if lost := source.leftOut(); lost != "" {
+		sh.Notify("Warning: in %s, %s. Copy such files there first, or the next round deletes them here, and only snapshots keep them.", source.Shown, lost)
+	}
 	warn := func(dir, fate string) {
 		rest, below := strings.CutPrefix(dir, strings.TrimSuffix(own.Path, "/")+"/")
 		if !below {

@@ -14,6 +14,10 @@ import (
 // takeAsItIs is the advice for a copy that cannot return to its last round.
 const takeAsItIs = "'dfs mirror rm' makes it writable as it is, and 'dfs snapshot rollback' can then return it to any of its snapshots"
 
+// stoppedServerAdvice is for a snapshot that waits for a chunkserver, which may still be writing.
+const stoppedServerAdvice = "if a chunkserver of that cluster has stopped, start it, " +
+	"or repeat the command once the setting dead_after has passed, which 'dfs admin settings set' can shorten"
+
 // tokenAdvice describes the login for a source directory.
 func tokenAdvice(dir string) string {
 	return "a mirror's token needs --root --read-only --path " + wording.QuoteOperand(dir) + " --mirror"

@@ -107,6 +107,8 @@ func TestPromotionAfterPartialRound(t *testing.T) {
 			})
 			newer := standby.tree("/p")
 			standby.ok(line, "Outdated: /p/db")
+			standby.holds("/p/.snapshot/"+standby.advised("status", `dfs://far/p (\S+)`)+"/f", want)
+			standby.holds("/p/.snapshot/"+standby.advised("status --json", `"snapshot":"([^"]+)","source"`)+"/f", want)
 			if standby.holds("/p/f", want); want != "newer" {
 				standby.has("/p/.snapshot/"+standby.advised("promote --partial /p", `dfs snapshot rollback /p (\S+)`), newer)
 			}
@@ -169,5 +171,21 @@ func TestTooManyEntriesFail(t *testing.T) {
 			primary.do(primary.RemoveAll(primary.ctx, "/p/d"))
 			standby.round("")
 		})
+	})
+}
+
+func TestRecentWriteOutOfReach(t *testing.T) {
+	mirrored(t, setUp{}, "", func(primary, standby *cluster) {
+		ctx := primary.ctx
+		primary.do(primary.Admin().SetSettings(ctx, map[string]string{"dead_after": "1h"}), primary.write("/p/recent", 0, 9000))
+		primary.do(primary.nodes.KillChunkserver(ctx, 0))
+		began := time.Now()
+		standby.advised("run /p", `(recent writes to "recent").*start it.*dead_after`)
+		if took := time.Since(began); took > 3*time.Minute {
+			t.Errorf("the run takes %v", took)
+		}
+		standby.fails("status --strict", "dead_after")
+		primary.do(primary.Admin().SetSettings(ctx, map[string]string{"dead_after": "30s"}))
+		standby.fails("run /p", "has copied everything else")
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"dfs/cmd/dfs/internal/reconcile"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/internal/wording"
 )
 
@@ -185,6 +186,8 @@ func (r *run) newRound(ctx context.Context) error {
 	case errors.Is(err, client.ErrTooBig):
 		return cli.Failuref(source.Shown, "cannot take a snapshot (%s); delete those of former copies there with 'dfs snapshot rm', but keep %s*",
 			cli.Sentence(cli.Cause(err)), own.targetPrefix())
+	case errors.Is(err, dfserr.ErrBusy):
+		return cli.Failuref(source.Shown, "%s; %s", cli.FirstLine(cli.Sentence(cli.Cause(err))), stoppedServerAdvice)
 	case err != nil:
 		return cli.Explain(source.Shown, err)
 	}

@@ -60,6 +60,8 @@ func runStatus(ctx context.Context, sh *shell.Shell, args []string) error {
 		switch {
 		case m.State == client.MirrorPending:
 			notes = append(notes, s.Shown+" is still writable; repeat the interrupted 'dfs mirror add' or 'dfs mirror demote'.")
+		case m.State != client.MirrorCopy:
+			notes = append(notes, s.promotionNotes()...)
 		case m.Stopped != "":
 			state, notes = state+", stopped", append(notes, s.stoppedError().Error())
 		case m.Running:
@@ -100,8 +102,12 @@ func (s *site) newestRound() string {
 	return newest.Name
 }
 
-// lastRound returns the name of the snapshot of the last complete round, or "".
+// lastRound returns the name of the snapshot of the last complete round, or of the partial one if a
+// promotion has taken that. It returns "" if there is none.
 func (s *site) lastRound() string {
+	if s.tookPartial() {
+		return s.newestRound()
+	}
 	last, _ := s.snapshot(s.record.Pair.Own)
 	return last.Name
 }
@@ -115,6 +121,9 @@ func (s *site) object() shell.Object {
 	}
 	if m.State == client.MirrorCopy {
 		o["lag_seconds"], o["max_lag_seconds"] = int64(m.Lag.Seconds()), int64(m.MaxLag.Seconds())
+	}
+	if s.tookPartial() {
+		m.Synced = m.Partial.Synced
 	}
 	if !m.Synced.IsZero() {
 		o["synced"] = m.Synced.UTC().Format(time.RFC3339)

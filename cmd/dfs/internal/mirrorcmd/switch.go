@@ -2,6 +2,7 @@ package mirrorcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"time"
@@ -34,19 +35,22 @@ func runPromote(ctx context.Context, sh *shell.Shell, args []string) error {
 	if own.record.State == client.MirrorCopy {
 		return promoteCopy(ctx, sh, own)
 	}
-	if m := own.record; sh.Opts.On("partial") && m.Partial != nil && m.Pair.Own > m.Partial.Pair.Own {
+	if m := own.record; sh.Opts.On("partial") && m.Partial != nil && m.Partial.Undone {
 		return cli.Failuref(own.Shown, "was already promoted as of its last complete round; for the partial one, which undoes all later writes, run: %s",
 			own.rollbackCommand(own.newestRound()))
 	}
 	if err := own.advance(own.Client.Admin().PromoteMirror(ctx, own.record)); err != nil {
 		return err
 	}
+	for _, note := range own.promotionNotes() {
+		sh.Notify("%s", note)
+	}
 	return own.report(ctx, sh, "%s is writable.", own.Shown)
 }
 
 // promoteCopy makes a copy writable as of its last complete round, or of its partial one.
-func promoteCopy(ctx context.Context, sh *shell.Shell, own *site) error {
-	was, promote := own.record, own.Client.Admin().PromoteMirror
+func promoteCopy(ctx context.Context, sh *shell.Shell, own *site) (err error) {
+	was, o := own.record, client.PromoteMirrorOptions{}
 	id, synced, undo := was.Pair.Own, was.Synced, ""
 	if adopted, ok := own.adoptedFiles(); ok {
 		undo = fmt.Sprintf(" For the files that it had at --adopt, run: %s", own.rollbackCommand(adopted.Name))
@@ -54,7 +58,7 @@ func promoteCopy(ctx context.Context, sh *shell.Shell, own *site) error {
 	switch {
 	case was.Partial == nil:
 	case sh.Opts.On("partial"):
-		id, synced, promote = was.Partial.Pair.Own, was.Partial.Synced, own.Client.Admin().PromotePartialRound
+		id, synced, o.Partial = was.Partial.Pair.Own, was.Partial.Synced, true
 		sh.Notify("Taking the partial round, which has %s.", outdatedCount(was.Partial))
 	case id == 0:
 		return cli.Failuref(own.Shown, "has no complete round; --partial takes its newest one, which has %s", outdatedCount(was.Partial))
@@ -66,43 +70,45 @@ func promoteCopy(ctx context.Context, sh *shell.Shell, own *site) error {
 		sh.Notify("%s", line)
 	}
 	if was.Unfinished || id != own.base().Pair.Own {
-		if err := rollBack(ctx, sh, own, id); err != nil {
+		if o.LeftOut, err = rollBack(ctx, sh, own, id); err != nil {
 			return err
 		}
 	}
 	kept := own.record.Kept
-	if err := own.advance(promote(ctx, own.record)); err != nil {
+	switch err := own.advance(own.Client.Admin().PromoteMirrorWith(ctx, own.record, o)); {
+	case errors.Is(err, client.ErrUnsupported) && o.LeftOut != "":
+		return cli.Failuref(own.Shown, "is not promoted yet, because some masters are too old to record that files are left out; "+
+			"bring the chunkservers back and repeat the command, or make it writable as it is with: dfs mirror rm %s", wording.QuoteOperand(own.Shown))
+	case err != nil:
 		return err
 	}
-	if damage, _ := own.describeDamage(ctx, false); damage != "" { // the promotion stands in any case
-		sh.Notify("Warning: %s %s. 'dfs admin fsck' lists them.", own.Shown, damage)
-	}
+	extent := own.checkPromoted(ctx, sh)
 	if own.record.Kept = kept; synced.IsZero() {
 		return own.report(ctx, sh, "%s is writable, but has returned to the last round before 'dfs mirror add --adopt'.%s", own.Shown, undo)
 	}
-	return own.report(ctx, sh, "%s is writable, and has the source's files of %s. Keep all clients away from %s.",
-		own.Shown, sh.LocalTime(synced), was.Source.Address)
+	return own.report(ctx, sh, "%s is writable, %s the source's files of %s. Keep all clients away from %s.",
+		own.Shown, extent, sh.LocalTime(synced), was.Source.Address)
 }
 
 func (s *site) rollbackCommand(snapshot string) string {
 	return "dfs snapshot rollback " + wording.QuoteOperand(s.Shown) + " " + wording.Quote(snapshot)
 }
 
-// rollBack returns a copy to the snapshot of a round.
-func rollBack(ctx context.Context, sh *shell.Shell, own *site, id client.Index) (err error) {
+// rollBack returns a copy to the snapshot of a round. It describes the files that it cannot read.
+func rollBack(ctx context.Context, sh *shell.Shell, own *site, id client.Index) (leftOut string, err error) {
 	last, ok := own.snapshot(id)
 	if !ok {
-		return cli.Failuref(own.Shown, "has no snapshot of a complete round; %s", takeAsItIs)
+		return "", cli.Failuref(own.Shown, "has no snapshot of a complete round; %s", takeAsItIs)
 	}
 	if err := own.advance(own.Client.Admin().OpenMirrorRound(ctx, own.record, 0, time.Now())); err != nil {
-		return err
+		return "", err
 	}
 	pair := own.pairWith(own, client.PartialRound{Pair: client.MirrorPair{Own: id, Source: id}})
 	job := reconcile.Job{Source: own.Dir, Copy: own.Dir, Target: last, Pair: pair, Env: sh.Env, Notify: sh.Notify}
 	if job.Pair == nil && own.record.Kept == "" { // after a restore, the masters may not know of all writes
 		kept, err := own.Client.CreateSnapshot(own.Pin(ctx), own.Path, fmt.Sprint("before-promote-", own.record.Version))
 		if err != nil {
-			return cli.Explain(own.Shown, err)
+			return "", cli.Explain(own.Shown, err)
 		}
 		own.record.Kept = kept.Name
 	}
@@ -115,17 +121,16 @@ func rollBack(ctx context.Context, sh *shell.Shell, own *site, id client.Index) 
 		if own.record.Kept != "" {
 			sh.Notify("The snapshot %s keeps the unfinished round. Delete it if the promotion needs its space.", own.record.Kept)
 		}
-		return cli.Failuref(own.Shown, "is not promoted yet, so repeat the command; otherwise, %s", takeAsItIs)
+		return "", cli.Failuref(own.Shown, "is not promoted yet, so repeat the command; otherwise, %s", takeAsItIs)
 	}
 	for _, e := range totals.Outdated {
 		sh.Notify("Left out: %s cannot be read in the snapshot %s.", path.Join(own.Path, e.Path), last.Name)
 	}
-	if n := int64(len(totals.Outdated)); n > 0 {
-		return cli.Failuref(own.Shown, "is not promoted yet, but has returned to that round except for %s, of which other snapshots may have versions; "+
-			"bring the chunkservers back and repeat the command, or make it writable as it is with: dfs mirror rm %s",
-			wording.Count(n, "unreadable file"), wording.QuoteOperand(own.Shown))
+	if n := len(totals.Outdated); n > 0 {
+		leftOut = fmt.Sprintf("the promotion has left out %s of the snapshot %s, such as %q",
+			wording.Count(n, "unreadable file"), last.Name, path.Join(own.Path, totals.Outdated[0].Path))
 	}
-	return nil
+	return leftOut, nil
 }
 
 // releaseTime bounds the wait of `dfs mirror rm` for a source that may be gone.
