@@ -47,7 +47,10 @@ func newMirrored(t *testing.T) *mirrored {
 }
 
 func mirrorCmd(dir uint64, kind dfsv1.MirrorStep_Kind, version, target uint64) *dfsv1.Command {
-	step := &dfsv1.MirrorStep{Kind: kind, Version: version, Target: target, Source: &dfsv1.MirrorSource{Cluster: 2}, Reason: "why"}
+	step := &dfsv1.MirrorStep{Kind: kind, Version: version, Target: target, Source: &dfsv1.MirrorSource{Cluster: 2}}
+	if kind == dfsv1.MirrorStep_FAIL || kind == dfsv1.MirrorStep_STOP {
+		step.Reason = "why"
+	}
 	return &dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Mirror{Mirror: &dfsv1.MirrorCommand{Directory: dir, Step: step}}}
 }
 
@@ -342,4 +345,18 @@ func TestPartialRounds(t *testing.T) {
 	m.must(&dfsv1.Command{Op: &dfsv1.Command_DeleteSnapshot{DeleteSnapshot: &dfsv1.DeleteSnapshotCommand{Snapshot: m.record().partialSnapshot()}}})
 	m.step(m.run, dfsv1.MirrorStep_OPEN, 102, dfserr.ErrConflict)
 	m.step(m.run, dfsv1.MirrorStep_PROMOTE, 0, dfserr.ErrConflict) // the live tree is not the complete round
+}
+
+func TestPromotionThatLacksFilesKeepsItsPair(t *testing.T) {
+	m := newMirrored(t)
+	own := m.record().GetPair().GetOwn()
+	m.step(m.run, dfsv1.MirrorStep_OPEN, 0, nil)
+	cmd := mirrorCmd(m.top, dfsv1.MirrorStep_PROMOTE, m.record().GetVersion(), 0)
+	cmd.GetMirror().Step.Reason = "lost"
+	m.want("the promotion", m.run.send(cmd), nil)
+	if r := m.record(); r.IsCopy() || r.GetPair().GetOwn() != own || r.GetFailure() != "lost" {
+		t.Errorf("after the promotion: %v", r)
+	}
+	m.step(m.other, dfsv1.MirrorStep_REMOVE, 0, nil)
+	m.wantSnapshots("before-adopt mirror")
 }
