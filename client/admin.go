@@ -22,7 +22,7 @@ package client
 //   - Mirrors: [Admin.Mirrors], [Admin.Mirror], [Admin.AddMirror], [Admin.OpenMirrorRound],
 //     [Admin.FinishMirrorRound], [Admin.FailMirrorRound], [Admin.StopMirror],
 //     [Admin.PromoteMirror], [Admin.DemoteMirror], [Admin.RemoveMirror],
-//     [Admin.FinishPartialRound], [Admin.PromotePartialRound], [Admin.PromoteMirrorWith].
+//     [Admin.FinishPartialRound], [Admin.PromoteMirrorWith].
 //   - Data loss: [Admin.Losses], [Admin.ClearLosses], [Admin.RevertFile], [Admin.RevertTree],
 //     [Admin.GiveUpChunk].
 //

@@ -30,11 +30,6 @@ func (a Admin) FinishPartialRound(ctx context.Context, m Mirror, outdated []Outd
 	return a.mirrorStep(ctx, "finish round", m, &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_FINISH, Partial: round.message()})
 }
 
-// PromotePartialRound is PromoteMirror for a copy that equals its partial round.
-func (a Admin) PromotePartialRound(ctx context.Context, m Mirror) (Mirror, error) {
-	return a.PromoteMirrorWith(ctx, m, PromoteMirrorOptions{Partial: true})
-}
-
 // PromoteMirrorOptions configures Admin.PromoteMirrorWith.
 type PromoteMirrorOptions struct {
 	Partial bool // the caller has chosen the partial round
