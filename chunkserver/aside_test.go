@@ -83,8 +83,8 @@ func TestReportOfReplicaThatIsSetAside(t *testing.T) {
 			}
 			m.mu.Unlock()
 		}
-		if reply, err := w.client(nd).Stat(w.ctx, &dfsv1.ChunkStatRequest{Chunk: testChunk}); !reply.GetReplica().GetDiskWritable() {
-			w.t.Errorf("the replica does not count as writable: %v, %v", reply, err)
+		if reply, err := w.client(nd).Stat(w.ctx, &dfsv1.ChunkStatRequest{Chunk: testChunk}); !reply.GetReplica().GetDiskWritable() || !reply.GetReplica().GetDiskHung() {
+			w.t.Errorf("the replica does not count as writable and hung: %v, %v", reply, err)
 		}
 	})
 }

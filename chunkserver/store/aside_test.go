@@ -69,6 +69,9 @@ func TestDiskReturnsFromBeingSetAside(t *testing.T) {
 		if everAside(s, 2*AsideAfter); !slices.Equal(s.OnDisksAside(), []dfs.ChunkID{1}) {
 			t.Errorf("the chunks %v are set aside", s.OnDisksAside())
 		}
+		if must(t, s.PersistMasterIndex(7)); s.MinMasterIndex() != 7 {
+			t.Error("the disk holds back the index by which the leader finds stale disks")
+		}
 		bad.Resume()
 		everAside(s, 2*AsideAfter)
 		must(t, s.Usage()[0].Failed)

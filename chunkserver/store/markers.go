@@ -54,12 +54,12 @@ func (s *Store) MaxMasterIndex() (greatest dfs.Index) {
 	return greatest
 }
 
-// MinMasterIndex returns the lowest index stored on the disks that are neither failed nor stale, or
-// 0.
+// MinMasterIndex returns the lowest index stored on the disks that are not failed, stale or set
+// aside, or 0.
 func (s *Store) MinMasterIndex() (least dfs.Index) {
 	first := true
 	for _, d := range s.disks {
-		if at := dfs.Index(d.masterIndex.Load()); d.failed() == nil && !d.stale.Load() && (first || at < least) {
+		if at := dfs.Index(d.masterIndex.Load()); d.failed() == nil && !d.stale.Load() && !d.aside.Load() && (first || at < least) {
 			least, first = at, false
 		}
 	}

@@ -40,6 +40,9 @@ func busiestRate(interfaces fs.FS, carried map[string]int64) int64 {
 		}
 	}
 	name, _, _ := strings.Cut(busiest, " ")
+	if _, err := fs.Stat(interfaces, name+"/tun_flags"); err == nil { // a tunnel's speed is made up
+		return 0
+	}
 	text, _ := fs.ReadFile(interfaces, name+"/speed") // many virtual interfaces give an error or -1
 	megabits, _ := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 32)
 	return max(0, megabits) * 1e6 / 8

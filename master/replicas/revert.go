@@ -73,7 +73,7 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	}
 	all := rs.remnants(id, &r)
 	if rs.canContinue(id, &r, all) {
-		return nil, "", nil
+		return nil, rs.awaitedDisk(ctx, id, &r, all), nil
 	}
 	if refusal := rs.awaitedServer(all); refusal != "" {
 		return nil, refusal, nil
@@ -267,4 +267,20 @@ func nothingLeft(id dfs.ChunkID, r *chunks.Record, all []Remnant) string {
 		return fmt.Sprintf("no reachable chunkserver has a replica of it. Start %s again with the original disks, "+
 			"restore the file from a copy elsewhere, or remove it", down)
 	}
+}
+
+// awaitedDisk returns a refusal if the chunk's last complete replica is on a disk that hangs.
+func (rs *Replicas) awaitedDisk(ctx context.Context, id dfs.ChunkID, r *chunks.Record, all []Remnant) (refusal string) {
+	if r.Coded != nil || slices.ContainsFunc(all, func(m Remnant) bool { return m.available() && m.defect == 0 }) {
+		return ""
+	}
+	for _, m := range all {
+		if !m.available() || m.defect != repairer.DefectReadOnly {
+			continue
+		}
+		if state, err := rs.Calls.Stat(ctx, m.ID, id); state.GetDiskHung() || errors.Is(err, context.DeadlineExceeded) {
+			return fmt.Sprintf("its last replica is on a disk of %s that hangs. Wait for that disk, or reboot the machine", m.Addr)
+		}
+	}
+	return ""
 }

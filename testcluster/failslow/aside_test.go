@@ -2,11 +2,14 @@ package failslow
 
 import (
 	"bytes"
+	"errors"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"dfs/chunkserver"
+	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
 	"dfs/internal/vfs/vfstest"
@@ -112,6 +115,12 @@ func TestOnlyReplicaOutlastsHungDisk(t *testing.T) {
 		}
 		time.Sleep(80 * time.Second)
 		c.wantFailedDisks(2)
+		if !slices.ContainsFunc(logs.files, func(f *client.File) bool {
+			_, err := c.admin.Admin().RevertFile(c.ctx, f.Name(), client.RevertOptions{})
+			return errors.Is(err, client.ErrRefused)
+		}) {
+			t.Error("no revert has been refused")
+		}
 		for range 4 {
 			logs.append(4 * dfs.KiB)
 			time.Sleep(20 * time.Second)

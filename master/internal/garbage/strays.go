@@ -23,7 +23,8 @@ const newerLogged = 10
 type Pass struct {
 	Server dfs.ServerID
 	Newer  int64 // strays that are newer than their records
-	// Stuck has the strays on disks that have failed or are set aside. A question about one may hang.
+	// Stuck has the strays on disks that have failed or are set aside. A question about one may
+	// hang.
 	Stuck map[dfs.ChunkID]bool
 }
 

@@ -162,6 +162,7 @@ func (f *fixture) applyToReplica(s *replicatest.Server, trait string) {
 		"discarded":  func(r *dfsv1.ReplicaState) { r.Discarded = true },
 		"oldDisk":    func(r *dfsv1.ReplicaState) { r.Old = true },
 		"failedDisk": func(r *dfsv1.ReplicaState) { r.DiskFailed = true },
+		"hung":       func(r *dfsv1.ReplicaState) { r.DiskHung = true },
 		"writable":   func(r *dfsv1.ReplicaState) { r.DiskWritable = true },
 		"oldSeq":     func(r *dfsv1.ReplicaState) { r.Seq-- },
 		"oldVersion": func(r *dfsv1.ReplicaState) { r.Version, r.LastVersion = r.GetVersion()-1, r.GetLastVersion()-1 },

@@ -74,7 +74,7 @@ func (r *Repairer) strayIsCurrent(ctx context.Context, c repair.Command) bool {
 		return false
 	}
 	there, err := r.Calls.Stat(ctx, c.Target, c.Chunk)
-	if err != nil || flaw.Any(there, flaw.Corrupt|flaw.Discarded) || there.GetLastVersion() == 0 {
+	if err != nil || flaw.Any(there, flaw.Corrupt|flaw.Discarded) || there.GetLastVersion() == 0 || there.GetDiskHung() {
 		return false
 	}
 	source, err := r.Calls.Stat(ctx, c.Source, c.Chunk)

@@ -81,6 +81,7 @@ func TestOnlyACurrentStrayJoinsWithoutACopy(t *testing.T) {
 		"whole stray+oldVersion": "1",
 		"whole stray+rotten":     "1",
 		"whole stray+discarded":  "1",
+		"whole stray+hung":       "1",
 		"whole stray+!Stat":      "1",
 		"rotten stray":           "1",
 		"empty stray+empty":      "1",

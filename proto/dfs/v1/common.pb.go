@@ -1034,6 +1034,7 @@ type ReplicaState struct {
 	Unusable     bool            `protobuf:"varint,21,opt,name=unusable,proto3" json:"unusable,omitempty"`                               // the replica is so corrupt that the server cannot determine its contents
 	DiskFailed   bool            `protobuf:"varint,22,opt,name=disk_failed,json=diskFailed,proto3" json:"disk_failed,omitempty"`         // the replica is on a failed disk, so it does not count, whatever its state
 	DiskWritable bool            `protobuf:"varint,40,opt,name=disk_writable,json=diskWritable,proto3" json:"disk_writable,omitempty"`   // the opposite, also for a disk that is set aside; releases up to 0.6.0 do not set it
+	DiskHung     bool            `protobuf:"varint,41,opt,name=disk_hung,json=diskHung,proto3" json:"disk_hung,omitempty"`               // its disk completes no sync; releases up to 0.6.0 do not set it
 	Pins         []uint64        `protobuf:"varint,23,rep,packed,name=pins,proto3" json:"pins,omitempty"`                                // the pins in the replica's log, ascending
 	CopyBytes    int64           `protobuf:"varint,30,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"`            // estimated size of a whole copy, with the pinned states; 0 from release 0.4.0
 	Fragment     *FragmentHeader `protobuf:"bytes,31,opt,name=fragment,proto3" json:"fragment,omitempty"`                                // set if `chunk` is a stripe, unless the header cannot be read
@@ -1176,6 +1177,13 @@ func (x *ReplicaState) GetDiskFailed() bool {
 func (x *ReplicaState) GetDiskWritable() bool {
 	if x != nil {
 		return x.DiskWritable
+	}
+	return false
+}
+
+func (x *ReplicaState) GetDiskHung() bool {
+	if x != nil {
+		return x.DiskHung
 	}
 	return false
 }
@@ -1395,7 +1403,7 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x06newest\x18\f \x01(\x04R\x06newest\"N\n" +
 	"\x0eFragmentHeader\x12&\n" +
 	"\x06stripe\x18\x01 \x01(\v2\x0e.dfs.v1.StripeR\x06stripe\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\rR\x05index\"\xf3\x04\n" +
+	"\x05index\x18\x02 \x01(\rR\x05index\"\x90\x05\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x16\n" +
 	"\x06server\x18\x02 \x01(\x04R\x06server\x12\x18\n" +
@@ -1415,7 +1423,8 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\bunusable\x18\x15 \x01(\bR\bunusable\x12\x1f\n" +
 	"\vdisk_failed\x18\x16 \x01(\bR\n" +
 	"diskFailed\x12#\n" +
-	"\rdisk_writable\x18( \x01(\bR\fdiskWritable\x12\x12\n" +
+	"\rdisk_writable\x18( \x01(\bR\fdiskWritable\x12\x1b\n" +
+	"\tdisk_hung\x18) \x01(\bR\bdiskHung\x12\x12\n" +
 	"\x04pins\x18\x17 \x03(\x04R\x04pins\x12\x1d\n" +
 	"\n" +
 	"copy_bytes\x18\x1e \x01(\x03R\tcopyBytes\x122\n" +
