@@ -57,6 +57,7 @@ type result struct {
 	Value       float64     `json:"value"`
 	Base        float64     `json:"base,omitempty"`
 	Ratio       float64     `json:"ratio,omitempty"`
+	Spread      float64     `json:"spread,omitempty"` // of the ratio to the base, or to the best peer
 	Target      float64     `json:"target"`
 	LowerBetter bool        `json:"lower_is_better,omitempty"`
 	Met         bool        `json:"met"`
@@ -75,6 +76,7 @@ func main() {
 	jsonOut := flag.String("json", "", "file to write the results to")
 	match := flag.String("rows", ".", "regular expression that selects the rows to measure")
 	rounds := flag.Int("rounds", 5, "number of times to measure each row")
+	mostRounds := flag.Int("most-rounds", 0, "add rounds up to this number, until a row's ratio repeats within a fifth")
 	dir := flag.String("dir", "out", "directory on the disk to measure; the files created there are removed afterwards")
 	mib := flag.Int("mib", 1024, "size of the streamed file, in MiB")
 	files := flag.Int("files", 1_000_000, "number of files for the row that measures the master's memory")
@@ -98,6 +100,7 @@ func main() {
 		os.Exit(2)
 	}
 	e := &env{bin: *dfsBin, baseBin: *baseBin, dir: *dir, servers: defaultServers, streamBytes: int64(*mib) << 20, files: *files, changes: *changes, window: *window}
+	e.mostRounds = *mostRounds
 	if !*plain {
 		e.setup = recommended
 	}
@@ -227,14 +230,15 @@ func run(ctx context.Context, e *env, chosen []row, jsonOut string, rounds int) 
 
 // measure alternates base and run, and takes the medians.
 func measure(ctx context.Context, e *env, r row, rounds int) (result, error) {
+	most := e.mostRounds
 	if r.rounds > 0 {
-		rounds = min(rounds, r.rounds)
+		rounds, most = min(rounds, r.rounds), min(most, r.rounds)
 	}
 	res := result{Row: r.name, Unit: r.unit, Target: r.target, LowerBetter: r.lower}
 	e.cpuPerGiB = nil
 	var ofBase, ofRow, floors []float64
 	var perFile []*masterWork
-	for range rounds {
+	for round := 0; round < rounds || round < most && res.Spread > steadySpread; round++ {
 		e.cpuPerCall, e.perFile = nil, nil
 		if r.floor != nil {
 			costs, err := e.measureLoops()
@@ -258,7 +262,9 @@ func measure(ctx context.Context, e *env, r row, rounds int) (result, error) {
 		if err != nil {
 			return res, err
 		}
-		res.Values = append(res.Values, v)
+		if res.Values = append(res.Values, v); r.base != nil {
+			res.Spread = spreadOf(res.Values, res.Bases)
+		}
 		ofRow = append(ofRow, e.cpuPerCall...)
 		perFile = append(perFile, e.perFile)
 	}

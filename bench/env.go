@@ -39,6 +39,8 @@ func (s setup) flags() (flags []string) {
 
 // env is the cluster under measurement and what the rows share.
 type env struct {
+	mostRounds int // bounds the rounds that a row with a wide spread adds
+
 	bin         string // the dfs binary
 	baseBin     string // that of an earlier release, or ""
 	dir         string // on the disk to measure

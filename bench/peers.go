@@ -162,7 +162,7 @@ func comparePeers(ctx context.Context, e *env, chosen []row, systems, jsonOut st
 	fmt.Fprintln(w, "\tfirst / best peer")
 	var all []result
 	for _, r := range chosen {
-		results, err := measureInTurns(ctx, running, r, rounds)
+		results, err := measureInTurns(ctx, running, r, rounds, e.mostRounds)
 		if err != nil {
 			return fmt.Errorf("%s: %w", r.name, err)
 		}
@@ -180,12 +180,21 @@ func notInPath(program string) bool {
 }
 
 // measureInTurns returns a row's result for each system. Each round begins with another system.
-func measureInTurns(ctx context.Context, all []*contender, r row, rounds int) (results []result, _ error) {
+func measureInTurns(ctx context.Context, all []*contender, r row, rounds, most int) (results []result, _ error) {
 	values := make([][]float64, len(all))
 	for _, c := range all {
 		c.env.cpuPerGiB, c.env.cpuPerCall = nil, nil
 	}
-	for round := range rounds {
+	spread := func(system int) float64 {
+		var peers [][]float64
+		for i, c := range all {
+			if c.peer {
+				peers = append(peers, values[i])
+			}
+		}
+		return spreadOf(values[system], peers...)
+	}
+	for round := 0; round < rounds || round < most && spread(0) > steadySpread; round++ {
 		for turn := range all {
 			i := (round + turn) % len(all)
 			value, err := r.run(ctx, all[i].env)
@@ -198,6 +207,7 @@ func measureInTurns(ctx context.Context, all []*contender, r row, rounds int) (r
 	for i, c := range all {
 		res := resultOf(r.name, r.unit, values[i])
 		res.System, res.CPUPerGiB, res.CPUPerCall = c.name, median(c.env.cpuPerGiB), median(c.env.cpuPerCall)
+		res.Spread = spread(i)
 		results = append(results, res)
 	}
 	return results, nil
@@ -221,5 +231,5 @@ func peerCells(all []*contender, results []result) (cells []string) {
 	if best == 0 {
 		return append(cells, "–")
 	}
-	return append(cells, fmt.Sprintf("%.2f", results[0].Value/best))
+	return append(cells, fmt.Sprintf("%.2f ±%.0f %%", results[0].Value/best, 100*results[0].Spread))
 }

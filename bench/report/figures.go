@@ -30,6 +30,7 @@ type rowKey struct{ part, row, system string }
 type row struct {
 	Row, System string
 	Value, Base float64 // medians
+	Spread      float64 // of its ratio
 	Values      []float64
 	PerFile     struct{ Calls, Commits float64 } `json:"per_file"`
 }

@@ -64,3 +64,5 @@ func ratio(v float64, lost bool) string {
 	}
 	return fmt.Sprintf("%.2f", v)
 }
+
+func spread(r row) string { return "±" + percent(r.Spread) }

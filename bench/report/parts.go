@@ -21,9 +21,11 @@ func parts() []part {
 	const slowParts = "LeaveSlow|LeaveFrozen|LeaveHung|FromSlow|OverASlow|WithAHung|Flood|LeaderSlow|LeaderCutOff|CannotReach|ReachesNoOther"
 	return []part{
 		// All systems keep deleted files for a while, so one part would need too much space.
-		{name: "writes", flags: "-peers", rows: "^stream: write"},
-		{name: "reads", flags: "-peers", rows: "^stream: read"},
-		{name: "small", flags: "-peers", rows: "^small"},
+		{name: "writes", flags: "-peers", rows: "^stream: write until fsync"},
+		{name: "syncs", flags: "-peers", rows: "^stream: write until sync"},
+		{name: "reads", flags: "-peers", rows: "^stream: read, cold"},
+		{name: "warm", flags: "-peers", rows: "^stream: read, warm"},
+		{name: "small", flags: "-peers -most-rounds 31", rows: "^small"},
 		{name: "programs", flags: "-peers -systems ^dfs$|MooseFS -rounds 11", rows: "^tree"},
 		{name: "disks", flags: "-hard-disks"},
 		{name: "trees", rows: "^per file: (cp|cat)"},
@@ -46,7 +48,7 @@ func (p part) file(dir string) string {
 func (p part) measure(dir, dfs string) error {
 	args := p.command
 	if args == nil {
-		args = append(strings.Fields("go run ./bench -mib 256 -rounds 3 "+p.flags), "-rows", p.rows, "-dfs", dfs, "-json", p.file(dir))
+		args = append(strings.Fields("go run ./bench -mib 128 -rounds 5 -most-rounds 15 "+p.flags), "-rows", p.rows, "-dfs", dfs, "-json", p.file(dir))
 	}
 	var output bytes.Buffer
 	cmd := exec.Command(args[0], args[1:]...)

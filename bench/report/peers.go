@@ -12,11 +12,11 @@ func peerRows() []peerRow {
 	return []peerRow{
 		{"Write until `fsync` returns, MiB/s", "writes", "stream: write until fsync"},
 		{"The same, four streams", "writes", "stream: write until fsync, 4 streams"},
-		{"Write until the data is on disk, MiB/s", "writes", "stream: write until sync"},
-		{"The same, four streams", "writes", "stream: write until sync, 4 streams"},
+		{"Write until the data is on disk, MiB/s", "syncs", "stream: write until sync"},
+		{"The same, four streams", "syncs", "stream: write until sync, 4 streams"},
 		{"Read, cold, MiB/s", "reads", "stream: read, cold"},
 		{"The same, four streams", "reads", "stream: read, cold, 4 streams"},
-		{"Read, cached on the servers, MiB/s", "reads", "stream: read, warm"},
+		{"Read, cached on the servers, MiB/s", "warm", "stream: read, warm"},
 		{"Files of 4 KiB written/s", "small", "small: write a 4 KiB file"},
 		{"Files of 4 KiB read/s, cold", "small", "small: read a 4 KiB file, cold"},
 		{"Random 4 KiB reads/s", "small", "small: random read 4 KiB"},
@@ -30,14 +30,12 @@ func peerRows() []peerRow {
 	}
 }
 
-// programs returns the table of everyday programs on a new mount.
-func (f *figures) programs() string {
-	var rows []peerRow
+// programRows returns the rows of everyday programs on a new mount.
+func programRows() (rows []peerRow) {
 	for _, program := range []string{"cp -r", "tar x", "git clone", "rm -r", "find -name", "cat", "ls -f", "ls -l"} {
 		rows = append(rows, peerRow{"`" + program + "`, files/s", "programs", "tree: " + program})
 	}
-	table, _ := f.compare(rows, []string{"dfs"}, []string{"MooseFS"})
-	return table
+	return rows
 }
 
 func hardDiskRows() []peerRow {
@@ -53,7 +51,7 @@ func hardDiskRows() []peerRow {
 // compare returns a table with the ratios of dfs to the best peer, and how many rows dfs loses.
 func (f *figures) compare(rows []peerRow, ours, peers []string) (table string, losses int) {
 	systems := slices.Concat(ours, peers)
-	table = header(slices.Concat([]string{""}, systems, []string{"Ratio"})...)
+	table = header(slices.Concat([]string{""}, systems, []string{"Ratio", "Spread"})...)
 	for _, r := range rows {
 		cells, values := []string{r.label}, []float64(nil)
 		for _, system := range systems {
@@ -64,16 +62,17 @@ func (f *figures) compare(rows []peerRow, ours, peers []string) (table string, l
 		if share < 1 {
 			losses++
 		}
-		table += line(append(cells, ratio(share, share < 1))...)
+		table += line(append(cells, ratio(share, share < 1), spread(f.row(r.part, r.row, ours[0])))...)
 	}
 	return table, losses
 }
 
-// comparisons returns the two tables of the performance page, and their extract for the README.
-func (f *figures) comparisons() (all, hardDisks, extract string) {
+// comparisons returns the three tables of the performance page, and their extract for the README.
+func (f *figures) comparisons() (all, hardDisks, programs, extract string) {
 	ours, peers := []string{"dfs", "dfs without TLS"}, []string{"MooseFS", "SeaweedFS"}
 	all, losses := f.compare(peerRows(), ours, peers)
 	hardDisks, hardDiskLosses := f.compare(hardDiskRows(), ours, peers[:1])
+	programs, programLosses := f.compare(programRows(), ours[:1], peers[:1])
 	sample := slices.DeleteFunc(peerRows(), func(r peerRow) bool {
 		return !slices.Contains([]string{
 			"stream: write until sync", "stream: read, cold", "small: write a 4 KiB file",
@@ -81,6 +80,7 @@ func (f *figures) comparisons() (all, hardDisks, extract string) {
 		}, r.row)
 	})
 	extract, _ = f.compare(sample, ours[:1], peers)
-	return all, hardDisks, extract + fmt.Sprintf("\ndfs loses %d of all %d rows, and %d of %d more on simulated hard disks.\n",
-		losses, len(peerRows()), hardDiskLosses, len(hardDiskRows()))
+	return all, hardDisks, programs, extract + fmt.Sprintf(
+		"\ndfs loses %d of all %d rows. Against MooseFS, it also loses %d of %d on simulated hard disks, and %d of %d everyday programs.\n",
+		losses, len(peerRows()), hardDiskLosses, len(hardDiskRows()), programLosses, len(programRows()))
 }

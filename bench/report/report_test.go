@@ -28,9 +28,9 @@ func TestNumber(t *testing.T) {
 func TestComparisonIsWithTheBestPeer(t *testing.T) {
 	f := newFigures()
 	for system, value := range map[string]float64{"dfs": 30, "plain": 90, "slow": 20, "fast": 40} {
-		f.rows[rowKey{"p", "r", system}] = row{Value: value, Values: []float64{value}}
+		f.rows[rowKey{"p", "r", system}] = row{Value: value, Spread: value / 1000, Values: []float64{value}}
 	}
-	for peers, want := range map[string]string{"slow": "| 20 | 1.50 |\n", "fast slow": "| 40 | 20 | **0.75** |\n"} {
+	for peers, want := range map[string]string{"slow": "| 20 | 1.50 | ±3 % |\n", "fast slow": "| 40 | 20 | **0.75** | ±3 % |\n"} {
 		table, losses := f.compare([]peerRow{{"Read", "p", "r"}}, []string{"dfs", "plain"}, strings.Fields(peers))
 		if !strings.HasSuffix(table, "| Read | 30 | 90 "+want) || losses != strings.Count(peers, "fast") {
 			t.Errorf("%d losses against %s:\n%s", losses, peers, table)

@@ -7,31 +7,31 @@ import (
 
 // blocks returns the generated parts of the pages, by the names in their comments.
 func (f *figures) blocks() map[string]string {
-	peers, hardDisks, extract := f.comparisons()
+	peers, hardDisks, programs, extract := f.comparisons()
 	return map[string]string{
 		"origin": fmt.Sprintf("The run measured commit %s on %d cores (%s).\n", f.origin.Commit, f.origin.CPUs, f.origin.CPU),
 		"extract": extract + fmt.Sprintf("When the leader of three masters is killed, metadata changes pause for %.1f seconds.\n",
 			f.row("failover", "leader killed: next change", "").Value),
 		"peers": peers, "hard-disks": hardDisks, "trees": f.trees(), "coding": f.coding(), "hadoop": f.hadoop(),
-		"programs": f.programs(), "failover": f.failover(), "slow": f.slowParts(), "paper": f.paper(), "long-links": f.longLinks(),
+		"programs": programs, "failover": f.failover(), "slow": f.slowParts(), "paper": f.paper(), "long-links": f.longLinks(),
 	}
 }
 
 func (f *figures) trees() string {
-	table := header("Go's `src/crypto`", "Seconds on a mount", "On the local disk", "Calls to the masters per file", "Commits per file")
+	table := header("Go's `src/crypto`", "Seconds on a mount", "On the local disk", "Spread", "Calls to the masters per file", "Commits per file")
 	for _, job := range []struct{ label, row string }{
 		{"`cp -r`", "cp -r of Go's src/crypto"},
 		{"`cp -r` with `close=async`", "cp -r of Go's src/crypto, close=async"},
 		{"`cat` on a new mount", "cat of Go's src/crypto, new mount"},
 	} {
 		r := f.row("trees", "per file: "+job.row, "")
-		table += line(job.label, number(r.Value), number(r.Base), number(r.PerFile.Calls), number(r.PerFile.Commits))
+		table += line(job.label, number(r.Value), number(r.Base), spread(r), number(r.PerFile.Calls), number(r.PerFile.Commits))
 	}
 	return table
 }
 
 func (f *figures) coding() string {
-	table := header("", "Coded", "Replicated", "Ratio")
+	table := header("", "Coded", "Replicated", "Ratio", "Spread")
 	for _, work := range []struct{ label, row string }{
 		{"Disk space, MiB", "disk space"},
 		{"Sequential read, CPU s/GiB", "sequential read"},
@@ -41,7 +41,7 @@ func (f *figures) coding() string {
 		{"Coding, against writing the replicas, CPU s/GiB", "encode, against writing"},
 	} {
 		r := f.row("coding", "coding: "+work.row, "")
-		table += line(work.label, number(r.Value), number(r.Base), ratio(r.Value/r.Base, false))
+		table += line(work.label, number(r.Value), number(r.Base), ratio(r.Value/r.Base, false), spread(r))
 	}
 	sent := func(to string) float64 { return f.row("coding", "coding: bytes between servers to "+to, "").Value }
 	return table + fmt.Sprintf("\nThe servers exchange %.1f bytes to code a byte, %.1f to repair one, and %.1f to drain one.\n",
