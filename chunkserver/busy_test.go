@@ -111,7 +111,7 @@ func TestWaitingPrimaryAnswersBusy(t *testing.T) {
 // Each step keeps its own timeout, but their sum exceeds that of the activation.
 func TestActivationOutOfTimeAnswersBusy(t *testing.T) {
 	withDelayedLogs(t, func(w *world) {
-		w.rejoinSlowly(1, 50*time.Second)
+		w.rejoinSlowly(1, 45*time.Second)
 		w.nodes[0].delays().writes <- 25 * time.Second
 		w.nodes[2].delays().writes <- 25 * time.Second
 		ctx, cancel := context.WithTimeout(w.ctx, 5*time.Minute)

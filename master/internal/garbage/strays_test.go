@@ -107,7 +107,7 @@ func TestStrayThatItsServerKeeps(t *testing.T) {
 			if c.stat != nil {
 				w.Hook("Stat", replicatest.Fail(c.stat))
 			}
-			w.expectDrop(w.addStray(w.id), Unexplained, outcome{recorded: c.recorded}, c.want)
+			w.expectDrop(w.addStray(w.id), Unexplained, outcome{unserved: c.recorded, recorded: c.recorded}, c.want)
 		})
 	}
 }

@@ -185,7 +185,8 @@ func (s *survivors) advice(inSnapshot bool) string {
 		}
 		return text
 	case s.onFailedDisk:
-		return "To do: leave the failed disk in place. Repair copies what it can read from it, if another chunkserver has free space."
+		return "To do: leave the failed disk in place. Repair copies what it can read from it, if another chunkserver has free space. " +
+			"If the disk hangs, wait for it, or reboot its machine."
 	case s.unclear:
 		return "To do: check again in a minute. The cluster is comparing the surviving replicas."
 	case s.coded:
