@@ -130,6 +130,30 @@ func TestOnlyReplicaOutlastsHungDisk(t *testing.T) {
 	})
 }
 
+// A copy joined the chunk, and readers waited for an activation that the disk could not record.
+func TestOnlyReplicaOnFrozenDiskStaysReadable(t *testing.T) {
+	run(t, hardware{servers: 2, disks: 2}, func(c *cluster) {
+		data := randomBytes(100 * dfs.KiB)
+		paths := c.writeFiles("/idle", 12, data)
+		for _, path := range paths {
+			check(t, c.admin.SetReplication(c.ctx, path, 1))
+		}
+		time.Sleep(2 * time.Minute)
+		for _, disks := range c.disks {
+			disks[0].Hang(vfstest.OpWrite, vfstest.OpSync)
+			defer disks[0].Resume()
+		}
+		time.Sleep(90 * time.Second)
+		c.wantFailedDisks(2)
+		cl, _ := c.dial()
+		for _, path := range paths {
+			if got, err := cl.ReadFile(c.ctx, path); err != nil || !bytes.Equal(got, data) {
+				t.Fatalf("%s has %d bytes: %v", path, len(got), err)
+			}
+		}
+	})
+}
+
 func TestServerStartsWithoutHungDisk(t *testing.T) {
 	suite.Later(t)
 	var returned atomic.Bool

@@ -375,6 +375,9 @@ func (r *Repairer) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs.
 	if replicas == nil || !slices.Contains(rec.Replicas, source) {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: the source of the copy is gone", id)
 	}
+	if r.waitsForHungDisk(ctx, id, &rec, source) {
+		return dfserr.Errorf(dfserr.ErrBusy, "chunk %s: its last replica is on a disk that hangs", id)
+	}
 	reason := "replica copied"
 	if fast := r.withoutSlow(ctx, c, &rec, source, target); fast != nil {
 		replicas, reason = fast, "slow replica replaced"

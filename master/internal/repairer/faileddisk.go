@@ -74,3 +74,13 @@ func (r *Repairer) completeReplicas(ctx context.Context, id dfs.ChunkID, rec *ch
 	}
 	return complete, nil
 }
+
+// waitsForHungDisk reports whether neither an activation nor adoptCopies could complete a copy of
+// the source. The new version would then block readers, so the copy stays a stray for a revert.
+func (r *Repairer) waitsForHungDisk(ctx context.Context, id dfs.ChunkID, rec *chunks.Record, source dfs.ServerID) bool {
+	if !r.Defects.onFailedDisks(id, rec) {
+		return false
+	}
+	state, _ := r.Calls.Stat(ctx, source, id)
+	return state.GetDiskHung() && state.GetDiskWritable()
+}
