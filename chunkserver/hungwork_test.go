@@ -135,6 +135,23 @@ func TestReadsOfHungDiskAreBounded(t *testing.T) {
 	}
 }
 
+func TestStatsOfHungDiskAreBounded(t *testing.T) {
+	withHangs(t, "a closed log", nil, func(w hangWorld) {
+		time.Sleep(2 * time.Minute)
+		w.disks[1].Hang(vfstest.OpOpen)
+		time.Sleep(noticed)
+		var err error
+		for range 70 {
+			ctx, cancel := context.WithTimeout(w.ctx, 100*time.Millisecond)
+			_, err = w.client(w.nodes[1]).Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: testChunk})
+			cancel()
+		}
+		if err == nil || !strings.Contains(err.Error(), "hangs") {
+			w.t.Errorf("the last call gets %v", err)
+		}
+	})
+}
+
 func TestDeletionsPassHungDisk(t *testing.T) {
 	withHangs(t, "syncs", nil, func(w hangWorld) {
 		w.writeAndSync(1)

@@ -10,7 +10,7 @@ const idleChecks = 5
 // crash. It skips garbage, and waits for no other disk.
 func (s *Store) IndexIdle(name string) {
 	d := s.diskNamed(name)
-	if d == nil {
+	if d == nil || d.hung() { // readers would wait for each footer
 		return
 	}
 	s.mu.Lock()

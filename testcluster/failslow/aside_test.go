@@ -138,7 +138,7 @@ func TestOnlyReplicaOnFrozenDiskStaysReadable(t *testing.T) {
 		for _, path := range paths {
 			check(t, c.admin.SetReplication(c.ctx, path, 1))
 		}
-		time.Sleep(2 * time.Minute)
+		time.Sleep(40 * time.Second) // the logs have no footers yet
 		for _, disks := range c.disks {
 			disks[0].Hang(vfstest.OpWrite, vfstest.OpSync)
 			defer disks[0].Resume()

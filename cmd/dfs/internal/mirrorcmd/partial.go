@@ -11,7 +11,7 @@ import (
 
 // This file describes a round that has left entries outdated.
 
-const outdatedAdvice = "repair, move or delete them at the source, where 'dfs admin fsck' lists the unreadable files"
+const outdatedAdvice = "repair, move or delete each one at the source, where 'dfs admin fsck' lists the unreadable files"
 
 func outdatedCount(p *client.PartialRound) string {
 	if len(p.Outdated) == 1 {
