@@ -117,7 +117,7 @@ func TestFsckOfSnapshots(t *testing.T) {
 	r.expectAll(
 		typed{"admin fsck /", 0, "keep the rest of the snapshots: dfs admin revert --give-up 00000000000000aa /.snapshot/s/b"},
 		typed{"admin fsck /", 0, "replace or remove the live file that shares the chunk"},
-		typed{"admin fsck /", 0, "if another chunkserver has free space. /.snapshot/s/d"},
+		typed{"admin fsck /", 0, "has free space. If the disk hangs, wait for it, or reboot its machine. /.snapshot/s/d"},
 		typed{"admin fsck /", 0, "They count as missing until the snapshot is deleted. The master counts 1 chunk without"},
 		typed{"admin revert --give-up /.snapshot/s/a", 255, "takes the ids of chunks"},
 		typed{"admin revert --give-up 00000000000000ab", 1, "a file still has it"},
