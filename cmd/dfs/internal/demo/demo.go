@@ -45,7 +45,7 @@ const (
 	// demoDeadAfter shortens the time until the master declares a silent chunkserver dead, to keep
 	// the demo brief.
 	demoDeadAfter     = 3 * time.Second
-	demoRepairTimeout = 2 * time.Minute
+	demoRepairTimeout = 10 * time.Minute
 )
 
 // demo holds the state and the measurements of one run.
