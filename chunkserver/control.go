@@ -39,7 +39,7 @@ func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv
 			return nil, err
 		}
 	}
-	leave, err := s.store().AdmitRead(c.id) // repair keeps asking for as long as a disk hangs
+	leave, err := s.store().AdmitStat(c.id) // repair keeps asking for as long as a disk hangs
 	if err != nil {
 		return nil, err
 	}

@@ -149,6 +149,11 @@ func TestStatsOfHungDiskAreBounded(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "hangs") {
 			w.t.Errorf("the last call gets %v", err)
 		}
+		leave, err := w.nodes[1].srv().store().AdmitRead(testChunk)
+		if err != nil {
+			w.t.Fatalf("the calls have left no place for a read: %v", err)
+		}
+		leave()
 	})
 }
 

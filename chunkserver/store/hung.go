@@ -144,11 +144,20 @@ func (p *progress) hungWithin(within time.Duration) bool {
 // AdmitRead returns ErrUnavailable if too many reads already wait for the hung disk of a replica.
 // Otherwise the caller must call leave after its read.
 func (s *Store) AdmitRead(id dfs.ChunkID) (leave func(), err error) {
+	return s.admitWaiter(id, maxHungReads)
+}
+
+// AdmitStat is like AdmitRead for a call of State, but leaves half of the places to readers.
+func (s *Store) AdmitStat(id dfs.ChunkID) (leave func(), err error) {
+	return s.admitWaiter(id, maxHungReads/2)
+}
+
+func (s *Store) admitWaiter(id dfs.ChunkID, limit int32) (leave func(), err error) {
 	if !s.Hung(id) || !s.Has(id) {
 		return func() {}, nil
 	}
 	d := s.diskOf(id)
-	if d.hungReads.Add(1) > maxHungReads {
+	if d.hungReads.Add(1) > limit {
 		d.hungReads.Add(-1)
 		return nil, d.errHung()
 	}

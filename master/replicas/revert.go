@@ -14,6 +14,7 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
+	"dfs/master/internal/chunkcalls"
 	"dfs/master/internal/configs"
 	"dfs/master/internal/flaw"
 	"dfs/master/internal/records"
@@ -278,7 +279,7 @@ func (rs *Replicas) awaitedDisk(ctx context.Context, id dfs.ChunkID, r *chunks.R
 		if !m.available() || m.defect != repairer.DefectReadOnly {
 			continue
 		}
-		if state, err := rs.Calls.Stat(ctx, m.ID, id); state.GetDiskHung() || errors.Is(err, context.DeadlineExceeded) {
+		if chunkcalls.DiskMayHang(rs.Calls.Stat(ctx, m.ID, id)) {
 			return fmt.Sprintf("its last replica is on a disk of %s that hangs. Wait for that disk, or reboot the machine", m.Addr)
 		}
 	}

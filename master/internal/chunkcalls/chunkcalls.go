@@ -149,6 +149,12 @@ func (ca *Caller) Stat(ctx context.Context, server dfs.ServerID, chunk dfs.Chunk
 	return ca.StatWithin(ctx, probeTimeout, server, chunk)
 }
 
+// DiskMayHang reports whether the results of Stat point to a hung disk. A call that must open the
+// log on such a disk times out, and the server refuses it once too many others wait.
+func DiskMayHang(state *dfsv1.ReplicaState, err error) bool {
+	return state.GetDiskHung() || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, dfserr.ErrUnavailable)
+}
+
 // StatWithin is Stat with another timeout.
 func (ca *Caller) StatWithin(ctx context.Context, timeout time.Duration, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
 	return ca.stat(ctx, timeout, server, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk)})

@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
+	"dfs/master/internal/chunkcalls"
 	"dfs/master/internal/flaw"
 	"dfs/master/internal/records"
 )
@@ -81,6 +82,6 @@ func (r *Repairer) waitsForHungDisk(ctx context.Context, id dfs.ChunkID, rec *ch
 	if !r.Defects.onFailedDisks(id, rec) {
 		return false
 	}
-	state, _ := r.Calls.Stat(ctx, source, id)
-	return state.GetDiskHung() && state.GetDiskWritable()
+	state, err := r.Calls.Stat(ctx, source, id)
+	return chunkcalls.DiskMayHang(state, err) && !state.GetDiskFailed()
 }

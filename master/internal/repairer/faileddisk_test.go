@@ -37,3 +37,18 @@ func TestAdoptionReplacesTheActivation(t *testing.T) {
 		expect(f, "tasks for further copies", f.queued(), 1)
 	})
 }
+
+func TestCopyWaitsForHungDisk(t *testing.T) {
+	table(t, map[string]string{
+		"readonly+hung+writable":       "waits",
+		"readonly+!Stat":               "waits",
+		"readonly+hung+failedDisk":     "joins",
+		"readonly+writable":            "joins",
+		"readonly+hung+writable whole": "joins",
+	}, func(f *fixture) string {
+		if rec := f.record(); f.r.waitsForHungDisk(f.ctx, f.id, rec, rec.Replicas[0]) {
+			return "waits"
+		}
+		return "joins"
+	})
+}
