@@ -23,11 +23,15 @@ func (p *Planner) spread(c *Chunk) placement.Spread {
 	return placement.Spread{PerMachine: c.PerMachine, PerRack: c.PerRack}
 }
 
-// leastSpread returns the limits that no voluntary move may break, for a chunk that is at the sites
-// now. If it survives a machine or a rack it keeps doing so, and a stripe keeps its limit for
-// racks.
+// leastMargin returns what a chunk that is at the sites now must survive after any voluntary move:
+// a machine and a rack, as far as it survives them now.
+func (c *Chunk) leastMargin(now []placement.Site) placement.Margin {
+	return placement.Survives(now, c.needed()).Min(placement.Margin{Machines: 1, Racks: 1})
+}
+
+// leastSpread returns the limits that keep the leastMargin, and a stripe's limit for racks.
 func (c *Chunk) leastSpread(now []placement.Site) placement.Spread {
-	s, m, spare := placement.Spread{PerRack: c.PerRack}, placement.Survives(now, c.needed()), max(0, c.Want-c.needed())
+	s, m, spare := placement.Spread{PerRack: c.PerRack}, c.leastMargin(now), max(0, c.Want-c.needed())
 	if m.Machines > 0 {
 		s.PerMachine = spare
 	}
@@ -67,7 +71,7 @@ func (p *Planner) crowded(c *Chunk) (members []int) {
 // keep doing so.
 func (p *Planner) Improves(c *Chunk, member int, to dfs.ServerID) bool {
 	ring, stay := p.placer.Ring(), c.except(member)
-	least := placement.Survives(ring.Sites(c.all()), c.needed()).Min(placement.Margin{Machines: 1, Racks: 1})
+	least := c.leastMargin(ring.Sites(c.all()))
 	return p.added(c, stay, to).Less(p.added(c, stay, c.Members[member].Server)) &&
 		placement.Survives(ring.Sites(append(stay, to)), c.needed()).Min(least) == least
 }
