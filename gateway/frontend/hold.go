@@ -16,11 +16,9 @@ import (
 // An upload's file has no name, so its directory may look empty to S3, which would prune it. S3
 // spares a directory with an extended attribute other than its record, so an upload holds its
 // directory by setting one (docs/design/s3-objects.md).
-const (
-	// RecordAttr is the extended attribute in which S3 describes an object or a directory.
-	RecordAttr = "user.s3"
-	holdPrefix = namespace.HoldPrefix
-)
+
+// RecordAttr is the extended attribute in which S3 describes an object or a directory.
+const RecordAttr = "user.s3"
 
 // A hold expires, because its gateway may be killed. The difference between these times allows for
 // outages and for wrong clocks.
@@ -30,7 +28,7 @@ const (
 )
 
 // IsHold reports whether the name of an extended attribute is that of a hold.
-func IsHold(name string) bool { return strings.HasPrefix(name, holdPrefix) }
+func IsHold(name string) bool { return strings.HasPrefix(name, namespace.HoldPrefix) }
 
 // Hold keeps S3 from pruning the directory dir at a path, at every gateway, until release is
 // called. It reports no error, because the upload's own calls fail if the directory is gone or
@@ -68,7 +66,7 @@ func (p *Principal) Hold(ctx context.Context, at string, dir *client.FileInfo) (
 func (p *Principal) addHold(ctx context.Context, at string) (name string, _ error) {
 	ctx, cancel := WithMasterTimeout(ctx)
 	defer cancel()
-	name = fmt.Sprintf("%s%d.%s", holdPrefix, time.Now().Add(holdLife).Unix(), rand.Text())
+	name = fmt.Sprintf("%s%d.%s", namespace.HoldPrefix, time.Now().Add(holdLife).Unix(), rand.Text())
 	return name, p.FS.Setxattr(ctx, at, name, []byte("1"), client.XattrSet)
 }
 
@@ -85,7 +83,7 @@ func (p *Principal) RemoveExpiredHolds(ctx context.Context, at string) (some boo
 	names, _ := p.FS.Listxattr(ctx, at)
 	for _, name := range names {
 		var expiresAt int64
-		if _, err := fmt.Sscanf(name, holdPrefix+"%d.", &expiresAt); err == nil && expiresAt < time.Now().Unix() {
+		if _, err := fmt.Sscanf(name, namespace.HoldPrefix+"%d.", &expiresAt); err == nil && expiresAt < time.Now().Unix() {
 			p.removeHold(ctx, at, name)
 			some = true
 		}

@@ -487,6 +487,8 @@ func (d *demo) watchRepair(ctx context.Context) error {
 		case <-late:
 			return fmt.Errorf("repair did not finish within %s: %d chunks are under-replicated and %d are missing",
 				demoRepairTimeout, r.UnderReplicated, r.Missing)
+		case <-ctx.Done():
+			return ctx.Err()
 		case <-tick.C:
 		}
 	}
