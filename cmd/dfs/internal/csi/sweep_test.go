@@ -116,10 +116,19 @@ func TestSweepSparesAnotherControllersCopy(t *testing.T) {
 		before := r.layout()
 		r.backdate(abandonedAge - 3*sweepInterval/2)
 		r.restart(nil)
-		defer r.ctl.store.keepFresh(r.ctx, "clone")()
-		passSweep()
-		passSweep()
-		r.expectLayout("after a day of copying", before)
+		// Like another controller's copy, this one does not hold the sweeper's lock.
+		ctx, cancel := context.WithCancel(r.ctx)
+		defer cancel()
+		var during string
+		_, _ = r.ctl.store.copy(ctx, volumeRecord{Name: "clone"}, source{volume: "a"}, dataOf("clone"), func(client.RestoreTotals) {
+			passSweep()
+			passSweep()
+			during = r.layout()
+			cancel()
+		})
+		if during != before {
+			r.t.Errorf("after a day of copying, the volumes are %q, want %q", during, before)
+		}
 	})
 }
 
