@@ -98,7 +98,7 @@ func newClusterSite(t *testing.T, machines int, mountOptions ...string) *powerSi
 	}
 	first.must("dfs mkdir /log /image")
 	first.must("dfs touchz -D dfs.blocksize=1m", smallChunked...)
-	s.mount = first.mount(mountOptions...)
+	s.mount = first.mount(append(mountOptions, "-o", "bg")...) // as in fstab, because it boots beside the masters
 	s.dir = s.mount.dir
 	return s
 }
