@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"net"
@@ -71,7 +72,7 @@ func (m MasterServer) Wait(ctx context.Context) error {
 // chunkServer owns its data directories.
 type chunkServer struct {
 	*chunkserver.Server
-	disks  []*vfs.Disk
+	dirs   *dataDirs
 	member *join.Membership // nil without a certificate
 	log    hclog.Logger
 
@@ -81,6 +82,7 @@ type chunkServer struct {
 
 // Start starts the server and a goroutine that renews its certificate.
 func (s *chunkServer) Start(ctx context.Context) error {
+	defer close(s.dirs.started)
 	if err := s.Server.Start(ctx); err != nil || s.member == nil {
 		return err
 	}
@@ -107,11 +109,7 @@ func (s *chunkServer) Close() error {
 		s.cancel()
 		s.renewal.Wait()
 	}
-	errs := []error{s.Server.Close()}
-	for _, d := range s.disks {
-		errs = append(errs, d.Close())
-	}
-	return errors.Join(errs...)
+	return errors.Join(s.Server.Close(), s.dirs.Close())
 }
 
 // Logger returns a daemon's logger, which writes to standard error.
@@ -248,8 +246,12 @@ func runChunkserver(ctx context.Context, env *cli.Env, settings *config.Chunkser
 	if err != nil {
 		return err
 	}
-	return serveWith(ctx, s, env.Version, log,
+	err = serveWith(ctx, s, env.Version, log,
 		pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.Version, s.(*chunkServer)))
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) { // a disk has returned during the start
+		return nil
+	}
+	return err
 }
 
 // NewChunkserver opens the data directories, creating missing ones, and constructs the server.
@@ -284,31 +286,15 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disks
 	if err != nil {
 		return nil, err
 	}
-	var disks []store.Disk
-	var opened []*vfs.Disk
-	giveUp := func(err error) (Server, error) {
-		errs := []error{err}
-		for _, d := range opened {
-			errs = append(errs, d.Close())
-		}
-		return nil, errors.Join(errs...)
-	}
 	calls := callsPerDisk(maxThreads(os.DirFS("/")), len(s.Dirs))
-	for _, dir := range s.Dirs {
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return giveUp(fmt.Errorf("data directory: %w", err))
-		}
-		d, err := vfs.OS(dir)
-		if errors.Is(err, fs.ErrPermission) { // typical of a bare mount point that root created with a strict umask
-			return giveUp(fmt.Errorf("the chunkserver's user cannot read %s, so its disk is probably not mounted. Mount the disk and start the chunkserver again. "+
-				"If it is mounted, chown the directory to that user", dir))
-		}
-		if err != nil {
-			return giveUp(fmt.Errorf("data directory: %w", err))
-		}
-		d.LimitCalls(calls)
-		opened = append(opened, d)
-		disks = append(disks, store.Disk{Name: dir, FS: d, Device: vfs.Device(dir), Unmounted: !cli.IsFileSystemRoot(dir)})
+	dirs := &dataDirs{
+		open:    func(dir string) (store.Disk, io.Closer, error) { return openDataDir(dir, calls) },
+		restart: disksReturned, started: make(chan struct{}), log: log,
+	}
+	giveUp := func(err error) (Server, error) { return nil, errors.Join(err, dirs.Close()) }
+	disks, err := dirs.openAll(s.Dirs)
+	if err != nil {
+		return giveUp(err)
 	}
 	var spare vfs.FS
 	known := masters
@@ -317,7 +303,7 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disks
 		if err != nil {
 			return giveUp(fmt.Errorf("tls_dir: %w", err))
 		}
-		opened, spare = append(opened, d), d
+		dirs.opened, spare = append(dirs.opened, d), d
 		known = rpc.Addresses(masters, chunkserver.SavedMasters(d, deployment))
 	}
 	advertise, err := AdvertisedAddr(s.Advertise, s.Listen, known...)
@@ -336,7 +322,7 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disks
 	if err != nil {
 		return giveUp(err)
 	}
-	return &chunkServer{Server: c, disks: opened, member: member, log: log}, nil
+	return &chunkServer{Server: c, dirs: dirs, member: member, log: log}, nil
 }
 
 // networkOf returns the network on which a daemon listens and dials.
