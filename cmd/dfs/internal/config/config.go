@@ -182,7 +182,10 @@ func checkKey(k conf.Key, mayListen func(addr string) error) (want string, err e
 // path if it exists literally.
 func checkTilde(k conf.Key) string {
 	for path := range strings.SplitSeq(k.Text(), ",") {
-		if _, err := os.Stat(path); err != nil && (path == "~" || strings.HasPrefix(path, "~/")) {
+		if path != "~" && !strings.HasPrefix(path, "~/") {
+			continue // without a stat, because its disk may hang
+		}
+		if _, err := os.Stat(path); err != nil {
 			return "an absolute path, because dfs does not expand ~"
 		}
 	}
