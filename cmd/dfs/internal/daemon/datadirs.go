@@ -37,17 +37,20 @@ type opening struct {
 // server sets aside. The caller must call Close, also after an error.
 func (d *dataDirs) openAll(dirs []string) (disks []store.Disk, err error) {
 	late := make(chan struct{})
-	if d.restart != nil && len(dirs) > 1 {
-		defer time.AfterFunc(store.AsideAfter, func() { close(late) }).Stop()
-	}
+	defer time.AfterFunc(store.AsideAfter, func() { close(late) }).Stop()
 	all := make([]*opening, len(dirs))
 	for i, dir := range dirs {
 		o := &opening{done: make(chan struct{})}
 		all[i] = o
-		go func() {
+		open := func() {
 			defer close(o.done)
 			o.disk, o.closer, o.err = d.open(dir)
-		}()
+		}
+		if d.restart != nil && len(dirs) > 1 {
+			go open()
+		} else {
+			open() // the server cannot do without it
+		}
 	}
 	for i, o := range all {
 		select {
