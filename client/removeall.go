@@ -57,7 +57,7 @@ func (r removal) tree(ctx context.Context, parent *dfsv1.Ref, name []byte) error
 		}
 		some, inner := r.below(ctx, parent, name)
 		switch {
-		case !vanished && isGone(inner):
+		case !vanished && dfserr.IsGone(inner):
 			vanished = true // another client removed it first
 		case inner != nil:
 			return inner
@@ -133,10 +133,6 @@ func (r removal) each(ctx context.Context, dir *dfsv1.Ref, selects func(*FileInf
 	}
 }
 
-func isGone(err error) bool {
-	return errors.Is(err, dfserr.ErrNotExist) || errors.Is(err, dfserr.ErrStaleInode)
-}
-
 // CheckEmptying returns the error at which a recursive delete would stop in a directory:
 // ErrNotEmpty if it has snapshots, and ErrPermission or ErrNotPermitted if an entry must stay. It
 // does not look into subdirectories, and changes nothing.
@@ -169,7 +165,7 @@ func (r removal) check(ctx context.Context, dir *FileInfo) error {
 		if r.shallow {
 			return nil
 		}
-		if err := r.check(ctx, e); !isGone(err) {
+		if err := r.check(ctx, e); !dfserr.IsGone(err) {
 			return err
 		}
 		return nil
@@ -181,7 +177,7 @@ func (r removal) check(ctx context.Context, dir *FileInfo) error {
 func (r removal) dryRun(ctx context.Context, dir *dfsv1.Ref, name string) error {
 	remove := &dfsv1.BatchChange{Change: &dfsv1.BatchChange_Remove{Remove: &dfsv1.RemoveRequest{Parent: dir, Name: []byte(name)}}}
 	req := &dfsv1.BatchRequest{Changes: []*dfsv1.BatchChange{remove, remove}}
-	if err := mutate(ctx, r.c, dfsv1.MasterClient.Batch, req, &req.Header); !isGone(err) {
+	if err := mutate(ctx, r.c, dfsv1.MasterClient.Batch, req, &req.Header); !dfserr.IsGone(err) {
 		return err
 	}
 	return nil

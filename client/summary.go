@@ -140,7 +140,7 @@ func (w *sumWalk) list(ctx context.Context, path string, dir *FileInfo) error {
 		}
 		descend := func() error {
 			err := w.list(ctx, strings.TrimRight(path, "/")+"/"+entry.name, entry)
-			if errors.Is(err, ErrNotExist) || errors.Is(err, ErrStaleInode) {
+			if dfserr.IsGone(err) {
 				return nil
 			}
 			return err

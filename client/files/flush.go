@@ -124,7 +124,7 @@ func (t *Table) syncChunks(ctx context.Context, id dfs.InodeID, since uint64) er
 
 // unlessGone returns err, or nil if err means that a file or chunk was removed.
 func unlessGone(err error) error {
-	if errors.Is(err, dfserr.ErrNotExist) || errors.Is(err, dfserr.ErrStaleInode) {
+	if dfserr.IsGone(err) {
 		return nil
 	}
 	return err

@@ -16,6 +16,7 @@ import (
 	"dfs/client"
 	"dfs/gateway/frontend"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 )
 
@@ -99,7 +100,7 @@ func (q *request) begin(ctx context.Context, c *creation) error {
 			}
 			release()
 		}
-		if !errors.Is(err, client.ErrNotExist) && !errors.Is(err, client.ErrStaleInode) {
+		if !dfserr.IsGone(err) {
 			break
 		}
 	}

@@ -357,6 +357,9 @@ func FromReason(reason, text string) error {
 // IsAddressInUse reports whether err says that another socket is bound to the address.
 func IsAddressInUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }
 
+// IsGone reports whether err says that a file does not exist, or no longer exists.
+func IsGone(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, ErrStaleInode) }
+
 // IsLocked reports whether err says that a non-blocking lock request found the lock held.
 func IsLocked(err error) bool { return errors.Is(err, syscall.EWOULDBLOCK) }
 

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/records"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -98,7 +99,7 @@ func (s *Service) holdClosedTail(ctx context.Context, id dfs.InodeID, n *namespa
 		return err
 	}
 	_, err = s.replicas.Configs.Length(ctx, last, true)
-	if isGone(err) {
+	if records.IsGone(err) {
 		err = dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: chunk %s no longer exists", id, last)
 	}
 	return err
@@ -133,7 +134,7 @@ func (s *Service) trimTail(ctx context.Context, id dfs.InodeID) error {
 				err = s.dropEmpty(ctx, id, last)
 			}
 		}
-		if err != nil && !isGone(err) {
+		if err != nil && !records.IsGone(err) {
 			return err
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/intents"
+	"dfs/master/internal/records"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -155,7 +156,7 @@ func (s *Service) commitContent(ctx context.Context, in intents.Intent) error {
 			if chunk, _, err = s.fileChunk(in.Inode, 0); err != nil {
 				return err
 			}
-			if length, err := s.replicas.Configs.Length(ctx, chunk, false); length > 0 || err != nil && !isGone(err) {
+			if length, err := s.replicas.Configs.Length(ctx, chunk, false); length > 0 || err != nil && !records.IsGone(err) {
 				return err // the bytes are there
 			}
 		}
@@ -170,7 +171,7 @@ func (s *Service) commitContent(ctx context.Context, in intents.Intent) error {
 			}}}
 		})
 		s.EndTruncations(d, err != nil)
-		if err != nil && !isGone(err) {
+		if err != nil && !records.IsGone(err) {
 			return err
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/fsm"
+	"dfs/master/internal/records"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -145,7 +146,7 @@ func (s *Service) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.
 func (s *Service) lengthUpTo(ctx context.Context, n *namespace.Inode, index int64, chunk dfs.ChunkID, hold bool) (int64, error) {
 	length, err := s.replicas.Configs.Length(ctx, chunk, hold)
 	switch {
-	case isGone(err):
+	case records.IsGone(err):
 		return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s, at index %d of the file, no longer exists", chunk, index)
 	case err != nil || length == 0:
 		return 0, err
@@ -412,7 +413,7 @@ func (s *Service) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleT
 	for _, c := range list {
 		g.Go(func() error {
 			r, length, err := s.replicas.Configs.Fence(ctx, c)
-			if isGone(err) {
+			if records.IsGone(err) {
 				return nil
 			}
 			if err != nil && !s.replicas.Calls.LostByAll(ctx, c, &r, err) {
@@ -433,4 +434,3 @@ func (s *Service) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleT
 }
 
 // isGone reports whether an error about a chunk says that it does not exist any more.
-func isGone(err error) bool { return errors.Is(err, dfserr.ErrNotExist) }

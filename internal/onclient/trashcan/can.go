@@ -98,7 +98,7 @@ func (c *Can) move(ctx context.Context, p, name string) (string, error) {
 		}
 		switch {
 		case errors.Is(err, fs.ErrExist):
-		case errors.Is(err, fs.ErrNotExist), errors.Is(err, dfserr.ErrStaleInode):
+		case dfserr.IsGone(err):
 			// Either p is gone, or a directory of the trash has been renamed or deleted.
 			if _, err := c.FS.Peek(ctx, p, true); err != nil {
 				return "", err

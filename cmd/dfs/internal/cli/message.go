@@ -95,7 +95,7 @@ func Describe(err error) string {
 		return "Operation not permitted"
 	case errors.Is(err, fs.ErrPermission):
 		return "Permission denied"
-	case IsGone(err):
+	case dfserr.IsGone(err):
 		return "No such file or directory"
 	case errors.Is(err, dfserr.ErrNotDir):
 		return "Is not a directory"
@@ -134,11 +134,6 @@ func Sentence(err error) string {
 		return words
 	}
 	return err.Error()
-}
-
-// IsGone reports whether err means that a file does not exist, or no longer exists.
-func IsGone(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, dfserr.ErrStaleInode)
 }
 
 // Cause removes the wrappers that only name an operation and a path.

@@ -11,6 +11,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 )
 
 // The formats of the groups of columns, as in HDFS.
@@ -115,7 +116,7 @@ func retainedBelow(ctx context.Context, sh *shell.Shell, o shell.Operand) (int64
 			continue
 		}
 		n, _, err := retainedBy(ctx, sh, d.Path)
-		if err != nil && !cli.IsGone(err) {
+		if err != nil && !dfserr.IsGone(err) {
 			return 0, err
 		}
 		total += n

@@ -14,6 +14,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfserr"
 	"dfs/internal/onclient/hdfspolicy"
 )
 
@@ -187,7 +188,7 @@ func ecPolicyOf(ctx context.Context, sh *shell.Shell, item shell.Operand, at str
 		return "", nil
 	}
 	p, err := hdfspolicy.ECAt(ctx, sh.FS.Admin(), at)
-	if cli.IsGone(err) {
+	if dfserr.IsGone(err) {
 		err = nil
 	}
 	return p.Name, err

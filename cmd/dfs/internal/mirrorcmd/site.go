@@ -12,6 +12,7 @@ import (
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/reconcile"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfserr"
 )
 
 // site is one of a mirror's two directories.
@@ -175,7 +176,7 @@ func (s *site) targetsAt(source *site, except client.Index) []client.Snapshot {
 // release deletes snapshots of the source s. It names those that stay.
 func (s *site) release(ctx context.Context, sh *shell.Shell, snapshots []client.Snapshot) {
 	for _, one := range snapshots {
-		if err := s.Client.DeleteSnapshot(s.Pin(ctx), s.Path, one.Name); err != nil && !cli.IsGone(err) {
+		if err := s.Client.DeleteSnapshot(s.Pin(ctx), s.Path, one.Name); err != nil && !dfserr.IsGone(err) {
 			sh.Notify("The source no longer needs its snapshot %s, but this command cannot delete it: %s", one.Name, cli.Explain(s.Shown, err).Error())
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/dfserr"
 )
 
 // This file changes who may use an inode while the walk works on it. After a kill, the copy's diff
@@ -63,7 +64,7 @@ func (w *walk) protect(ctx context.Context) error {
 		if err == nil && live.Nlink > 0 {
 			err = w.patcher.SetFlags(ctx, &live, flags.(client.Flags))
 		}
-		if err != nil && !cli.IsGone(err) {
+		if err != nil && !dfserr.IsGone(err) {
 			return err
 		}
 	}

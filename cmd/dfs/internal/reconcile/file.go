@@ -150,7 +150,7 @@ func (w *walk) fetchFile(ctx context.Context, e *entry) (found bool, err error) 
 		return false, nil
 	}
 	live, err := w.inodes.GetAttr(ctx, w.inodes.LiveInode(e.paired.Inode))
-	if cli.IsGone(err) || err == nil && (live.Nlink == 0 || !w.claim(&live)) {
+	if dfserr.IsGone(err) || err == nil && (live.Nlink == 0 || !w.claim(&live)) {
 		return false, nil
 	} else if err != nil {
 		return false, err

@@ -12,6 +12,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
+	"dfs/internal/dfserr"
 )
 
 // An inode of the pair that loses its name may be needed under another one, or by a promotion. It
@@ -182,7 +183,7 @@ func (w *walk) remove(ctx context.Context, e *entry, inner func(context.Context,
 // lostLastName reports, once, that a file which was listed with several names has none left.
 func (w *walk) lostLastName(ctx context.Context, file *client.Attr) bool {
 	now, err := w.inodes.GetAttr(ctx, file.Inode)
-	return (cli.IsGone(err) || err == nil && now.Nlink == 0) && w.claim(file)
+	return (dfserr.IsGone(err) || err == nil && now.Nlink == 0) && w.claim(file)
 }
 
 // formerPath returns where a directory was before this run parked it or one above it.

@@ -9,6 +9,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/transfer"
+	"dfs/internal/dfserr"
 )
 
 // checkDeletion refuses --delete where it is probably a mistake. items and there are the entries of
@@ -141,7 +142,7 @@ func (s *syncJob) deleteOne(ctx context.Context, dir *syncedDir, e transfer.Dest
 		return err
 	}
 	return s.change(ctx, dir, deletionOf(e), func() error {
-		if err := s.discardEntry(ctx, e); !cli.IsGone(err) {
+		if err := s.discardEntry(ctx, e); !dfserr.IsGone(err) {
 			return err
 		}
 		return nil

@@ -7,6 +7,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 )
 
 // noteLeftovers handles the entries of dir that have no source, in a run that does not delete.
@@ -32,7 +33,7 @@ func (s *syncJob) removeAbandoned(ctx context.Context, dir *syncedDir, e transfe
 	switch err := e.Remove(ctx); {
 	case err == nil:
 		s.notify(e.Shown(), "removed this incomplete copy, because its run has ended")
-	case !cli.IsGone(err):
+	case !dfserr.IsGone(err):
 		s.notify(e.Shown(), "cannot remove this incomplete copy: "+cli.Describe(err))
 		return false
 	}

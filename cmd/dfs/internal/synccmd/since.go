@@ -12,6 +12,7 @@ import (
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 )
 
 // An incremental sync is the ordinary walk, guided by the diff of two snapshots. It enters only the
@@ -151,7 +152,7 @@ func (s *syncJob) loadChanges(ctx context.Context, dir string, all []client.Snap
 		}
 		if why = "cannot use the diff, because a snapshot has just been deleted or renamed"; errors.Is(err, fs.ErrPermission) {
 			why = "cannot use the diff, because you may not list all directories that have changed"
-		} else if err != nil && !cli.IsGone(err) {
+		} else if err != nil && !dfserr.IsGone(err) {
 			return cli.WithPath(dir, err)
 		}
 	}

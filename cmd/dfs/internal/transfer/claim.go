@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/client"
-	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/async"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 )
 
 // A sync claims its temporary files, so that a later run can tell whether their writer is alive.
@@ -132,7 +132,7 @@ func (j *Job) InUse(ctx context.Context, e DestEntry) bool {
 		if async.Sleep(ctx, time.Second) != nil {
 			return true
 		}
-		if now, err := e.Refreshed(ctx); cli.IsGone(err) || err == nil && (!now.Exists() || now.Info().Size > e.Info().Size && !e.Info().SizeIsBound) {
+		if now, err := e.Refreshed(ctx); dfserr.IsGone(err) || err == nil && (!now.Exists() || now.Info().Size > e.Info().Size && !e.Info().SizeIsBound) {
 			c.living.Store(at, true)
 			return true
 		}

@@ -533,10 +533,10 @@ func (j *Job) discard(ctx context.Context, temp string) (there bool) {
 	ctx, cancel := CleanupContext(ctx)
 	defer cancel()
 	err := j.sh.FS.Remove(ctx, temp)
-	if err != nil && !cli.IsGone(err) {
+	if err != nil && !dfserr.IsGone(err) {
 		j.sh.Notify("%s: `%s': cannot remove this incomplete copy (%s); delete it manually", j.sh.As, temp, cli.Describe(err))
 	}
-	return !cli.IsGone(err)
+	return !dfserr.IsGone(err)
 }
 
 // preserveAttributes copies the attributes that the options select from src to the path at, which
