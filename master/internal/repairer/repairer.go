@@ -108,6 +108,7 @@ type Repairer struct {
 	copied        copySum                        // guarded by mu; since it was last logged
 	totals        repair.Totals                  // guarded by mu; from the last finished scan
 	findings      map[repair.Problem]int64       // guarded by mu; from the last finished scan
+	findingsLog   findingsLog                    // guarded by mu
 	outside       map[string]Outside             // guarded by mu; from the last finished scan, by class; not modified
 	stripes       Stripes                        // guarded by mu; from the last finished scan
 	toCopy        toCopy                         // guarded by mu; from the last finished scan

@@ -2,8 +2,10 @@ package repairer
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"dfs/internal/async"
@@ -312,7 +314,7 @@ func (r *Repairer) scan(ctx context.Context, in records.Scope, troubled []dfs.Se
 	if r.counted = r.counted || !premature; r.coverage.fullWanted || !r.counted {
 		r.changes++ // the totals are not exact, and executeLoop requests another scan
 	}
-	same := maps.Equal(r.findings, found.findings)
+	summary := r.findingsLog.due(found.findings, time.Now())
 	r.totals, r.findings, r.left, r.toCopy = found.totals, found.findings, found.left, found.bytes
 	r.outside, r.stripes = found.outside, found.stripes
 	r.unsettled, r.margin = &found.margins, nil // only a full scan follows an unfinished one
@@ -324,13 +326,36 @@ func (r *Repairer) scan(ctx context.Context, in records.Scope, troubled []dfs.Se
 		clear(r.strayOverflow)
 	}
 	r.mu.Unlock()
-	if !same {
-		r.Log.Info("some chunks cannot be repaired by copying at the moment", "chunks", found.findings)
+	if summary != "" {
+		r.Log.Info("some chunks cannot be repaired by copying at the moment", "chunks", summary)
 	}
 	r.startJob(&r.activateJob, found.toActivate, r.activateChunks)
 	r.startJob(&r.missingJob, found.gone, r.dropMissing)
 	r.startJob(&r.corruptJob, found.corrupt, r.repairCorruptChunks)
 	return nil
+}
+
+// findingsLog limits the log to one line a minute, because each new chunk can change the counts.
+type findingsLog struct {
+	last string
+	at   time.Time
+}
+
+// due returns the counts of a scan as text, or "" if they need no line in the log.
+func (l *findingsLog) due(findings map[repair.Problem]int64, now time.Time) string {
+	var counts []string
+	for _, p := range slices.Sorted(maps.Keys(findings)) {
+		counts = append(counts, fmt.Sprintf("%s: %d", p, findings[p]))
+	}
+	text := strings.Join(counts, ", ")
+	if text == "" {
+		l.last = ""
+	}
+	if text == l.last || now.Sub(l.at) < time.Minute {
+		return ""
+	}
+	l.last, l.at = text, now
+	return text
 }
 
 // awaitedServers reports whether a new leader still expects a live server's first chunk report, and

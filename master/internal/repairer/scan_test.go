@@ -40,6 +40,29 @@ func TestFullScanWaitsWhileReportsArrive(t *testing.T) {
 	}
 }
 
+func TestFindingsAreLoggedOnceAMinute(t *testing.T) {
+	type counts = map[repair.Problem]int64
+	var l findingsLog
+	now := time.Unix(1, 0)
+	for i, scan := range []struct {
+		after time.Duration
+		found counts
+		want  string
+	}{
+		{0, nil, ""},
+		{time.Second, counts{repair.NoTarget: 2, repair.Missing: 1}, "missing: 1, no target: 2"},
+		{time.Second, counts{repair.NoTarget: 3}, ""},
+		{time.Minute, counts{repair.NoTarget: 3}, "no target: 3"},
+		{time.Hour, counts{repair.NoTarget: 3}, ""},
+		{time.Hour, nil, ""},
+		{time.Second, counts{repair.NoTarget: 3}, "no target: 3"},
+	} {
+		if now = now.Add(scan.after); l.due(scan.found, now) != scan.want {
+			t.Errorf("scan %d does not log %q", i, scan.want)
+		}
+	}
+}
+
 func TestPauseBetweenScansEndsWithALargeRepair(t *testing.T) {
 	const pause = 10*time.Minute + time.Millisecond
 	for name, c := range map[string]struct {
