@@ -270,7 +270,7 @@ func nothingLeft(id dfs.ChunkID, r *chunks.Record, all []Remnant) string {
 	}
 }
 
-// awaitedDisk returns a refusal if the chunk's last complete replica is on a disk that hangs.
+// awaitedDisk returns a refusal if the chunk's last complete replica is on a disk that may hang.
 func (rs *Replicas) awaitedDisk(ctx context.Context, id dfs.ChunkID, r *chunks.Record, all []Remnant) (refusal string) {
 	if r.Coded != nil || slices.ContainsFunc(all, func(m Remnant) bool { return m.available() && m.defect == 0 }) {
 		return ""
@@ -280,7 +280,8 @@ func (rs *Replicas) awaitedDisk(ctx context.Context, id dfs.ChunkID, r *chunks.R
 			continue
 		}
 		if chunkcalls.DiskMayHang(rs.Calls.Stat(ctx, m.ID, id)) {
-			return fmt.Sprintf("its last replica is on a disk of %s that hangs. Wait for that disk, or reboot the machine", m.Addr)
+			return fmt.Sprintf("its last replica is on %s, whose disk hangs or which does not answer. "+
+				"Wait for that chunkserver, or reboot its machine", m.Addr)
 		}
 	}
 	return ""
