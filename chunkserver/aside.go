@@ -3,6 +3,7 @@ package chunkserver
 import (
 	"path/filepath"
 	"slices"
+	"time"
 
 	"dfs/internal/async"
 )
@@ -15,15 +16,21 @@ func (s *Server) liesAside(file string) bool {
 	})
 }
 
-// awaitDisks calls Config.DisksReturned once no disk hangs, which would keep Close waiting.
+// awaitDisks calls Config.DisksReturned only while no disk hangs, which would keep Close waiting.
 func (s *Server) awaitDisks() {
-	for len(s.aside.Names) > 0 && async.Sleep(s.ctx, diskProbeInterval) == nil {
+	for s.cfg.DisksReturned != nil && len(s.aside.Names) > 0 && async.Sleep(s.ctx, diskProbeInterval) == nil {
 		if s.aside.Returned() && !s.store().AnyHung() {
-			s.log.Info("disks that were set aside answer again; the next start uses them", "disks", s.aside.Names)
-			if s.cfg.DisksReturned != nil {
-				s.cfg.DisksReturned()
-			}
-			return
+			s.cfg.DisksReturned()
 		}
 	}
+}
+
+// within runs f, which may wait for a disk, and leaves it running after the given time.
+func (s *Server) within(limit time.Duration, f func()) {
+	done := make(chan struct{})
+	s.start(func() {
+		defer close(done)
+		f()
+	})
+	_, _ = async.WaitFor(s.ctx, done, limit)
 }

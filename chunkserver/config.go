@@ -56,8 +56,9 @@ type Config struct {
 	// Logger gets messages for the operator; nil: none.
 	Logger hclog.Logger
 
-	// DisksReturned, if not nil, is called when the disks that hung during Start answer again. Only
-	// a new Server uses them. The function must not wait for Close.
+	// DisksReturned, if not nil, is called every few seconds once the disks that hung during Start
+	// answer again, while no other hangs. Only a new Server uses them. The function must not wait
+	// for Close.
 	DisksReturned func()
 	// PeerTimeout bounds one short call to another chunkserver. [5 s]
 	PeerTimeout time.Duration
@@ -173,7 +174,7 @@ func (c Config) Validate() error {
 	}
 	seen := make(map[string]bool)
 	for _, d := range c.Disks {
-		if d.FS == nil || d.Name == "" {
+		if d.FS == nil && d.Open == nil || d.Name == "" {
 			return bad("a disk has no name or no file system")
 		}
 		if seen[d.Name] {

@@ -3,7 +3,6 @@ package chunkserver
 import (
 	"strings"
 
-	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/resolver"
 	"dfs/internal/vfs"
@@ -17,10 +16,16 @@ const (
 	deploymentLine = "deployment="
 )
 
-// newResolver returns the resolver with which the server finds the leader.
-func (s *Server) newResolver() *resolver.Resolver {
+// newResolver returns the resolver with which the server finds the leader. saved is the list on its
+// first disk.
+func (s *Server) newResolver(saved []string) *resolver.Resolver {
+	if s.cfg.Spare != nil {
+		if spare := SavedMasters(s.cfg.Spare, s.cfg.Deployment); len(spare) > 0 {
+			saved = spare
+		}
+	}
 	return resolver.New(resolver.Config{
-		Seeds: s.cfg.Masters, Saved: s.savedMasters(), Save: s.saveMasters, Pool: s.control,
+		Seeds: s.cfg.Masters, Saved: saved, Save: s.saveMasters, Pool: s.control,
 		Cluster: func() dfs.ServerID {
 			if s.cfg.Identity != nil {
 				return 0
@@ -36,19 +41,9 @@ func (s *Server) Masters() []string { return s.masters.Addrs() }
 // mastersPlaces returns the directories that keep mastersFile.
 func (s *Server) mastersPlaces() []vfs.FS {
 	if s.cfg.Spare == nil {
-		return []vfs.FS{s.cfg.Disks[0].FS}
+		return []vfs.FS{s.firstDisk}
 	}
-	return []vfs.FS{s.cfg.Spare, s.cfg.Disks[0].FS}
-}
-
-// savedMasters returns the first list that can be read.
-func (s *Server) savedMasters() []string {
-	for _, dir := range s.mastersPlaces() {
-		if addrs := SavedMasters(dir, s.cfg.Deployment); len(addrs) > 0 {
-			return addrs
-		}
-	}
-	return nil
+	return []vfs.FS{s.cfg.Spare, s.firstDisk}
 }
 
 // SavedMasters returns the addresses that a server has saved in its Spare directory or on its first
@@ -76,15 +71,12 @@ func (s *Server) saveMasters(addrs []string) {
 		addrs = append([]string{deploymentLine + string(s.cfg.Deployment)}, addrs...)
 	}
 	for i, dir := range s.mastersPlaces() {
-		done := make(chan struct{})
-		s.start(func() {
-			defer close(done)
+		s.within(firstInterval, func() {
 			s.savingList[i].Lock()
 			defer s.savingList[i].Unlock()
 			if err := vfs.WriteFile(dir, mastersFile, []byte(strings.Join(addrs, "\n")+"\n"), 0o644); err != nil {
 				s.log.Warn("cannot save the master addresses; after a restart a configured master may have to be reachable", "error", err)
 			}
 		})
-		_, _ = async.WaitFor(s.ctx, done, firstInterval)
 	}
 }

@@ -19,7 +19,8 @@ func (d *disk) mayBeBare(expected dfs.Index, rejoined bool) bool {
 	if !d.Unmounted {
 		return false
 	}
-	if d.bare.Load() && (d.hung() || d.markedBare()) {
+	var marked bool
+	if d.bare.Load() && (d.hung() || !d.call(func() { marked = d.markedBare() }) || marked) {
 		return true
 	}
 	if rejoined && !d.hadReplicas {
@@ -28,9 +29,11 @@ func (d *disk) mayBeBare(expected dfs.Index, rejoined bool) bool {
 	if dfs.Index(d.masterIndex.Load()) >= expected {
 		return false
 	}
-	if err := vfs.WriteFile(d.FS, unmountedFile, nil, 0o644); err != nil {
-		d.logger.Warn("cannot record that a disk may be absent", "disk", d.Name, "error", err)
-	}
+	d.call(func() {
+		if err := vfs.WriteFile(d.FS, unmountedFile, nil, 0o644); err != nil {
+			d.logger.Warn("cannot record that a disk may be absent", "disk", d.Name, "error", err)
+		}
+	})
 	return true
 }
 
@@ -39,6 +42,6 @@ func (d *disk) markedBare() bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// DisksPresent reports whether MarkStaleDisks has found that no directory stands in for an absent
-// disk. Otherwise a log that the store lacks may return.
+// DisksPresent reports whether MarkStaleDisks has found that all disks have opened, and that no
+// directory stands in for an absent one. Otherwise a log that the store lacks may return.
 func (s *Store) DisksPresent() bool { return s.disksPresent.Load() }

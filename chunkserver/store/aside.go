@@ -38,6 +38,20 @@ func (s *Store) updateAside() {
 	}
 }
 
+// unlessAside waits for the result of a call to the disk, until the disk is set aside.
+func (d *disk) unlessAside(result <-chan error) error {
+	for {
+		select {
+		case err := <-result:
+			return err
+		case <-time.After(recently):
+			if d.aside.Load() {
+				return errAside(d.Name)
+			}
+		}
+	}
+}
+
 // OnDisksAside returns the chunks with replicas on disks that are set aside.
 func (s *Store) OnDisksAside() (ids []dfs.ChunkID) {
 	for _, d := range s.disks {

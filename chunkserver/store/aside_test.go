@@ -84,8 +84,9 @@ func TestDiskReturnsFromBeingSetAside(t *testing.T) {
 // The leader must not conclude that the replicas on such a disk are gone for good.
 func TestDiskAsideAtTheStartIsAbsent(t *testing.T) {
 	opts := testOptions()
-	opts.Aside = &Aside{Names: []string{"hung"}}
-	s := openStore(t, formatted(t, vfstest.NewMem()), opts)
+	opts.Aside = &Aside{why: map[string]error{"hung": errAside("hung")}}
+	s, err := Open(t.Context(), []Disk{{Name: "hung"}, {Name: "good", FS: formatted(t, vfstest.NewMem())}}, opts)
+	must(t, err)
 	defer s.Kill()
 	if s.MarkStaleDisks(0, true); s.DisksPresent() {
 		t.Error("all disks count as present")

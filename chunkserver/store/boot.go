@@ -31,15 +31,20 @@ func (s *Store) PersistBootID() error {
 
 func (d *disk) bootMarker() []byte { return encodeMarker(bootLayout, d.FS.Boot()) }
 
-// loadBootID reads bootFile, and takes back the record of a clean stop.
-func (d *disk) loadBootID() {
-	var id string
-	switch {
-	case d.failed() != nil || !d.readMarker(bootFile, bootLayout, &id):
-	case id == cleanStop:
-		d.await(d.s.detach(d.endCleanStop))
-	default:
-		d.hasBootID.Store(id == d.FS.Boot())
+// readBootID returns the id in bootFile, or "" if the disk has failed or has no intact one.
+func (d *disk) readBootID() (id string) {
+	if d.failed() != nil || !d.readMarker(bootFile, bootLayout, &id) {
+		return ""
+	}
+	return id
+}
+
+// adoptBootID takes a result of readBootID, and takes back the record of a clean stop.
+func (d *disk) adoptBootID(id string) {
+	if id == cleanStop {
+		d.call(d.endCleanStop)
+	} else {
+		d.hasBootID.Store(id != "" && id == d.FS.Boot())
 	}
 }
 

@@ -29,9 +29,10 @@ func (s *Store) detach(f func()) <-chan struct{} {
 	return done
 }
 
-// await waits for a detached call, and returns false if the disk is hung first.
+// await waits for a detached call, and returns false if the disk is hung first. A failed disk gets
+// no probes, so there the call's own time decides.
 func (d *disk) await(done <-chan struct{}) bool {
-	for !d.hung() {
+	for began := time.Now(); !d.hung() && (d.failed() == nil || time.Since(began) < hungAfter); {
 		select {
 		case <-done:
 			return true
@@ -42,6 +43,9 @@ func (d *disk) await(done <-chan struct{}) bool {
 	return false
 }
 
+// call runs f, which uses the disk. If the disk hangs, it returns false and leaves f running.
+func (d *disk) call(f func()) bool { return d.await(d.s.detach(f)) }
+
 // space is a result of vfs.FS.Usage.
 type space struct {
 	capacity, free int64
@@ -49,17 +53,17 @@ type space struct {
 	inodesPercent  int
 }
 
-// usage is like FS.Usage, but returns the last result while a call is late. The first call has no
-// such result, and waits.
+// measure calls FS.Usage, and keeps the result for usage.
+func (d *disk) measure() (capacity, free int64, err error) {
+	capacity, free, err = d.FS.Usage()
+	d.space.Store(&space{capacity, free, err, vfs.InodesPercent(d.FS)})
+	return capacity, free, err
+}
+
+// usage is like FS.Usage, but returns the last result while a call is late.
 func (d *disk) usage() (capacity, free int64, err error) {
-	measure := func() {
-		capacity, free, err := d.FS.Usage()
-		d.space.Store(&space{capacity, free, err, vfs.InodesPercent(d.FS)})
-	}
-	if d.space.Load() == nil {
-		measure()
-	} else if d.lateUsages.Load() == 0 {
-		done := d.s.detach(measure)
+	if d.lateUsages.Load() == 0 {
+		done := d.s.detach(func() { _, _, _ = d.measure() })
 		if over, err := async.WaitFor(d.s.background, done, usageTimeout); !over && err == nil {
 			d.lateUsages.Add(1)
 			d.s.detach(func() { <-done; d.lateUsages.Add(-1) })

@@ -43,7 +43,8 @@ type disk struct {
 	lateUsages atomic.Int32          // its calls that have timed out and still run
 	hungReads  atomic.Int32          // the running reads that have begun while the disk was hung
 
-	unchecked []uncheckedLog // owned by FindReleased
+	unchecked []uncheckedLog           // owned by FindReleased
+	marked    map[string][]dfs.ChunkID // what Open has found in lostDir and tornDir
 
 	// postponed has the logs whose released bytes could not be freed, each with the space that its
 	// rewrite needs, or 0 if that is not known. Guarded by Store.mu.

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -9,23 +10,40 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
+	"dfs/internal/async"
+	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 )
 
-// listingProbeInterval is how often a store probes its disks while it lists them.
-const listingProbeInterval = 5 * time.Second
+// startProbeInterval is how often a starting server probes its disks while it waits for one.
+const startProbeInterval = 5 * time.Second
 
-// Aside has the disks that have hung while a server started. Only a new store can use them. The
-// zero value has none.
+// Aside has the disks that have hung or failed while a server started. They take no part in the
+// later steps of that start, and only a new store can use them. The zero value has none.
 type Aside struct {
-	Names []string     // It is complete when Open returns.
-	calls atomic.Int32 // the running calls of run
+	Names  []string     // those that have hung; it is complete when Open returns
+	Logger hclog.Logger // if not nil, it is told for which disks the start waits
+
+	why   map[string]error // for each of the disks, an ErrDiskFailed
+	calls atomic.Int32     // the running calls of run
 }
 
-// Returned reports whether disks are set aside, and no call waits for them any more.
+// Returned reports whether disks have hung, and no call waits for them any more.
 func (a *Aside) Returned() bool { return len(a.Names) > 0 && a.calls.Load() == 0 }
 
-func (a *Aside) has(d Disk) bool { return slices.Contains(a.Names, d.Name) }
+// note sets a disk aside if err is an ErrDiskFailed, and returns any other error.
+func (a *Aside) note(name string, err error) error {
+	if !errors.Is(err, dfserr.ErrDiskFailed) {
+		return err
+	}
+	if a.why == nil {
+		a.why = map[string]error{}
+	}
+	a.why[name] = err
+	return nil
+}
 
 // run calls f on a goroutine for which Close does not wait.
 func (a *Aside) run(f func()) {
@@ -36,36 +54,67 @@ func (a *Aside) run(f func()) {
 	}()
 }
 
-// Probe sets aside the disks that have not answered AsideAfter after a working one, and returns the
-// others. The working one has the server's identity.
+// Probe opens the disks that need it, and returns all. It sets aside those that have not answered
+// AsideAfter after a working one. The working one has the server's identity.
 func (a *Aside) Probe(ctx context.Context, disks []Disk) ([]Disk, error) {
-	if len(disks) == 1 {
-		return disks, nil
+	if len(disks) == 1 { // the server cannot do without it
+		d, err := disks[0].opened()
+		return []Disk{d}, err
 	}
 	type answer struct {
-		name  string
+		index int
+		disk  Disk
 		works bool
+		err   error
 	}
 	var silent []string
 	answers := make(chan answer, len(disks))
-	for _, d := range disks {
-		silent = append(silent, d.Name)
-		a.run(func() { answers <- answer{d.Name, works(d)} })
+	for i, d := range disks {
+		if a.why[d.Name] == nil {
+			silent = append(silent, d.Name)
+			a.run(func() {
+				d, err := d.opened()
+				answers <- answer{i, d, err == nil && works(d), err}
+			})
+		}
 	}
+	disks = slices.Clone(disks)
+	overdue := time.After(hungAfter)
 	for late := (<-chan time.Time)(nil); len(silent) > 0; {
 		select {
 		case got := <-answers:
-			silent = slices.DeleteFunc(silent, func(name string) bool { return name == got.name })
+			name := disks[got.index].Name
+			silent = slices.DeleteFunc(silent, func(other string) bool { return other == name })
+			if got.err == nil {
+				disks[got.index] = got.disk
+			} else if err := a.note(name, got.err); err != nil {
+				return nil, err
+			}
 			if got.works {
 				late = time.After(AsideAfter)
 			}
+		case <-overdue:
+			if a.Logger != nil {
+				a.Logger.Warn("the start waits for disks that do not answer", "disks", slices.Clone(silent))
+			}
 		case <-late:
+			for _, name := range silent {
+				_ = a.note(name, errAside(name))
+			}
 			a.Names, silent = append(a.Names, silent...), nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(disks), a.has), nil
+	return disks, nil
+}
+
+// opened returns the disk with its file system.
+func (d Disk) opened() (Disk, error) {
+	if d.FS != nil {
+		return d, nil
+	}
+	return d.Open()
 }
 
 // works reports whether a disk is formatted, has not failed, and completes a synced write. It needs
@@ -87,42 +136,52 @@ func works(d Disk) bool {
 	return err == nil || vfs.IsNoSpace(err)
 }
 
-// listDisks lists the locked disks in parallel, and takes those that hang meanwhile out of the
-// store. It asks a probe, because a working disk can need minutes for one large directory.
-func (s *Store) listDisks(ctx context.Context) (listings []listing) {
-	aside, results := s.opts.Aside, make([]listing, len(s.disks))
-	var watched []Disk
-	var ended []chan struct{}
-	for i, d := range s.disks {
-		done := make(chan struct{})
-		watched, ended = append(watched, d.Disk), append(ended, done)
-		go func() {
-			defer close(done)
-			results[i] = d.list(ctx)
-		}()
+// Each does one step of a start: it calls step with the index of each disk that is not set aside,
+// in parallel. It sets aside those for which step returns ErrDiskFailed, and those that hang. Only
+// a probe can tell that, because a working disk can need minutes for one large directory.
+//
+// Each returns the indexes for which step has succeeded. The other calls may still be running, and
+// undo, unless it is nil, follows each that succeeds after all. The error is the first other one of
+// step, or says why no disk is left.
+func (a *Aside) Each(disks []Disk, step func(i int) error, undo func(i int)) (usable []int, err error) {
+	errs, ended := make([]error, len(disks)), make([]chan struct{}, len(disks))
+	for i, d := range disks {
+		if a.why[d.Name] == nil {
+			ended[i] = make(chan struct{})
+			go func() {
+				defer close(ended[i])
+				errs[i] = step(i)
+			}()
+		}
 	}
-	for i, d := range s.disks {
-		for waiting := true; waiting && !aside.has(d.Disk); {
-			select {
-			case <-ended[i]:
-				waiting = false
-			case <-time.After(listingProbeInterval):
-				// An interrupted start must not wait for a hung disk either.
-				watched, _ = aside.Probe(context.WithoutCancel(ctx), watched)
+	ctx := context.Background() // even an interrupted start must know which steps have ended
+	for i, d := range disks {
+		for a.why[d.Name] == nil {
+			if over, _ := async.WaitFor(ctx, ended[i], startProbeInterval); over {
+				break
 			}
+			_, _ = a.Probe(ctx, disks) // the disks are open, so it cannot fail
 		}
 	}
-	locked := s.disks
-	s.disks = nil
-	for i, d := range locked {
-		if aside.has(d.Disk) {
-			aside.run(func() { // The listing removes temporary files, so it needs the lock.
-				<-ended[i]
-				_ = d.unlock.Close()
+	var failures []error
+	for i, d := range disks {
+		switch {
+		case ended[i] == nil:
+		case a.why[d.Name] != nil:
+			a.run(func() {
+				if <-ended[i]; errs[i] == nil && undo != nil {
+					undo(i)
+				}
 			})
-			continue
+		case errs[i] == nil:
+			usable = append(usable, i)
+		default:
+			err = cmp.Or(err, a.note(d.Name, errs[i]))
 		}
-		s.disks, listings = append(s.disks, d), append(listings, results[i])
+		failures = append(failures, a.why[d.Name])
 	}
-	return listings
+	if err == nil && len(usable) == 0 {
+		err = errors.Join(failures...)
+	}
+	return usable, err
 }

@@ -1,12 +1,14 @@
 package store
 
 import (
+	"errors"
 	"io/fs"
 	"slices"
 	"testing"
 	"time"
 
 	"dfs/internal/bubble"
+	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
 )
@@ -24,6 +26,89 @@ func (d lateListing) ReadDir(name string) ([]fs.DirEntry, error) {
 		d.Resume()
 	}
 	return d.HardDisk.ReadDir(name)
+}
+
+func TestStartOpensDirectories(t *testing.T) {
+	for name, tc := range map[string]struct {
+		alone        bool
+		takes        time.Duration
+		fails        error
+		hung, failed bool
+		want         error
+	}{
+		"a spin-up":           {takes: 20 * time.Second},
+		"it hangs":            {takes: time.Hour, hung: true, failed: true},
+		"it hangs, and fails": {takes: time.Hour, fails: dfserr.ErrDiskFailed, hung: true, failed: true},
+		"it fails":            {takes: 20 * time.Second, fails: dfserr.ErrDiskFailed, failed: true},
+		"it is misconfigured": {fails: dfserr.ErrPermission, want: dfserr.ErrPermission},
+		"the only disk hangs": {alone: true, takes: time.Hour},
+		"the only disk fails": {alone: true, fails: dfserr.ErrDiskFailed, want: dfserr.ErrDiskFailed},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			disks := []Disk{{Name: "bad", Open: func() (Disk, error) {
+				time.Sleep(tc.takes)
+				return Disk{Name: "bad", FS: formatted(t, vfstest.NewMem())}, tc.fails
+			}}}
+			if !tc.alone {
+				disks = append(disks, Disk{Name: "good", FS: formatted(t, vfstest.NewMem())})
+			}
+			var aside Aside
+			began := time.Now()
+			disks, err := aside.Probe(t.Context(), disks)
+			if !errors.Is(err, tc.want) || !tc.alone && time.Since(began) > AsideAfter {
+				t.Errorf("%s: the probe ends after %v with %v", name, time.Since(began), err)
+			}
+			if err != nil {
+				return
+			}
+			s, err := Open(t.Context(), disks, Options{Aside: &aside})
+			must(t, err)
+			defer s.Kill()
+			early := aside.Returned()
+			if time.Sleep(2 * tc.takes); s.HasFailedDisk() != tc.failed || early || aside.Returned() != tc.hung {
+				t.Errorf("%s: the store has %+v, and Returned was %v and %v", name, s.Usage(), early, aside.Returned())
+			}
+		})
+	}
+}
+
+// The mark may be that of a log that has moved to the other disk.
+func TestMarksStayWhileADiskIsAside(t *testing.T) {
+	fsys := formatted(t, vfstest.NewMem())
+	good := &disk{Disk: Disk{Name: "good", FS: fsys}}
+	must(t, good.markLog(tornDir, testChunk))
+	for _, disks := range [][]Disk{{good.Disk, {Name: "hung"}}, {good.Disk}} {
+		s, err := Open(t.Context(), disks, Options{Aside: &Aside{why: map[string]error{"hung": errAside("hung")}}})
+		must(t, err)
+		s.RecallTorn()
+		must(t, s.Close())
+		if marks := good.listMarks(tornDir); len(marks) != len(disks)-1 {
+			t.Errorf("with %d disks, the marks %v are left", len(disks), marks)
+		}
+	}
+}
+
+// A failed disk takes no probe that could show the hang.
+func TestLogWithLostPiecesOnHungDiskIsNotWhole(t *testing.T) {
+	for _, failed := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			bad := vfstest.NewHardDisk(formatted(t, vfstest.NewMem()))
+			s := openStore(t, bad, testOptions())
+			r, err := s.Create(testChunk, 1)
+			must(t, err)
+			must(t, errors.Join(r.onDisk().markLost(testChunk), s.Close()))
+			if failed {
+				must(t, vfs.WriteFile(bad, failedFile, []byte("I/O error\n"), 0o644))
+			}
+			s = openStore(t, bad, testOptions())
+			bad.Hang(vfstest.OpOpen)
+			time.AfterFunc(time.Minute, bad.Resume)
+			found := s.FindLost()
+			if s.Kill(); len(found) != 1 {
+				t.Errorf("failed=%v: the store reports %v", failed, found)
+			}
+		})
+	}
 }
 
 func TestDiskHangsWhileItIsListed(t *testing.T) {

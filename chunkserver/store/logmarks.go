@@ -35,21 +35,30 @@ func (d *disk) markLog(dir string, id dfs.ChunkID) error {
 // unmarkLog ignores errors, because a mark that stays only makes the leader more careful.
 func (d *disk) unmarkLog(dir string, id dfs.ChunkID) { _ = d.FS.Remove(dir + "/" + id.String()) }
 
-// visitMarked calls stays for each marked replica. It removes the other marks, and those for which
-// stays returns false.
+// listMarks returns the logs that a directory lists.
+func (d *disk) listMarks(dir string) (ids []dfs.ChunkID) {
+	marks, err := d.FS.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		d.logger.Warn("cannot list the marks of damaged replicas", "disk", d.Name, "error", err)
+	}
+	for _, mark := range marks {
+		if id, err := dfs.ParseChunkID(mark.Name()); err == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// visitMarked calls stays for each replica that was marked when the store opened, and removes its
+// mark if that returns false. It also removes the marks without a replica, unless the log may have
+// moved to a disk that did not open.
 func (s *Store) visitMarked(dir string, stays func(*Replica) bool) {
 	for _, d := range s.disks {
-		marks, err := d.FS.ReadDir(dir)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			d.logger.Warn("cannot list the marks of damaged replicas", "disk", d.Name, "error", err)
-		}
-		for _, mark := range marks {
-			id, err := dfs.ParseChunkID(mark.Name())
-			if err != nil {
-				continue
-			}
-			if r, err := s.Replica(id); errors.Is(err, dfserr.ErrNotExist) || err == nil && !stays(r) {
-				d.unmarkLog(dir, id)
+		for _, id := range d.marked[dir] {
+			r, err := s.Replica(id)
+			obsolete := errors.Is(err, dfserr.ErrNotExist) && len(s.unopened) == 0 || err == nil && !stays(r)
+			if obsolete && d.failed() == nil && !d.hung() {
+				d.call(func() { d.unmarkLog(dir, id) })
 			}
 		}
 	}
@@ -60,13 +69,15 @@ func (d *disk) markLost(id dfs.ChunkID) error {
 	return errors.Join(d.markLog(lostDir, id), d.requireLayout(fragmentsLayout))
 }
 
-// FindLost returns the replicas that still have lost pieces from before the store was opened. It
-// must precede all writes.
+// FindLost returns the replicas that still have lost pieces from before the store was opened, or
+// that may have them on a disk that hangs. It must precede all writes.
 func (s *Store) FindLost() (found []dfs.ChunkID) {
 	s.visitMarked(lostDir, func(r *Replica) bool {
-		err := r.CheckAsOf(0)
-		if errors.Is(err, dfserr.ErrCorrupt) {
+		var err error
+		d := r.onDisk()
+		if d.hung() || !d.call(func() { err = r.CheckAsOf(0) }) || errors.Is(err, dfserr.ErrCorrupt) {
 			found = append(found, r.id)
+			return true
 		}
 		return err != nil
 	})

@@ -43,8 +43,8 @@ func TestSalvagedCopy(t *testing.T) {
 	must(t, errors.Join(err, lr.Close()))
 	copied, err := rc.Commit()
 	must(t, err)
-	if found := copied.s.FindLost(); len(found) != 1 {
-		t.Errorf("after a crash right now, the store would find lost pieces in %v", found)
+	if marked := copied.onDisk().listMarks(lostDir); len(marked) != 1 {
+		t.Errorf("after a crash right now, the store would look for lost pieces in %v", marked)
 	}
 
 	wantErr(t, r.Repair(t.Context(), upTo(0)), IrreparableError{HasAllIntact: true})

@@ -124,7 +124,7 @@ func (d *disk) startMarker(file string, b []byte, done func(d *disk)) (wait func
 // them. A disk with a lower index was offline or is an old image. Each replica on it is stale until
 // it has caught up again (SuspectReplicas). rejoined means that an earlier process has registered.
 func (s *Store) MarkStaleDisks(persisted dfs.Index, rejoined bool) {
-	present := len(s.opts.Aside.Names) == 0
+	present := len(s.unopened) == 0
 	for _, d := range s.disks {
 		d.bare.Store(d.mayBeBare(persisted, rejoined))
 		present = present && !d.bare.Load()

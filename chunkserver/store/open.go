@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +16,7 @@ import (
 type listing struct {
 	files []listedFile
 	packs []*pack // the latest first
-	err   error
+	boot  string  // the id in its bootFile, or ""
 }
 
 // listedFile is a replica's log in a file of its own.
@@ -25,110 +26,111 @@ type listedFile struct {
 	modified int64 // in nanoseconds since 1970
 }
 
-// openDisks locks and checks the disks, lists them in parallel, and adds their replicas in the
-// order of the disks. After an error the caller must close the store.
+// openDisks checks, locks and lists the disks in parallel, and adds their replicas in the order of
+// the disks. After an error the caller must close the store.
 func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
-	var broken error
-	skip := func(name string, err error) {
-		s.logger.Error("disk is unusable", "disk", name, "error", err)
-		s.unopened = append(s.unopened, DiskUsage{Name: name, Failed: err})
-		broken = err
+	disks, err := s.identifyDisks(configs)
+	if err != nil {
+		return err
+	}
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	listings := make([]listing, len(configs))
+	usable, err := s.opts.Aside.Each(configs, func(i int) (err error) {
+		if listings[i], err = disks[i].open(ctx); err != nil && !errors.Is(err, dfserr.ErrDiskFailed) {
+			abort(err) // the other listings could take minutes
+		}
+		return err
+	}, func(i int) { _ = disks[i].unlock.Close() })
+	files := 0
+	for _, i := range usable {
+		disks[i].budget = s.budgetFor(configs[i].Device)
+		s.disks = append(s.disks, disks[i])
+		files += len(listings[i].files)
+	}
+	if err != nil {
+		return err
 	}
 	for _, cfg := range configs {
-		switch d, err := s.openDisk(cfg); {
-		case err == nil:
-			s.disks = append(s.disks, d)
-		case errors.Is(err, dfserr.ErrDiskFailed):
-			skip(cfg.Name, err)
-		default:
-			return err
+		if why := s.opts.Aside.why[cfg.Name]; why != nil {
+			s.logger.Error("disk is unusable", "disk", cfg.Name, "error", why)
+			s.unopened = append(s.unopened, DiskUsage{Name: cfg.Name, Failed: why})
 		}
-	}
-	listings := s.listDisks(ctx)
-	for _, name := range s.opts.Aside.Names {
-		skip(name, errAside(name))
-	}
-	files := 0
-	for _, l := range listings {
-		if l.err != nil && !errors.Is(l.err, dfserr.ErrDiskFailed) {
-			return l.err
-		}
-		files += len(l.files)
 	}
 	s.replicas = make(map[dfs.ChunkID]*Replica, files)
-	locked := s.disks
-	s.disks = nil
-	for i, d := range locked {
-		l := listings[i]
-		if l.err != nil {
-			skip(d.Name, errors.Join(l.err, d.unlock.Close()))
-			continue
-		}
-		s.disks = append(s.disks, d)
-		for _, f := range l.files {
+	for _, i := range usable {
+		d := disks[i]
+		for _, f := range listings[i].files {
 			s.addFile(d, f)
 		}
 		d.sortUnchecked()
-		for _, k := range l.packs {
+		for _, k := range listings[i].packs {
 			d.packs.addReplicas(k)
 		}
 	}
-	if len(s.disks) == 0 {
-		return broken
-	}
-	for _, d := range s.disks {
-		d.loadBootID()
+	for _, i := range usable {
+		disks[i].adoptBootID(listings[i].boot)
 	}
 	s.findFragments()
 	return nil
 }
 
-// openDisk locks and checks one disk. Errors that wrap ErrDiskFailed are about the hardware.
-func (s *Store) openDisk(cfg Disk) (*disk, error) {
-	id, layout, err := readIdentity(cfg)
+// identifyDisks checks that the disks belong to this store. The result has nil for each disk that
+// is set aside.
+func (s *Store) identifyDisks(configs []Disk) ([]*disk, error) {
+	ids, layouts := make([]Identity, len(configs)), make([]int, len(configs))
+	usable, err := s.opts.Aside.Each(configs, func(i int) (err error) {
+		ids[i], layouts[i], err = readIdentity(configs[i])
+		return err
+	}, nil)
 	if err != nil {
 		return nil, err
 	}
-	unlock, err := lockDisk(cfg)
-	if err != nil {
-		return nil, err
-	}
-	d := &disk{Disk: cfg, s: s, id: id.Disk, layout: layout, reserve: s.opts.Reserve, logger: s.logger, unlock: unlock, syncing: make(chan struct{}, 1)}
-	d.packs, d.long = newPacks(d), map[*Replica]int64{}
-	d.budget = s.budgetFor(cfg.Device)
-	if d.reserve == 0 {
-		capacity, _, err := cfg.FS.Usage()
-		if err != nil {
-			return nil, errors.Join(dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s: capacity: %v", cfg.Name, err), unlock.Close())
+	disks := make([]*disk, len(configs))
+	for _, i := range usable {
+		cfg, id := configs[i], ids[i]
+		s.cluster, s.server = cmp.Or(s.cluster, id.Cluster), cmp.Or(s.server, id.Server)
+		if id.Cluster != s.cluster {
+			return nil, dfserr.Errorf(dfserr.ErrWrongCluster,
+				"disk %s belongs to cluster %v, not %v: correct the list of disks, or use an empty directory",
+				cfg.Name, id.Cluster, s.cluster)
 		}
-		d.reserve = DefaultReserve(capacity)
+		if id.Server != s.server {
+			return nil, dfserr.Errorf(dfserr.ErrServerConflict,
+				"disk %s belongs to chunkserver %v, not %v: correct the list of disks, or use an empty directory", cfg.Name, id.Server, s.server)
+		}
+		d := &disk{Disk: cfg, s: s, id: id.Disk, layout: layouts[i], logger: s.logger, syncing: make(chan struct{}, 1)}
+		d.packs, d.long = newPacks(d), map[*Replica]int64{}
+		disks[i] = d
 	}
-	d.reserve = max(0, d.reserve)
-	d.masterIndex.Store(uint64(d.readMasterIndex()))
-	d.bare.Store(d.Unmounted && d.markedBare())
-	if err := s.admit(d, id); err != nil {
-		return nil, errors.Join(err, unlock.Close())
-	}
-	return d, nil
+	return disks, nil
 }
 
-// admit checks that a locked disk belongs to this store, and creates its missing directories.
-func (s *Store) admit(d *disk, id Identity) error {
-	if s.cluster == 0 {
-		s.cluster = id.Cluster
+// open locks the disk and lists it. It changes nothing that the disk shares with others, so it may
+// end late. Errors that wrap ErrDiskFailed are about the hardware.
+func (d *disk) open(ctx context.Context) (l listing, err error) {
+	if d.unlock, err = lockDisk(d.Disk); err != nil {
+		return l, err
 	}
-	if s.server == 0 {
-		s.server = id.Server
+	if err = d.prepare(); err == nil {
+		l, err = d.list(ctx)
 	}
-	if id.Cluster != s.cluster {
-		return dfserr.Errorf(dfserr.ErrWrongCluster,
-			"disk %s belongs to cluster %v, not %v: correct the list of disks, or use an empty directory",
-			d.Name, id.Cluster, s.cluster)
+	if err != nil {
+		err = errors.Join(err, d.unlock.Close())
 	}
-	if id.Server != s.server {
-		return dfserr.Errorf(dfserr.ErrServerConflict,
-			"disk %s belongs to chunkserver %v, not %v: correct the list of disks, or use an empty directory", d.Name, id.Server, s.server)
+	return l, err
+}
+
+// prepare reads the size and the markers of a locked disk, and creates its missing directories.
+func (d *disk) prepare() error {
+	capacity, _, err := d.measure()
+	if err != nil && d.s.opts.Reserve == 0 {
+		return dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s: capacity: %v", d.Name, err)
 	}
+	d.reserve = max(0, cmp.Or(d.s.opts.Reserve, DefaultReserve(capacity)))
+	d.masterIndex.Store(uint64(d.readMasterIndex()))
+	d.bare.Store(d.Unmounted && d.markedBare())
+	d.marked = map[string][]dfs.ChunkID{lostDir: d.listMarks(lostDir), tornDir: d.listMarks(tornDir)}
 	if err := d.loadFailureMarker(); err != nil {
 		return diskError(d.Disk, "read", err)
 	}
@@ -140,17 +142,16 @@ func (s *Store) admit(d *disk, id Identity) error {
 	return nil
 }
 
-// list reads the disk's directories and the tables of its packs. It changes nothing that the disk
-// shares with others.
-func (d *disk) list(ctx context.Context) (l listing) {
+// list reads the disk's directories, the tables of its packs and its boot id.
+func (d *disk) list(ctx context.Context) (l listing, err error) {
 	for i := range 256 {
-		if err := ctx.Err(); err != nil {
-			return listing{err: err}
+		if ctx.Err() != nil {
+			return listing{}, context.Cause(ctx)
 		}
 		dir := fmt.Sprintf("%s/%02x", chunksDir, i)
 		entries, err := d.FS.ReadDir(dir)
 		if err != nil {
-			return listing{err: diskError(d.Disk, "list", err)}
+			return listing{}, diskError(d.Disk, "list", err)
 		}
 		d.s.opts.Listed.Add(1)
 		for _, e := range entries {
@@ -160,8 +161,9 @@ func (d *disk) list(ctx context.Context) (l listing) {
 			}
 		}
 	}
-	l.packs, l.err = d.packs.load()
-	return l
+	l.boot = d.readBootID()
+	l.packs, err = d.packs.load()
+	return l, err
 }
 
 // listFile reports whether a file of a chunk directory is a replica. It removes a temporary file.

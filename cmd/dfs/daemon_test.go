@@ -124,7 +124,10 @@ func TestMountPointOfRoot(t *testing.T) {
 			t.Errorf("master: %v", err)
 		}
 		c.Dirs, c.Listen, c.Masters = []string{dir}, "127.0.0.1:0", []string{"127.0.0.1:1"}
-		if _, err := daemon.NewChunkserver(&cli.Env{}, c, hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), "its disk is probably not mounted") {
+		if s, err = daemon.NewChunkserver(&cli.Env{}, c, hclog.NewNullLogger()); err == nil {
+			err = s.Start(t.Context())
+		}
+		if err == nil || !strings.Contains(err.Error(), "its disk is probably not mounted") {
 			t.Errorf("chunkserver: %v", err)
 		}
 	}()

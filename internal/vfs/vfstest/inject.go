@@ -83,6 +83,9 @@ type Fault struct {
 	Lie bool
 	// Dead makes every operation after this one fail with Err too.
 	Dead bool
+	// Hang makes the operation wait until the channel is closed, and then succeed. The other fields
+	// are ignored.
+	Hang <-chan struct{}
 }
 
 // Inject is a decorator that numbers the operations of an FS and of the Files opened through it,
@@ -180,6 +183,15 @@ func (in *Inject) LogText() string {
 
 // begin numbers an operation and returns the fault to inject, or nil.
 func (in *Inject) begin(op Op) *Fault {
+	fault := in.faultFor(op)
+	if fault != nil && fault.Hang != nil {
+		<-fault.Hang
+		return nil
+	}
+	return fault
+}
+
+func (in *Inject) faultFor(op Op) *Fault {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	op.N = in.next

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"math/rand/v2"
 	"net"
@@ -20,7 +19,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"dfs/chunkserver"
-	"dfs/chunkserver/store"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
 	"dfs/internal/auth"
@@ -82,7 +80,6 @@ type chunkServer struct {
 
 // Start starts the server and a goroutine that renews its certificate.
 func (s *chunkServer) Start(ctx context.Context) error {
-	defer close(s.dirs.started)
 	if err := s.Server.Start(ctx); err != nil || s.member == nil {
 		return err
 	}
@@ -227,37 +224,28 @@ func ChunkserverCommand(env *cli.Env) *cobra.Command {
 			}
 			adaptGCPercent(cmd.Context(), env)
 			FitRuntime(cmd.Context(), env, 0)
-			for err == nil && cmd.Context().Err() == nil {
-				err = runChunkserver(cmd.Context(), env, settings, log)
-			}
-			return err
+			return restartForDisks(cmd.Context(), log, func(ctx context.Context, disksReturned func()) error {
+				s, err := newChunkserver(env, settings, log, disksReturned)
+				if err != nil {
+					return err
+				}
+				return serveWith(ctx, s, env.Version, log,
+					pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.Version, s.(*chunkServer)))
+			})
 		},
 	}
 	l.AddFlags(c.Flags())
 	return c
 }
 
-// runChunkserver serves until ctx ends, or until the server has to start again to use disks that
-// have returned.
-func runChunkserver(ctx context.Context, env *cli.Env, settings *config.Chunkserver, log hclog.Logger) error {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	s, err := newChunkserver(env, settings, log, stop)
-	if err != nil {
-		return err
-	}
-	err = serveWith(ctx, s, env.Version, log,
-		pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.Version, s.(*chunkServer)))
-	if ctx.Err() != nil && errors.Is(err, context.Canceled) { // a disk has returned during the start
-		return nil
-	}
-	return err
-}
-
-// NewChunkserver opens the data directories, creating missing ones, and constructs the server.
+// NewChunkserver constructs the server. Its Start opens the data directories, and creates missing
+// ones.
 func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Server, error) {
 	return newChunkserver(env, s, log, nil)
 }
+
+// certificateOverdue is how long a chunkserver waits for its tls_dir before it logs a warning.
+const certificateOverdue = 10 * time.Second
 
 func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disksReturned func()) (Server, error) {
 	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure, log)
@@ -275,6 +263,9 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disks
 	var member *join.Membership
 	var identity *auth.Holder
 	if s.TLSDir != "" {
+		defer time.AfterFunc(certificateOverdue, func() {
+			log.Warn("the start waits for the certificate; the disk of tls_dir may hang", "tls_dir", s.TLSDir)
+		}).Stop()
 		if member, err = join.Load(filepath.Join(s.TLSDir, config.ChunkserverFile)); errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("cannot load the chunkserver's certificate: %w. If its disk is not mounted, mount it; otherwise run 'dfs join' to get a certificate", err)
 		} else if err != nil {
@@ -286,16 +277,8 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disks
 	if err != nil {
 		return nil, err
 	}
-	calls := callsPerDisk(maxThreads(os.DirFS("/")), len(s.Dirs))
-	dirs := &dataDirs{
-		open:    func(dir string) (store.Disk, io.Closer, error) { return openDataDir(dir, calls) },
-		restart: disksReturned, started: make(chan struct{}), log: log,
-	}
+	dirs := new(dataDirs)
 	giveUp := func(err error) (Server, error) { return nil, errors.Join(err, dirs.Close()) }
-	disks, err := dirs.openAll(s.Dirs)
-	if err != nil {
-		return giveUp(err)
-	}
 	var spare vfs.FS
 	known := masters
 	if s.TLSDir != "" {
@@ -303,7 +286,8 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disks
 		if err != nil {
 			return giveUp(fmt.Errorf("tls_dir: %w", err))
 		}
-		dirs.opened, spare = append(dirs.opened, d), d
+		dirs.keep(d)
+		spare = d
 		known = rpc.Addresses(masters, chunkserver.SavedMasters(d, deployment))
 	}
 	advertise, err := AdvertisedAddr(s.Advertise, s.Listen, known...)
@@ -313,6 +297,7 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disks
 	if !cli.IsLocalAddr(advertise) {
 		log.Warn("advertised address does not belong to this machine and may be unreachable; check the advertise setting", "advertise", advertise)
 	}
+	disks := dirs.disks(s.Dirs, callsPerDisk(maxThreads(os.DirFS("/")), len(s.Dirs)))
 	c, err := chunkserver.New(chunkserver.Config{
 		Spare: spare, DataConns: DataConns(), MaxOpen: maxOpenLogs(), DisksReturned: disksReturned,
 		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,

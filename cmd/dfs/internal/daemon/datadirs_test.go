@@ -2,54 +2,51 @@ package daemon
 
 import (
 	"context"
-	"io"
+	"errors"
+	"io/fs"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
-	"dfs/chunkserver/store"
+	"dfs/internal/async"
 	"dfs/internal/bubble"
-	"dfs/internal/vfs/vfstest"
 )
 
-func TestStartWithHungDirectory(t *testing.T) {
-	for name, tc := range map[string]struct {
-		dirs    []string
-		hangs   time.Duration
-		usable  int
-		restart bool
-		aside   []string
-	}{
-		"a spin-up":                   {dirs: []string{"hung", "good"}, hangs: 20 * time.Second, usable: 2},
-		"it answers during the start": {dirs: []string{"hung", "good"}, hangs: 45 * time.Second, restart: true},
-		"it answers later":            {dirs: []string{"hung", "good"}, hangs: time.Hour, usable: 1, aside: []string{"hung"}},
-		"the only disk":               {dirs: []string{"hung"}, hangs: time.Hour, usable: 1},
-	} {
-		bubble.Test(t, func(t *testing.T) {
-			ctx, restart := context.WithCancel(t.Context())
-			dirs := dataDirs{restart: restart, started: make(chan struct{}), log: hclog.NewNullLogger()}
-			dirs.open = func(dir string) (store.Disk, io.Closer, error) {
-				if dir == "hung" {
-					time.Sleep(tc.hangs)
-				}
-				d := store.Disk{Name: dir, FS: vfstest.NewMem()}
-				return d, io.NopCloser(nil), store.Format(d, store.Identity{Cluster: 1, Server: 1, Disk: 1})
+// A disk that hung at each start, and answered a minute later, kept its server restarting.
+func TestRestartsForDisksGetRarer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 6*time.Hour)
+		defer cancel()
+		var runs []time.Duration
+		err := restartForDisks(ctx, hclog.NewNullLogger(), func(ctx context.Context, disksReturned func()) error {
+			began := time.Now()
+			for async.Sleep(ctx, time.Minute) == nil {
+				disksReturned()
 			}
-			disks, err := dirs.openAll(tc.dirs)
-			if err != nil {
-				t.Fatal(err)
-			}
-			var aside store.Aside
-			disks, err = aside.Probe(ctx, disks)
-			close(dirs.started)
-			if len(disks) != tc.usable || (err != nil) != tc.restart || !slices.Equal(aside.Names, tc.aside) || aside.Returned() {
-				t.Errorf("%s: %d disks are usable, and %v are set aside (%v)", name, len(disks), aside.Names, err)
-			}
-			if time.Sleep(tc.hangs); aside.Returned() != (tc.aside != nil) {
-				t.Errorf("%s: a disk has returned: %v", name, aside.Returned())
-			}
+			runs = append(runs, time.Since(began))
+			return nil
 		})
+		if want := []time.Duration{time.Minute, 15 * time.Minute, time.Hour, 4 * time.Hour, 44 * time.Minute}; err != nil || !slices.Equal(runs, want) {
+			t.Errorf("the server has run for %v: %v", runs, err)
+		}
+	})
+}
+
+func TestDirectoriesAreClosedEvenIfTheyOpenLate(t *testing.T) {
+	var dirs dataDirs
+	for _, lazy := range dirs.disks([]string{filepath.Join(t.TempDir(), "in", "time"), t.TempDir()}, 1) {
+		d, err := lazy.Open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !dirs.closed {
+			err = dirs.Close()
+		}
+		if _, statErr := d.FS.Stat("."); err != nil || !errors.Is(statErr, fs.ErrClosed) {
+			t.Errorf("%s is still open: %v, %v", d.Name, err, statErr)
+		}
 	}
 }
