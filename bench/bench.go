@@ -23,12 +23,13 @@ import (
 	"regexp"
 	"runtime"
 	"runtime/pprof"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"text/tabwriter"
 	"time"
+
+	"dfs/bench/internal/stats"
 )
 
 // row is one line of the table. run and base return a value in the row's unit; base may be nil.
@@ -238,7 +239,7 @@ func measure(ctx context.Context, e *env, r row, rounds int) (result, error) {
 	e.cpuPerGiB = nil
 	var ofBase, ofRow, floors []float64
 	var perFile []*masterWork
-	for round := 0; round < rounds || round < most && res.Spread > steadySpread; round++ {
+	for round := 0; round < rounds || round < most && res.Spread > stats.SteadySpread; round++ {
 		e.cpuPerCall, e.perFile = nil, nil
 		if r.floor != nil {
 			costs, err := e.measureLoops()
@@ -263,14 +264,14 @@ func measure(ctx context.Context, e *env, r row, rounds int) (result, error) {
 			return res, err
 		}
 		if res.Values = append(res.Values, v); r.base != nil {
-			res.Spread = spreadOf(res.Values, res.Bases)
+			res.Spread = stats.Spread(res.Values, res.Bases)
 		}
 		ofRow = append(ofRow, e.cpuPerCall...)
 		perFile = append(perFile, e.perFile)
 	}
-	res.FloorPerGiB, res.PerFile = median(floors), medianWork(perFile)
-	res.Value, res.Base = median(res.Values), median(res.Bases)
-	res.CPUPerGiB, res.CPUPerCall, res.BaseCPUPerCall = median(e.cpuPerGiB), median(ofRow), median(ofBase)
+	res.FloorPerGiB, res.PerFile = stats.Median(floors), medianWork(perFile)
+	res.Value, res.Base = stats.Median(res.Values), stats.Median(res.Bases)
+	res.CPUPerGiB, res.CPUPerCall, res.BaseCPUPerCall = stats.Median(e.cpuPerGiB), stats.Median(ofRow), stats.Median(ofBase)
 	judged := res.Value
 	if r.base != nil {
 		res.Ratio = res.Value / res.Base
@@ -287,15 +288,7 @@ func measure(ctx context.Context, e *env, r row, rounds int) (result, error) {
 
 // resultOf returns the result of a row without a baseline or a target.
 func resultOf(row, unit string, values []float64) result {
-	return result{Row: row, Unit: unit, Value: median(values), Values: values, Met: true}
-}
-
-func median(v []float64) float64 {
-	if len(v) == 0 {
-		return 0
-	}
-	s := slices.Sorted(slices.Values(v))
-	return s[len(s)/2]
+	return result{Row: row, Unit: unit, Value: stats.Median(values), Values: values, Met: true}
 }
 
 func summary(r result) string {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"dfs/bench/internal/stats"
 	"dfs/internal/async"
 )
 
@@ -109,7 +110,7 @@ func closedMedians(turns ...[]float64) string {
 		for _, figures := range turns {
 			values = append(values, figures[i])
 		}
-		if m := median(values); m > 0 {
+		if m := stats.Median(values); m > 0 {
 			cells = append(cells, fmt.Sprintf("%.1f %s", m, name))
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"dfs/bench/internal/stats"
 	"dfs/client"
 	"dfs/internal/async"
 	"dfs/internal/dfs"
@@ -210,7 +211,7 @@ func (c *codingCluster) readAtRandom(ctx context.Context, name string) (float64,
 	}
 	c.cpuPerCall = nil
 	_, err := c.readBlocks(ctx, name)
-	return median(c.cpuPerCall), err
+	return stats.Median(c.cpuPerCall), err
 }
 
 // readWithBase reads with `dfs cat` of the base. That command has no option against local reads, so

@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"text/tabwriter"
 	"time"
+
+	"dfs/bench/internal/stats"
 )
 
 // Two builds are compared row by row. For each row, each build gets its own cluster and its own
@@ -314,7 +316,7 @@ func mediansOf(runs [2][]sample, of func(sample) float64) medianPair {
 		for _, one := range all {
 			values = append(values, of(one))
 		}
-		medians[i] = median(values)
+		medians[i] = stats.Median(values)
 		spread = max(spread, (slices.Max(values)-slices.Min(values))/medians[i])
 	}
 	return medianPair{medians[0], medians[1], spread}

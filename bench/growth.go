@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"dfs/bench/internal/stats"
 	"dfs/client"
 	"dfs/internal/async"
 	"dfs/internal/dfs"
@@ -198,7 +199,7 @@ func listGrown(ctx context.Context, fresh, old *testcluster.Processes) (base, va
 			times[i] = append(times[i], took)
 		}
 	}
-	return median(times[0]), median(times[1]), nil
+	return stats.Median(times[0]), stats.Median(times[1]), nil
 }
 
 // listOnce lists the files with a new client, and returns the latency in milliseconds.

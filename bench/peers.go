@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"text/tabwriter"
 
+	"dfs/bench/internal/stats"
 	"dfs/internal/dfs"
 )
 
@@ -192,9 +193,9 @@ func measureInTurns(ctx context.Context, all []*contender, r row, rounds, most i
 				peers = append(peers, values[i])
 			}
 		}
-		return spreadOf(values[system], peers...)
+		return stats.Spread(values[system], peers...)
 	}
-	for round := 0; round < rounds || round < most && spread(0) > steadySpread; round++ {
+	for round := 0; round < rounds || round < most && spread(0) > stats.SteadySpread; round++ {
 		for turn := range all {
 			i := (round + turn) % len(all)
 			value, err := r.run(ctx, all[i].env)
@@ -206,7 +207,7 @@ func measureInTurns(ctx context.Context, all []*contender, r row, rounds, most i
 	}
 	for i, c := range all {
 		res := resultOf(r.name, r.unit, values[i])
-		res.System, res.CPUPerGiB, res.CPUPerCall = c.name, median(c.env.cpuPerGiB), median(c.env.cpuPerCall)
+		res.System, res.CPUPerGiB, res.CPUPerCall = c.name, stats.Median(c.env.cpuPerGiB), stats.Median(c.env.cpuPerCall)
 		res.Spread = spread(i)
 		results = append(results, res)
 	}

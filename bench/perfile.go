@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"dfs/bench/internal/stats"
 )
 
 // These rows run a program on a new mount, and count the masters' work for each file.
@@ -184,5 +186,5 @@ func medianWork(runs []*masterWork) *masterWork {
 	if calls == nil {
 		return nil
 	}
-	return &masterWork{Calls: median(calls), Commits: median(commits)}
+	return &masterWork{Calls: stats.Median(calls), Commits: stats.Median(commits)}
 }

@@ -14,7 +14,7 @@ func peerRows() []peerRow {
 		{"The same, four streams", "writes", "stream: write until fsync, 4 streams"},
 		{"Write until the data is on disk, MiB/s", "syncs", "stream: write until sync"},
 		{"The same, four streams", "syncs", "stream: write until sync, 4 streams"},
-		{"Read, cold, MiB/s", "reads", "stream: read, cold"},
+		{"Read, cold, MiB/s", "read", "stream: read, cold"},
 		{"The same, four streams", "reads", "stream: read, cold, 4 streams"},
 		{"Read, cached on the servers, MiB/s", "warm", "stream: read, warm"},
 		{"Files of 4 KiB written/s", "small", "small: write a 4 KiB file"},

@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"slices"
+
+	"dfs/bench/internal/stats"
 )
 
 // blocks returns the generated parts of the pages, by the names in their comments.
@@ -50,10 +52,11 @@ func (f *figures) coding() string {
 
 func (f *figures) hadoop() string {
 	of := func(key string) float64 { return f.least("jobs", key) }
-	table := header("CPU seconds for 1 GiB", "dfs", "HDFS", "Ratio")
+	table := header("CPU seconds for 1 GiB", "dfs", "HDFS", "Ratio", "Spread")
 	for _, work := range []struct{ label, key string }{{"Write and `hsync`", "write"}, {"Scan", "scan"}} {
-		dfs, hdfs := of(work.key+"-dfs"), of(work.key+"-hdfs")
-		table += line(work.label, number(dfs), number(hdfs), ratio(dfs/hdfs, dfs > hdfs))
+		ours, theirs := f.attribute("jobs", work.key+"-dfs"), f.attribute("jobs", work.key+"-hdfs")
+		dfs, hdfs := stats.Median(ours), stats.Median(theirs)
+		table += line(work.label, number(dfs), number(hdfs), ratio(dfs/hdfs, dfs > hdfs), spread(row{Spread: stats.Spread(ours, theirs)}))
 	}
 	return table + fmt.Sprintf("\nSpark's executors read %s of a scan from their own host. For three of 20 Parquet columns, they fetch %.1f times the\n"+
 		"columns' bytes through `dfs://`, %.1f times through `s3a://`, and %.1f times through `swebhdfs://`.\n",

@@ -242,9 +242,10 @@ func mayImport() map[string][]string {
 		"cmd/dfs/internal/config":    {"cmd/dfs/internal/cli", "master/settings", "chunkserver", "internal/…"},
 		"cmd/dfs/internal/cli":       {"client", "internal/…"},
 
-		"bench": {"client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
+		"bench": {"bench/internal/stats", "client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
 
-		"bench/report": {},
+		"bench/report": {"bench/internal/stats"},
+"bench/internal/stats": {},
 
 		"bench/scale": {"client", "master/kv", "master/fsm", "master/datadir", "master/raftlog", "proto/…", "internal/…"}, // it also fills a master's state
 	}

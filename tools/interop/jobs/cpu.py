@@ -10,7 +10,7 @@ import hdfs
 from cluster import drop_cache
 from hosts import MIB, ask, report
 
-SIZE_MIB, ROUNDS = 1024, 3
+SIZE_MIB, ROUNDS = 1024, 5
 
 
 def seconds(pid):
@@ -61,7 +61,8 @@ def cpu(cluster):
         times = [one[verb, fs] for one in rounds]
         totals = [one.total() for one in times]
         sums[fs] += median(totals)
-        report(f"{verb}-{fs.partition(':')[0]}", median(totals))
+        for total in totals:
+            report(f"{verb}-{fs.partition(':')[0]}", total)
         parts = ", ".join(f"{part} {median(one[part] for one in times):.1f}" for part in times[0])
         print(f"  {verb} {fs}: {median(totals):.1f} CPU seconds, from {min(totals):.1f} to {max(totals):.1f} ({parts})")
     print(f"  dfs needs {sums['dfs://'] / sums['hdfs://namenode']:.2f} times the CPU time of HDFS")

@@ -1,4 +1,4 @@
-package main
+package stats
 
 import "testing"
 
@@ -14,7 +14,7 @@ func TestSpread(t *testing.T) {
 		"one outlier":     {[]float64{4, 4, 4, 4, 4, 4, 90}, [][]float64{{1, 1, 1, 1, 1, 1, 1}}, 0},
 		"no other system": {[]float64{1, 2, 3}, nil, 0},
 	} {
-		if got := spreadOf(tc.values, tc.others...); got != tc.want {
+		if got := Spread(tc.values, tc.others...); got != tc.want {
 			t.Errorf("%s: the spread is %v, want %v", name, got, tc.want)
 		}
 	}

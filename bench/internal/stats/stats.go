@@ -1,4 +1,5 @@
-package main
+// Package stats summarizes the rounds of a benchmark.
+package stats
 
 import (
 	"math"
@@ -6,20 +7,28 @@ import (
 	"slices"
 )
 
-// steadySpread is the spread at which a row needs no more rounds.
-const steadySpread = 0.2
+// SteadySpread is the spread at which a row needs no more rounds.
+const SteadySpread = 0.2
 
-// spreadOf estimates how far the ratio of a row's median to the highest median of the others would
+// Median returns the middle value, or the higher of two. It returns 0 without values.
+func Median(values []float64) float64 {
+	if len(values) == 0 {
+		return 0
+	}
+	return slices.Sorted(slices.Values(values))[len(values)/2]
+}
+
+// Spread estimates how far the ratio of a row's median to the highest median of the others would
 // differ in nine of ten repetitions, as a share of that ratio. It resamples whole rounds, because
 // the systems of a round share the machine's drift. It returns 0 without others.
-func spreadOf(values []float64, others ...[]float64) float64 {
+func Spread(values []float64, others ...[]float64) float64 {
 	rounds := make([]int, len(values))
 	medianOf := func(all []float64) float64 {
 		var chosen []float64
 		for _, round := range rounds {
 			chosen = append(chosen, all[round])
 		}
-		return median(chosen)
+		return Median(chosen)
 	}
 	ratio := func() float64 {
 		best := 0.0
