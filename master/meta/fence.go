@@ -8,7 +8,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/master/internal/records"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -86,7 +85,7 @@ func (s *Service) retireFenced(ctx context.Context, id dfs.InodeID) error {
 	g.SetLimit(FinalizeParallel)
 	for _, c := range s.replicas.Configs.Unsynced(id) {
 		g.Go(func() error {
-			if err := s.replicas.Configs.Retire(ctx, c); err != nil && !records.IsGone(err) {
+			if err := s.replicas.Configs.Retire(ctx, c); err != nil && !isGone(err) {
 				return dfserr.Errorf(dfserr.ErrBusy, "inode %d: chunk %s may still be written under an old version (%v)", id, c, err)
 			}
 			return nil

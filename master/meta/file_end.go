@@ -11,7 +11,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
-	"dfs/master/internal/records"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -99,7 +98,7 @@ func (s *Service) holdClosedTail(ctx context.Context, id dfs.InodeID, n *namespa
 		return err
 	}
 	_, err = s.replicas.Configs.Length(ctx, last, true)
-	if records.IsGone(err) {
+	if isGone(err) {
 		err = dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: chunk %s no longer exists", id, last)
 	}
 	return err
@@ -134,7 +133,7 @@ func (s *Service) trimTail(ctx context.Context, id dfs.InodeID) error {
 				err = s.dropEmpty(ctx, id, last)
 			}
 		}
-		if err != nil && !records.IsGone(err) {
+		if err != nil && !isGone(err) {
 			return err
 		}
 	}

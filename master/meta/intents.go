@@ -14,7 +14,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/intents"
-	"dfs/master/internal/records"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -156,7 +155,7 @@ func (s *Service) commitContent(ctx context.Context, in intents.Intent) error {
 			if chunk, _, err = s.fileChunk(in.Inode, 0); err != nil {
 				return err
 			}
-			if length, err := s.replicas.Configs.Length(ctx, chunk, false); length > 0 || err != nil && !records.IsGone(err) {
+			if length, err := s.replicas.Configs.Length(ctx, chunk, false); length > 0 || err != nil && !isGone(err) {
 				return err // the bytes are there
 			}
 		}
@@ -171,7 +170,7 @@ func (s *Service) commitContent(ctx context.Context, in intents.Intent) error {
 			}}}
 		})
 		s.EndTruncations(d, err != nil)
-		if err != nil && !records.IsGone(err) {
+		if err != nil && !isGone(err) {
 			return err
 		}
 	}

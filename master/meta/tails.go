@@ -14,7 +14,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/fsm"
-	"dfs/master/internal/records"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -146,7 +145,7 @@ func (s *Service) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.
 func (s *Service) lengthUpTo(ctx context.Context, n *namespace.Inode, index int64, chunk dfs.ChunkID, hold bool) (int64, error) {
 	length, err := s.replicas.Configs.Length(ctx, chunk, hold)
 	switch {
-	case records.IsGone(err):
+	case isGone(err):
 		return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s, at index %d of the file, no longer exists", chunk, index)
 	case err != nil || length == 0:
 		return 0, err
@@ -413,7 +412,7 @@ func (s *Service) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleT
 	for _, c := range list {
 		g.Go(func() error {
 			r, length, err := s.replicas.Configs.Fence(ctx, c)
-			if records.IsGone(err) {
+			if isGone(err) {
 				return nil
 			}
 			if err != nil && !s.replicas.Calls.LostByAll(ctx, c, &r, err) {
@@ -434,3 +433,4 @@ func (s *Service) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleT
 }
 
 // isGone reports whether an error about a chunk says that it does not exist any more.
+func isGone(err error) bool { return errors.Is(err, dfserr.ErrNotExist) }

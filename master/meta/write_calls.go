@@ -10,7 +10,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/fsm"
-	"dfs/master/internal/records"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -536,7 +535,7 @@ func (s *Service) applyTruncation(ctx context.Context, id dfs.InodeID, length in
 	}
 	if err := s.replicas.Configs.ApplyTruncation(ctx, chunk); errors.Is(err, dfserr.ErrUnsyncedLost) {
 		return err
-	} else if err != nil && !records.IsGone(err) {
+	} else if err != nil && !isGone(err) {
 		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: chunk %s cannot be truncated at the moment (%v)", id, chunk, err)
 	}
 	return nil
