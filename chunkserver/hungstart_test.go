@@ -106,3 +106,45 @@ func TestDiskHangsAtEachStepOfTheStart(t *testing.T) {
 		})
 	}
 }
+
+func TestMastersAreKeptOnTheFirstDiskThatAnswers(t *testing.T) {
+	withTwoDisks(t, nil, func(w *world, disks map[string]*vfstest.HardDisk) {
+		nd := w.nodes[0]
+		disks["a"].Hang(vfstest.OpOpen)
+		defer time.AfterFunc(time.Hour, disks["a"].Resume).Stop()
+		w.kill(nd)
+		w.boot(nd)
+		nd.srv().saveMasters([]string{"master:1", "new:1"})
+		if saved := SavedMasters(disks["b"], ""); len(saved) != 2 {
+			w.t.Errorf("the working disk has the masters %v", saved)
+		}
+		w.kill(nd)
+		if w.boot(nd); !slices.Contains(nd.srv().Masters(), "new:1") {
+			t.Errorf("the server knows the masters %v", nd.srv().Masters())
+		}
+	})
+}
+
+// The disk that had the other copy of the list has been replaced.
+func TestMastersAreReadFromTheSpare(t *testing.T) {
+	spare := vfstest.NewMem()
+	if err := vfs.WriteFile(spare, mastersFile, []byte("master:1\nnew:1\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	inBubble(t, 1, func(c *Config) { c.Spare = spare }, func(w *world) {
+		if known := w.nodes[0].srv().Masters(); !slices.Contains(known, "new:1") {
+			t.Errorf("the server knows the masters %v", known)
+		}
+	})
+}
+
+func TestOnlyAStartThatFormatsHasNewDisks(t *testing.T) {
+	inBubble(t, 1, nil, func(w *world) {
+		nd := w.nodes[0]
+		first := nd.srv().newDisks
+		w.kill(nd)
+		if w.boot(nd); !first || nd.srv().newDisks {
+			t.Errorf("the first start has new disks: %v, and the second: %v", first, nd.srv().newDisks)
+		}
+	})
+}

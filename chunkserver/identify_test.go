@@ -18,3 +18,15 @@ func TestServerWithoutAWorkingDiskTakesNoID(t *testing.T) {
 		t.Errorf("the server has the id %v, and the error %v", s.id, err)
 	}
 }
+
+// The server would otherwise register, and only then find that it cannot format the directory.
+func TestServerWithAForeignDirectoryTakesNoID(t *testing.T) {
+	dir := vfstest.NewMem()
+	if err := dir.Mkdir("photos", 0o755); err != nil {
+		t.Fatal(err)
+	}
+	s := &Server{cfg: Config{Disks: []store.Disk{{Name: "foreign", FS: dir}}}.withDefaults()}
+	if _, err := s.identify(); !errors.Is(err, dfserr.ErrNotEmpty) || s.id != 0 {
+		t.Errorf("the server has the id %v, and the error %v", s.id, err)
+	}
+}
