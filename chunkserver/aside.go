@@ -5,14 +5,16 @@ import (
 	"slices"
 	"time"
 
+	"dfs/chunkserver/store"
 	"dfs/internal/async"
 )
 
-// liesAside reports whether a file is in the directory of a disk that hung at the start.
+// liesAside reports whether a file is in the directory of a disk that hung or failed at the start.
+// That disk may still need formatting, which any file would prevent.
 func (s *Server) liesAside(file string) bool {
-	return slices.ContainsFunc(s.aside.Names, func(name string) bool {
-		dir, _ := filepath.Abs(name)
-		return dir == filepath.Dir(file)
+	return slices.ContainsFunc(s.cfg.Disks, func(d store.Disk) bool {
+		dir, _ := filepath.Abs(d.Name)
+		return s.aside.Has(d.Name) && dir == filepath.Dir(file)
 	})
 }
 
@@ -20,7 +22,7 @@ func (s *Server) liesAside(file string) bool {
 func (s *Server) awaitDisks() {
 	for s.cfg.DisksReturned != nil && len(s.aside.Names) > 0 && async.Sleep(s.ctx, diskProbeInterval) == nil {
 		if s.aside.Returned() && !s.store().AnyHung() {
-			s.cfg.DisksReturned()
+			s.cfg.DisksReturned(slices.Clone(s.aside.Names))
 		}
 	}
 }

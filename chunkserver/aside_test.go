@@ -13,7 +13,7 @@ import (
 )
 
 // withTwoDisks runs f on one server with the disks "a" and "b".
-func withTwoDisks(t *testing.T, returned func(), f func(w *world, disks map[string]*vfstest.HardDisk)) {
+func withTwoDisks(t *testing.T, returned func([]string), f func(w *world, disks map[string]*vfstest.HardDisk)) {
 	disks := map[string]*vfstest.HardDisk{"a": vfstest.NewHardDisk(vfstest.NewMem()), "b": vfstest.NewHardDisk(vfstest.NewMem())}
 	tune := func(c *Config) {
 		c.Disks, c.DisksReturned = []store.Disk{{Name: "a", FS: disks["a"]}, {Name: "b", FS: disks["b"]}}, returned
@@ -42,7 +42,7 @@ func TestStartWaitsForTheOnlyFormattedDisk(t *testing.T) {
 
 func TestRestartWaitsUntilNoDiskHangs(t *testing.T) {
 	var returned atomic.Bool
-	withTwoDisks(t, func() { returned.Store(true) }, func(w *world, disks map[string]*vfstest.HardDisk) {
+	withTwoDisks(t, func(names []string) { returned.Store(slices.Equal(names, []string{"a"})) }, func(w *world, disks map[string]*vfstest.HardDisk) {
 		wantRestart := func(when string, want bool) {
 			if time.Sleep(noticed); returned.Load() != want {
 				w.t.Errorf("%s: the server asks for a restart: %v", when, !want)

@@ -18,6 +18,9 @@ import (
 type Config struct {
 	// Disks are the data directories; at least one is required. The server formats empty ones.
 	Disks []store.Disk
+	// OpenDisk, if not nil, opens those of Disks that have only a name. Start calls it in parallel,
+	// and goes on without a disk for which it hangs or returns ErrDiskFailed.
+	OpenDisk func(name string) (store.Disk, error)
 	// Listen is the address to serve on, as host:port. Port 0 picks a free port.
 	Listen string
 	// Advertise is the address that clients and peers use; empty: the listen address.
@@ -56,10 +59,10 @@ type Config struct {
 	// Logger gets messages for the operator; nil: none.
 	Logger hclog.Logger
 
-	// DisksReturned, if not nil, is called every few seconds once the disks that hung during Start
-	// answer again, while no other hangs. Only a new Server uses them. The function must not wait
-	// for Close.
-	DisksReturned func()
+	// DisksReturned, if not nil, gets the names of the disks that hung during Start once they
+	// answer again. It is called every few seconds while no other disk hangs. Only a new Server
+	// uses those disks. The function must not wait for Close.
+	DisksReturned func(names []string)
 	// PeerTimeout bounds one short call to another chunkserver. [5 s]
 	PeerTimeout time.Duration
 	// CopyTimeout bounds the catch-up of one replica, which may copy a whole log. It starts again
@@ -174,7 +177,7 @@ func (c Config) Validate() error {
 	}
 	seen := make(map[string]bool)
 	for _, d := range c.Disks {
-		if d.FS == nil && d.Open == nil || d.Name == "" {
+		if d.FS == nil && c.OpenDisk == nil || d.Name == "" {
 			return bad("a disk has no name or no file system")
 		}
 		if seen[d.Name] {

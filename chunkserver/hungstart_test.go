@@ -148,3 +148,23 @@ func TestOnlyAStartThatFormatsHasNewDisks(t *testing.T) {
 		}
 	})
 }
+
+// A file on that disk would keep every later start from formatting it.
+func TestDiskStaysEmptyAfterAFailedFormat(t *testing.T) {
+	disk, other := vfstest.NewInject(vfstest.NewMem()), vfstest.NewMem()
+	tune := func(c *Config) { c.Disks = []store.Disk{{Name: "/new", FS: disk}, {Name: "/good", FS: other}} }
+	inBubble(t, 1, tune, func(w *world) {
+		nd := w.nodes[0]
+		w.kill(nd)
+		disk = vfstest.NewInject(vfstest.NewMem())
+		disk.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpMkdir }, vfstest.Fault{})
+		w.boot(nd)
+		if nd.srv().saveMasters([]string{"master:1"}); !nd.srv().liesAside("/new/read.sock") {
+			w.t.Error("the server would make its socket on that disk")
+		}
+		w.kill(nd)
+		if w.boot(nd); nd.srv().store().HasFailedDisk() {
+			w.t.Error("the next start does not use the disk")
+		}
+	})
+}

@@ -1,8 +1,10 @@
 package chunkserver
 
 import (
+	"slices"
 	"strings"
 
+	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
 	"dfs/internal/resolver"
 	"dfs/internal/vfs"
@@ -38,12 +40,13 @@ func (s *Server) newResolver(saved []string) *resolver.Resolver {
 // Masters returns the addresses at which the server looks for its masters; valid after Start.
 func (s *Server) Masters() []string { return s.masters.Addrs() }
 
-// mastersPlaces returns the directories that keep mastersFile.
+// mastersPlaces returns the directories that keep mastersFile. The store must be open.
 func (s *Server) mastersPlaces() []vfs.FS {
+	first := s.cfg.Disks[slices.IndexFunc(s.cfg.Disks, func(d store.Disk) bool { return !s.aside.Has(d.Name) })]
 	if s.cfg.Spare == nil {
-		return []vfs.FS{s.firstDisk}
+		return []vfs.FS{first.FS}
 	}
-	return []vfs.FS{s.cfg.Spare, s.firstDisk}
+	return []vfs.FS{s.cfg.Spare, first.FS}
 }
 
 // SavedMasters returns the addresses that a server has saved in its Spare directory or on its first

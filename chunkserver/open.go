@@ -56,7 +56,6 @@ func (s *Server) identify() (masters []string, err error) {
 	if s.id == 0 {
 		s.id = dfs.ServerID(s.random())
 	}
-	s.firstDisk = disks[usable[0]].FS
 	return saved[usable[0]], nil
 }
 

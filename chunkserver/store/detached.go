@@ -1,6 +1,7 @@
 package store
 
 import (
+	"sync/atomic"
 	"time"
 
 	"dfs/internal/async"
@@ -32,7 +33,11 @@ func (s *Store) detach(f func()) <-chan struct{} {
 // await waits for a detached call, and returns false if the disk is hung first. A failed disk gets
 // no probes, so there the call's own time decides.
 func (d *disk) await(done <-chan struct{}) bool {
-	for began := time.Now(); !d.hung() && (d.failed() == nil || time.Since(began) < hungAfter); {
+	for began := time.Now(); !d.hung(); {
+		if d.failed() != nil && time.Since(began) >= hungAfter {
+			d.countUntil(&d.overdueCalls, done)
+			break
+		}
 		select {
 		case <-done:
 			return true
@@ -41,6 +46,12 @@ func (d *disk) await(done <-chan struct{}) bool {
 		}
 	}
 	return false
+}
+
+// countUntil counts a call that is late until it is done.
+func (d *disk) countUntil(late *atomic.Int32, done <-chan struct{}) {
+	late.Add(1)
+	d.s.detach(func() { <-done; late.Add(-1) })
 }
 
 // call runs f, which uses the disk. If the disk hangs, it returns false and leaves f running.
@@ -65,8 +76,7 @@ func (d *disk) usage() (capacity, free int64, err error) {
 	if d.lateUsages.Load() == 0 {
 		done := d.s.detach(func() { _, _, _ = d.measure() })
 		if over, err := async.WaitFor(d.s.background, done, usageTimeout); !over && err == nil {
-			d.lateUsages.Add(1)
-			d.s.detach(func() { <-done; d.lateUsages.Add(-1) })
+			d.countUntil(&d.lateUsages, done)
 		}
 	}
 	last := d.space.Load()

@@ -39,9 +39,10 @@ type disk struct {
 	longest  atomic.Int64       // the highest value in long; changed under Store.mu
 	borrowed atomic.Int64       // the used bytes of all loans
 
-	space      atomic.Pointer[space] // the last result of usage
-	lateUsages atomic.Int32          // its calls that have timed out and still run
-	hungReads  atomic.Int32          // the running reads that have begun while the disk was hung
+	space        atomic.Pointer[space] // the last result of usage
+	lateUsages   atomic.Int32          // its calls that have timed out and still run
+	overdueCalls atomic.Int32          // the running calls that show that a failed disk hangs; see await
+	hungReads    atomic.Int32          // the running reads that have begun while the disk was hung
 
 	unchecked []uncheckedLog           // owned by FindReleased
 	marked    map[string][]dfs.ChunkID // what Open has found in lostDir and tornDir

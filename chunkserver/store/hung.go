@@ -99,7 +99,9 @@ func (p *progress) hungForLocked() time.Duration {
 	return 0
 }
 
-func (d *disk) hung() bool { return d.progress.probing.Load() && d.progress.hungFor() > 0 }
+func (d *disk) hung() bool {
+	return d.progress.probing.Load() && d.progress.hungFor() > 0 || d.overdueCalls.Load() > 0
+}
 
 func (d *disk) errHung() error { return dfserr.Errorf(dfserr.ErrUnavailable, "disk %s hangs", d.Name) }
 

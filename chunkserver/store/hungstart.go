@@ -25,6 +25,9 @@ const startProbeInterval = 5 * time.Second
 type Aside struct {
 	Names  []string     // those that have hung; it is complete when Open returns
 	Logger hclog.Logger // if not nil, it is told for which disks the start waits
+	// Open returns a disk that was given only by its name. Probe calls it, because even opening a
+	// directory can hang.
+	Open func(name string) (Disk, error)
 
 	why   map[string]error // for each of the disks, an ErrDiskFailed
 	calls atomic.Int32     // the running calls of run
@@ -32,6 +35,9 @@ type Aside struct {
 
 // Returned reports whether disks have hung, and no call waits for them any more.
 func (a *Aside) Returned() bool { return len(a.Names) > 0 && a.calls.Load() == 0 }
+
+// Has reports whether a disk is among them.
+func (a *Aside) Has(name string) bool { return a.why[name] != nil }
 
 // note sets a disk aside if err is an ErrDiskFailed, and returns any other error.
 func (a *Aside) note(name string, err error) error {
@@ -58,7 +64,7 @@ func (a *Aside) run(f func()) {
 // AsideAfter after a working one. The working one has the server's identity.
 func (a *Aside) Probe(ctx context.Context, disks []Disk) ([]Disk, error) {
 	if len(disks) == 1 { // the server cannot do without it
-		d, err := disks[0].opened()
+		d, err := a.opened(disks[0])
 		return []Disk{d}, err
 	}
 	type answer struct {
@@ -70,10 +76,10 @@ func (a *Aside) Probe(ctx context.Context, disks []Disk) ([]Disk, error) {
 	var silent []string
 	answers := make(chan answer, len(disks))
 	for i, d := range disks {
-		if a.why[d.Name] == nil {
+		if !a.Has(d.Name) {
 			silent = append(silent, d.Name)
 			a.run(func() {
-				d, err := d.opened()
+				d, err := a.opened(d)
 				answers <- answer{i, d, err == nil && works(d), err}
 			})
 		}
@@ -110,11 +116,11 @@ func (a *Aside) Probe(ctx context.Context, disks []Disk) ([]Disk, error) {
 }
 
 // opened returns the disk with its file system.
-func (d Disk) opened() (Disk, error) {
+func (a *Aside) opened(d Disk) (Disk, error) {
 	if d.FS != nil {
 		return d, nil
 	}
-	return d.Open()
+	return a.Open(d.Name)
 }
 
 // works reports whether a disk is formatted, has not failed, and completes a synced write. It needs
@@ -146,7 +152,7 @@ func works(d Disk) bool {
 func (a *Aside) Each(disks []Disk, step func(i int) error, undo func(i int)) (usable []int, err error) {
 	errs, ended := make([]error, len(disks)), make([]chan struct{}, len(disks))
 	for i, d := range disks {
-		if a.why[d.Name] == nil {
+		if !a.Has(d.Name) {
 			ended[i] = make(chan struct{})
 			go func() {
 				defer close(ended[i])
@@ -156,7 +162,7 @@ func (a *Aside) Each(disks []Disk, step func(i int) error, undo func(i int)) (us
 	}
 	ctx := context.Background() // even an interrupted start must know which steps have ended
 	for i, d := range disks {
-		for a.why[d.Name] == nil {
+		for !a.Has(d.Name) {
 			if over, _ := async.WaitFor(ctx, ended[i], startProbeInterval); over {
 				break
 			}
@@ -167,7 +173,7 @@ func (a *Aside) Each(disks []Disk, step func(i int) error, undo func(i int)) (us
 	for i, d := range disks {
 		switch {
 		case ended[i] == nil:
-		case a.why[d.Name] != nil:
+		case a.Has(d.Name):
 			a.run(func() {
 				if <-ended[i]; errs[i] == nil && undo != nil {
 					undo(i)

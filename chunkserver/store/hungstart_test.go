@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dfs/internal/bubble"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
@@ -45,14 +46,14 @@ func TestStartOpensDirectories(t *testing.T) {
 		"the only disk fails": {alone: true, fails: dfserr.ErrDiskFailed, want: dfserr.ErrDiskFailed},
 	} {
 		bubble.Test(t, func(t *testing.T) {
-			disks := []Disk{{Name: "bad", Open: func() (Disk, error) {
+			aside := Aside{Open: func(name string) (Disk, error) {
 				time.Sleep(tc.takes)
-				return Disk{Name: "bad", FS: formatted(t, vfstest.NewMem())}, tc.fails
-			}}}
+				return Disk{Name: name, FS: formatted(t, vfstest.NewMem())}, tc.fails
+			}}
+			disks := []Disk{{Name: "bad"}}
 			if !tc.alone {
 				disks = append(disks, Disk{Name: "good", FS: formatted(t, vfstest.NewMem())})
 			}
-			var aside Aside
 			began := time.Now()
 			disks, err := aside.Probe(t.Context(), disks)
 			if !errors.Is(err, tc.want) || !tc.alone && time.Since(began) > AsideAfter {
@@ -94,19 +95,26 @@ func TestLogWithLostPiecesOnHungDiskIsNotWhole(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			bad := vfstest.NewHardDisk(formatted(t, vfstest.NewMem()))
 			s := openStore(t, bad, testOptions())
-			r, err := s.Create(testChunk, 1)
-			must(t, err)
-			must(t, errors.Join(r.onDisk().markLost(testChunk), s.Close()))
+			const marks = 20 // a wait for each would outlast the hang
+			for id := range dfs.ChunkID(marks) {
+				r, err := s.Create(id+1, 1)
+				must(t, err)
+				must(t, r.onDisk().markLost(r.id))
+			}
+			must(t, s.Close())
 			if failed {
 				must(t, vfs.WriteFile(bad, failedFile, []byte("I/O error\n"), 0o644))
 			}
 			s = openStore(t, bad, testOptions())
 			bad.Hang(vfstest.OpOpen)
 			time.AfterFunc(time.Minute, bad.Resume)
-			found := s.FindLost()
-			if s.Kill(); len(found) != 1 {
-				t.Errorf("failed=%v: the store reports %v", failed, found)
+			if found := s.FindLost(); len(found) != marks || !s.AnyHung() {
+				t.Errorf("failed=%v: the store reports %v, and a hung disk: %v", failed, found, s.AnyHung())
 			}
+			if time.Sleep(2 * time.Minute); s.AnyHung() {
+				t.Errorf("failed=%v: the disk still counts as hung", failed)
+			}
+			s.Kill()
 		})
 	}
 }

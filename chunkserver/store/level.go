@@ -33,7 +33,6 @@ func (s *Store) findFragments() {
 		if !found[d] && d.layout < fragmentsLayout {
 			continue
 		}
-		s.hadFragments.Store(true) // even if the disk hangs
 		d.call(func() {
 			if err := d.admitFragments(); err != nil {
 				s.logger.Warn("cannot raise the layout version of a disk with fragments", "disk", d.Name, "error", err)

@@ -244,8 +244,8 @@ func mayImport() map[string][]string {
 
 		"bench": {"bench/internal/stats", "client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
 
-		"bench/report": {"bench/internal/stats"},
-"bench/internal/stats": {},
+		"bench/report":         {"bench/internal/stats"},
+		"bench/internal/stats": {},
 
 		"bench/scale": {"client", "master/kv", "master/fsm", "master/datadir", "master/raftlog", "proto/…", "internal/…"}, // it also fills a master's state
 	}

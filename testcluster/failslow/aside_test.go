@@ -157,7 +157,7 @@ func TestOnlyReplicaOnFrozenDiskStaysReadable(t *testing.T) {
 func TestServerStartsWithoutHungDisk(t *testing.T) {
 	suite.Later(t)
 	var returned atomic.Bool
-	notice := onChunkservers(func(s *chunkserver.Config) { s.DisksReturned = func() { returned.Store(true) } })
+	notice := onChunkservers(func(s *chunkserver.Config) { s.DisksReturned = func([]string) { returned.Store(true) } })
 	run(t, hardware{servers: 3, disks: 2, adjust: notice}, func(c *cluster) {
 		logs, bad := c.openLogs(8), c.disks[0][0]
 		defer time.AfterFunc(5*time.Minute, bad.Resume).Stop()

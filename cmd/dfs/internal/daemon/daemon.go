@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"dfs/chunkserver"
+	"dfs/chunkserver/store"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
 	"dfs/internal/auth"
@@ -74,13 +75,15 @@ type chunkServer struct {
 	member *join.Membership // nil without a certificate
 	log    hclog.Logger
 
+	started bool               // Start has succeeded
 	cancel  context.CancelFunc // stops certificate renewal
 	renewal sync.WaitGroup
 }
 
 // Start starts the server and a goroutine that renews its certificate.
 func (s *chunkServer) Start(ctx context.Context) error {
-	if err := s.Server.Start(ctx); err != nil || s.member == nil {
+	err := s.Server.Start(ctx)
+	if s.started = err == nil; err != nil || s.member == nil {
 		return err
 	}
 	ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
@@ -224,13 +227,14 @@ func ChunkserverCommand(env *cli.Env) *cobra.Command {
 			}
 			adaptGCPercent(cmd.Context(), env)
 			FitRuntime(cmd.Context(), env, 0)
-			return restartForDisks(cmd.Context(), log, func(ctx context.Context, disksReturned func()) error {
-				s, err := newChunkserver(env, settings, log, disksReturned)
+			return restartForDisks(cmd.Context(), log, func(ctx context.Context, without []string, returned func([]string)) (bool, error) {
+				s, err := newChunkserver(env, settings, log, without, returned)
 				if err != nil {
-					return err
+					return false, err
 				}
-				return serveWith(ctx, s, env.Version, log,
+				err = serveWith(ctx, s, env.Version, log,
 					pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.Version, s.(*chunkServer)))
+				return s.(*chunkServer).started, err
 			})
 		},
 	}
@@ -241,13 +245,13 @@ func ChunkserverCommand(env *cli.Env) *cobra.Command {
 // NewChunkserver constructs the server. Its Start opens the data directories, and creates missing
 // ones.
 func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Server, error) {
-	return newChunkserver(env, s, log, nil)
+	return newChunkserver(env, s, log, nil, nil)
 }
 
 // certificateOverdue is how long a chunkserver waits for its tls_dir before it logs a warning.
 const certificateOverdue = 10 * time.Second
 
-func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disksReturned func()) (Server, error) {
+func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, without []string, disksReturned func([]string)) (Server, error) {
 	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure, log)
 	if err != nil {
 		return nil, err
@@ -277,7 +281,7 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disks
 	if err != nil {
 		return nil, err
 	}
-	dirs := new(dataDirs)
+	dirs := &dataDirs{calls: callsPerDisk(maxThreads(os.DirFS("/")), len(s.Dirs)), without: without}
 	giveUp := func(err error) (Server, error) { return nil, errors.Join(err, dirs.Close()) }
 	var spare vfs.FS
 	known := masters
@@ -297,9 +301,12 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, disks
 	if !cli.IsLocalAddr(advertise) {
 		log.Warn("advertised address does not belong to this machine and may be unreachable; check the advertise setting", "advertise", advertise)
 	}
-	disks := dirs.disks(s.Dirs, callsPerDisk(maxThreads(os.DirFS("/")), len(s.Dirs)))
+	var disks []store.Disk
+	for _, dir := range s.Dirs {
+		disks = append(disks, store.Disk{Name: dir})
+	}
 	c, err := chunkserver.New(chunkserver.Config{
-		Spare: spare, DataConns: DataConns(), MaxOpen: maxOpenLogs(), DisksReturned: disksReturned,
+		Spare: spare, DataConns: DataConns(), MaxOpen: maxOpenLogs(), OpenDisk: dirs.open, DisksReturned: disksReturned,
 		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
 		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Class: s.Class, Reserve: int64(s.Reserve),
 		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: env.Version, Logger: log,

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,27 +19,28 @@ import (
 	"dfs/internal/vfs"
 )
 
-// dataDirs owns the directories that one chunkserver has opened.
+// dataDirs opens and owns the directories of one chunkserver.
 type dataDirs struct {
+	calls   int      // how many may run on each disk at once
+	without []string // the disks that count as failed
+
 	mu     sync.Mutex
 	opened []io.Closer // guarded by mu
 	closed bool        // guarded by mu
 }
 
-// disks returns disks that the server opens when it starts, each for so many concurrent calls.
-func (d *dataDirs) disks(dirs []string, calls int) (disks []store.Disk) {
-	for _, dir := range dirs {
-		disks = append(disks, store.Disk{Name: dir, Open: func() (store.Disk, error) {
-			fsys, err := openDataDir(dir)
-			if err != nil {
-				return store.Disk{}, err
-			}
-			fsys.LimitCalls(calls)
-			d.keep(fsys)
-			return store.Disk{Name: dir, FS: fsys, Device: vfs.Device(dir), Unmounted: !cli.IsFileSystemRoot(dir)}, nil
-		}})
+// open is the server's Config.OpenDisk.
+func (d *dataDirs) open(dir string) (store.Disk, error) {
+	if slices.Contains(d.without, dir) {
+		return store.Disk{}, dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s has hung, and a start with it has failed: check the disk, and restart the chunkserver", dir)
 	}
-	return disks
+	fsys, err := openDataDir(dir)
+	if err != nil {
+		return store.Disk{}, err
+	}
+	fsys.LimitCalls(d.calls)
+	d.keep(fsys)
+	return store.Disk{Name: dir, FS: fsys, Device: vfs.Device(dir), Unmounted: !cli.IsFileSystemRoot(dir)}, nil
 }
 
 // keep takes over a directory. One that has hung can arrive after Close.
@@ -87,22 +89,37 @@ func openDataDir(dir string) (*vfs.Disk, error) {
 // secondRestartAfter is how long a chunkserver runs between its first and second restart for disks.
 const secondRestartAfter = 15 * time.Minute
 
-// restartForDisks calls serve until ctx ends or serve fails. If disks that hung at the start have
-// returned, it ends serve and calls it again. A dying disk can hang at every start, which takes
-// the other disks away for a while, so each further restart waits four times as long.
-func restartForDisks(ctx context.Context, log hclog.Logger, serve func(ctx context.Context, disksReturned func()) error) (err error) {
-	for hold := time.Duration(0); err == nil && ctx.Err() == nil; hold = max(secondRestartAfter, 4*hold) {
+// A serveFunc runs one chunkserver without some of its disks, until ctx ends or the server fails.
+// returned is its Config.DisksReturned.
+type serveFunc func(ctx context.Context, without []string, returned func(disks []string)) (started bool, err error)
+
+// restartForDisks calls serve until ctx ends or the server fails. If disks that hung at the start
+// have returned, it ends the server and starts another. A dying disk can hang at every start, which
+// takes the other disks away for a while, so each further restart waits four times as long.
+func restartForDisks(ctx context.Context, log hclog.Logger, serve serveFunc) error {
+	var returned, without []string
+	for hold := time.Duration(0); ; hold = max(secondRestartAfter, 4*hold) {
 		run, stop := context.WithCancel(ctx)
-		due := time.Now().Add(hold)
+		tried, due := returned, time.Now().Add(hold)
+		returned = nil
 		announce := sync.OnceFunc(func() {
 			log.Info("disks that were set aside answer again; the chunkserver will restart to use them", "in", max(0, time.Until(due)).Round(time.Second).String())
 		})
-		err = serve(run, func() {
+		started, err := serve(run, without, func(disks []string) {
 			if announce(); !time.Now().Before(due) {
+				returned = disks
 				stop()
 			}
 		})
 		stop()
+		switch {
+		case ctx.Err() != nil:
+			return err
+		case !started && tried != nil: // for example, the kernel has made such a disk read-only
+			log.Error("cannot start with the disks that have returned; starting without them", "disks", tried, "error", err)
+			without = append(without, tried...)
+		case returned == nil:
+			return err
+		}
 	}
-	return err
 }

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -21,13 +22,13 @@ func TestRestartsForDisksGetRarer(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 6*time.Hour)
 		defer cancel()
 		var runs []time.Duration
-		err := restartForDisks(ctx, hclog.NewNullLogger(), func(ctx context.Context, disksReturned func()) error {
+		err := restartForDisks(ctx, hclog.NewNullLogger(), func(ctx context.Context, _ []string, returned func([]string)) (bool, error) {
 			began := time.Now()
 			for async.Sleep(ctx, time.Minute) == nil {
-				disksReturned()
+				returned([]string{"a"})
 			}
 			runs = append(runs, time.Since(began))
-			return nil
+			return true, nil
 		})
 		if want := []time.Duration{time.Minute, 15 * time.Minute, time.Hour, 4 * time.Hour, 44 * time.Minute}; err != nil || !slices.Equal(runs, want) {
 			t.Errorf("the server has run for %v: %v", runs, err)
@@ -35,10 +36,48 @@ func TestRestartsForDisksGetRarer(t *testing.T) {
 	})
 }
 
+func TestServerOutlastsItsRestart(t *testing.T) {
+	// Each word is a run. "without" is one that starts only without the disk, and is then stopped.
+	for runs, fails := range map[string]bool{
+		"returns refuses without":          false,
+		"returnsAndStopsUncleanly stopped": false,
+		"refuses":                          true,
+		"returns breaks":                   true,
+		"returns refuses refuses":          true,
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		left, failure := strings.Fields(runs), errors.New("it has failed")
+		err := restartForDisks(ctx, hclog.NewNullLogger(), func(_ context.Context, without []string, returned func([]string)) (bool, error) {
+			if len(left) == 0 {
+				t.Fatalf("%s: the server starts once more", runs)
+			}
+			run := left[0]
+			switch left = left[1:]; run {
+			case "returns":
+				returned([]string{"a"})
+			case "returnsAndStopsUncleanly":
+				returned([]string{"a"})
+				return true, failure
+			case "refuses", "breaks":
+				return run == "breaks", failure
+			default:
+				cancel()
+				if slices.Contains(without, "a") != (run == "without") {
+					return false, failure
+				}
+			}
+			return true, nil
+		})
+		if cancel(); len(left) > 0 || (err != nil) != fails {
+			t.Errorf("%s: the command ends with %v before %v", runs, err, left)
+		}
+	}
+}
+
 func TestDirectoriesAreClosedEvenIfTheyOpenLate(t *testing.T) {
-	var dirs dataDirs
-	for _, lazy := range dirs.disks([]string{filepath.Join(t.TempDir(), "in", "time"), t.TempDir()}, 1) {
-		d, err := lazy.Open()
+	dirs := dataDirs{calls: 1}
+	for _, dir := range []string{filepath.Join(t.TempDir(), "in", "time"), t.TempDir()} {
+		d, err := dirs.open(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
