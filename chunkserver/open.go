@@ -36,11 +36,11 @@ func (s *Server) identify() (masters []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	var used []string // directories that have data
+	var used []string // the first directory with data, and those of the same server
 	for _, i := range usable {
-		if ids[i].Server != 0 {
+		s.id, s.cluster = cmp.Or(s.id, ids[i].Server), cmp.Or(s.cluster, ids[i].Cluster)
+		if s.id != 0 && ids[i].Server == s.id && ids[i].Cluster == s.cluster {
 			used = append(used, disks[i].Name)
-			s.id, s.cluster = cmp.Or(s.id, ids[i].Server), cmp.Or(s.cluster, ids[i].Cluster)
 		}
 	}
 	if who := s.cfg.Identity; who != nil {

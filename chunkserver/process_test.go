@@ -773,8 +773,8 @@ func TestDisksOfAnotherServer(t *testing.T) {
 		},
 		"/old: found data of chunkserver 0000000000000002": {Cluster: testCluster, Server: 2, Disk: 1},
 	} {
-		disks := []store.Disk{{Name: "/new", FS: vfstest.NewMem()}, {Name: "/old", FS: vfstest.NewMem()}}
-		if err := store.Format(disks[1], id); err != nil {
+		disks := []store.Disk{{Name: "/new", FS: vfstest.NewMem()}, {Name: "/old", FS: vfstest.NewMem()}, {Name: "/own", FS: vfstest.NewMem()}}
+		if err := errors.Join(store.Format(disks[1], id), store.Format(disks[2], store.Identity{Cluster: testCluster, Server: 1, Disk: 2})); err != nil {
 			t.Fatal(err)
 		}
 		srv, err := New(Config{Disks: disks, Listen: "cs:7", Masters: []string{"master:1"}, Network: memnet.New().Host("cs"), Identity: who})

@@ -91,7 +91,6 @@ func TestOpenRefuses(t *testing.T) {
 		"other server":  {identified(Identity{testCluster, 9, 2}), dfserr.ErrServerConflict, "list of disks"},
 		"newer":         {rewritten("dfs-chunkserver-disk 5\nanything\n"), dfserr.ErrFormat, "upgrade"},
 		"a master's":    {rewritten("dfs master\nformat 1\n"), dfserr.ErrFormat, "master's data directory"},
-		"damaged":       {rewritten("dfs-chunkserver-disk 1\ncluster 00000000000000c1\n"), dfserr.ErrCorrupt, "restore"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			first := good()
@@ -105,6 +104,10 @@ func TestOpenRefuses(t *testing.T) {
 			must(t, err)
 			s.Kill()
 		})
+	}
+	_, err = Open(context.Background(), []Disk{rewritten("dfs-chunkserver-disk 1\ncluster 00000000000000c1\n")}, testOptions())
+	if wantErr(t, err, dfserr.ErrCorrupt); err == nil || !strings.Contains(err.Error(), "/data/bad") || !strings.Contains(err.Error(), "restore") {
+		t.Errorf("%v does not name the only disk and the way out", err)
 	}
 	d := good()
 	opts := testOptions()

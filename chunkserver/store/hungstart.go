@@ -29,7 +29,7 @@ type Aside struct {
 	// directory can hang.
 	Open func(name string) (Disk, error)
 
-	why   map[string]error // for each of the disks, an ErrDiskFailed
+	why   map[string]error // the error of each of the disks
 	calls atomic.Int32     // the running calls of run
 }
 
@@ -39,9 +39,14 @@ func (a *Aside) Returned() bool { return len(a.Names) > 0 && a.calls.Load() == 0
 // Has reports whether a disk is among them.
 func (a *Aside) Has(name string) bool { return a.why[name] != nil }
 
-// note sets a disk aside if err is an ErrDiskFailed, and returns any other error.
+// damaged reports whether an error of the start is about a disk, and not about the configuration.
+func damaged(err error) bool {
+	return errors.Is(err, dfserr.ErrDiskFailed) || errors.Is(err, dfserr.ErrCorrupt)
+}
+
+// note sets a disk aside if err says that it is damaged, and returns any other error.
 func (a *Aside) note(name string, err error) error {
-	if !errors.Is(err, dfserr.ErrDiskFailed) {
+	if !damaged(err) {
 		return err
 	}
 	if a.why == nil {
@@ -49,6 +54,12 @@ func (a *Aside) note(name string, err error) error {
 	}
 	a.why[name] = err
 	return nil
+}
+
+func (a *Aside) log(level hclog.Level, message string, disks []string) {
+	if a.Logger != nil {
+		a.Logger.Log(level, message, "disks", slices.Clone(disks))
+	}
 }
 
 // run calls f on a goroutine for which Close does not wait.
@@ -100,9 +111,7 @@ func (a *Aside) Probe(ctx context.Context, disks []Disk) ([]Disk, error) {
 				late = time.After(AsideAfter)
 			}
 		case <-overdue:
-			if a.Logger != nil {
-				a.Logger.Warn("the start waits for disks that do not answer", "disks", slices.Clone(silent))
-			}
+			a.log(hclog.Warn, "the start waits for disks that do not answer", silent)
 		case <-late:
 			for _, name := range silent {
 				_ = a.note(name, errAside(name))
@@ -127,6 +136,9 @@ func (a *Aside) opened(d Disk) (Disk, error) {
 // no lock, and does no harm if it returns late, because it changes only probeFile.
 func works(d Disk) bool {
 	if _, err := ReadIdentity(d); err != nil {
+		if errors.Is(err, dfserr.ErrNotExist) && checkEmpty(d) == nil {
+			_ = (&disk{Disk: d}).probe() // this shows whether its format would hang
+		}
 		return false
 	}
 	marker, err := d.FS.OpenFile(failedFile, os.O_RDONLY, 0)
@@ -143,7 +155,7 @@ func works(d Disk) bool {
 }
 
 // Each does one step of a start: it calls step with the index of each disk that is not set aside,
-// in parallel. It sets aside those for which step returns ErrDiskFailed, and those that hang. Only
+// in parallel. It sets aside those in which step finds damage, and those that hang. Only
 // a probe can tell that, because a working disk can need minutes for one large directory.
 //
 // Each returns the indexes for which step has succeeded. The other calls may still be running, and
@@ -160,15 +172,7 @@ func (a *Aside) Each(disks []Disk, step func(i int) error, undo func(i int)) (us
 			}()
 		}
 	}
-	ctx := context.Background() // even an interrupted start must know which steps have ended
-	for i, d := range disks {
-		for !a.Has(d.Name) {
-			if over, _ := async.WaitFor(ctx, ended[i], startProbeInterval); over {
-				break
-			}
-			_, _ = a.Probe(ctx, disks) // the disks are open, so it cannot fail
-		}
-	}
+	a.awaitSteps(disks, ended)
 	var failures []error
 	for i, d := range disks {
 		switch {
@@ -190,4 +194,38 @@ func (a *Aside) Each(disks []Disk, step func(i int) error, undo func(i int)) (us
 		err = errors.Join(failures...)
 	}
 	return usable, err
+}
+
+// awaitSteps waits until each disk's step has ended, or the disk is set aside. Even an interrupted
+// start must know that.
+func (a *Aside) awaitSteps(disks []Disk, ended []chan struct{}) {
+	ctx, loggedAt := context.Background(), time.Now()
+	for {
+		var busy []string
+		var first chan struct{}
+		for i, d := range disks {
+			if !a.Has(d.Name) && !isClosed(ended[i]) {
+				busy, first = append(busy, d.Name), cmp.Or(first, ended[i])
+			}
+		}
+		if first == nil {
+			return
+		}
+		if time.Since(loggedAt) >= time.Minute {
+			a.log(hclog.Info, "the start waits for disks that are still being read", busy)
+			loggedAt = time.Now()
+		}
+		if over, _ := async.WaitFor(ctx, first, startProbeInterval); !over {
+			_, _ = a.Probe(ctx, disks) // the disks are open, so it cannot fail
+		}
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }

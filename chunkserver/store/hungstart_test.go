@@ -4,8 +4,13 @@ import (
 	"errors"
 	"io/fs"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
@@ -164,4 +169,68 @@ func TestDiskHangsWhileItIsListed(t *testing.T) {
 			must(t, unlock.Close())
 		})
 	}
+}
+
+// The kernel makes a file system read-only after an error.
+func TestStoreOpensBesideADamagedDisk(t *testing.T) {
+	refusing := func(cause error) vfs.FS {
+		fsys := vfstest.NewInject(formatted(t, vfstest.NewMem()))
+		fsys.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpLock }, vfstest.Fault{Err: cause})
+		return fsys
+	}
+	zeroed := formatted(t, vfstest.NewMem())
+	must(t, vfs.WriteFile(zeroed, identityFile, make([]byte, 100), 0o644))
+	for name, tc := range map[string]struct {
+		fsys vfs.FS
+		want error
+	}{
+		"read-only":       {refusing(syscall.EROFS), nil},
+		"zeroed identity": {zeroed, nil},
+		"another owner":   {refusing(fs.ErrPermission), dfserr.ErrPermission},
+	} {
+		s, err := Open(t.Context(), []Disk{{Name: name, FS: tc.fsys}, {Name: "good", FS: formatted(t, vfstest.NewMem())}}, Options{})
+		if !errors.Is(err, tc.want) || err == nil && !s.HasFailedDisk() {
+			t.Errorf("%s: the disk does not count as failed, or the error is wrong: %v", name, err)
+		}
+		if err == nil {
+			s.Kill()
+		}
+	}
+}
+
+func TestProbeWritesToADiskThatAwaitsItsFormat(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		empty, foreign := vfstest.NewHardDisk(vfstest.NewMem()), vfstest.NewHardDisk(vfstest.NewMem())
+		must(t, vfs.WriteFile(foreign, "photo", nil, 0o644))
+		empty.Hang(vfstest.OpSync)
+		foreign.Hang(vfstest.OpSync)
+		var aside Aside
+		disks := []Disk{{Name: "empty", FS: empty}, {Name: "foreign", FS: foreign}, {Name: "good", FS: formatted(t, vfstest.NewMem())}}
+		_, err := aside.Probe(t.Context(), disks)
+		empty.Resume()
+		foreign.Resume()
+		if must(t, err); !slices.Equal(aside.Names, []string{"empty"}) {
+			t.Errorf("the disks %v are set aside", aside.Names)
+		}
+		synctest.Wait()
+		must(t, Format(disks[0], Identity{Cluster: 1, Server: 1, Disk: 1}))
+	})
+}
+
+func TestLongStepNamesItsDisk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		aside := Aside{Logger: hclog.New(&hclog.LoggerOptions{Output: &log})}
+		var disks []Disk
+		for _, name := range []string{"quick", "stuck", "done"} {
+			disks = append(disks, Disk{Name: name, FS: formatted(t, vfstest.NewMem())})
+		}
+		_, err := aside.Each(disks, func(i int) error {
+			time.Sleep(time.Duration(i%2) * 150 * time.Second)
+			return nil
+		}, nil)
+		if must(t, err); strings.Count(log.String(), "\n") != 2 || strings.Count(log.String(), `["stuck"]`) != 2 {
+			t.Errorf("the log is:\n%s", log.String())
+		}
+	})
 }

@@ -106,8 +106,8 @@ func Format(disk Disk, id Identity) error {
 	return nil
 }
 
-// checkEmpty refuses an unformatted directory that holds anything but the leftovers of an
-// interrupted Format.
+// checkEmpty refuses an unformatted directory that holds anything but the leftovers of a probe
+// and of an interrupted Format.
 func checkEmpty(disk Disk) error {
 	entries, err := disk.FS.ReadDir(".")
 	if err != nil {
@@ -115,7 +115,7 @@ func checkEmpty(disk Disk) error {
 	}
 	for _, e := range entries {
 		switch e.Name() {
-		case lockFile, chunksDir, identityFile + ".tmp", "lost+found":
+		case lockFile, probeFile, chunksDir, identityFile + ".tmp", "lost+found":
 		default:
 			return fmt.Errorf("disk %s: %w: it holds %q and no identity file; use an empty directory",
 				disk.Name, dfserr.ErrNotEmpty, e.Name())
@@ -223,9 +223,12 @@ func lockDisk(disk Disk) (vfs.Unlocker, error) {
 // diskError turns an error of the file system into one for operators.
 func diskError(disk Disk, what string, err error) error {
 	switch {
-	case vfs.IsReadOnly(err):
+	case errors.Is(err, fs.ErrPermission):
 		return dfserr.Errorf(dfserr.ErrPermission,
-			"cannot %s disk %s (%v): mount the disk read-write, and chown the directory to the chunkserver's user", what, disk.Name, err)
+			"cannot %s disk %s (%v): mount the disk, and chown the directory to the chunkserver's user", what, disk.Name, err)
+	case vfs.IsReadOnly(err): // usually the kernel has done that after an error
+		return dfserr.Errorf(dfserr.ErrDiskFailed,
+			"cannot %s disk %s (%v): read the kernel's log, check the file system, and mount it read-write", what, disk.Name, err)
 	case vfs.IsNoSpace(err):
 		return dfserr.Errorf(dfserr.ErrNoSpace, "cannot %s disk %s", what, disk.Name)
 	case dfserr.IsShortage(err):

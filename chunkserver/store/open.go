@@ -37,7 +37,7 @@ func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
 	defer abort(nil)
 	listings := make([]listing, len(configs))
 	usable, err := s.opts.Aside.Each(configs, func(i int) (err error) {
-		if listings[i], err = disks[i].open(ctx); err != nil && !errors.Is(err, dfserr.ErrDiskFailed) {
+		if listings[i], err = disks[i].open(ctx); err != nil && !damaged(err) {
 			abort(err) // the other listings could take minutes
 		}
 		return err

@@ -271,9 +271,9 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, witho
 			log.Warn("the start waits for the certificate; the disk of tls_dir may hang", "tls_dir", s.TLSDir)
 		}).Stop()
 		if member, err = join.Load(filepath.Join(s.TLSDir, config.ChunkserverFile)); errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("cannot load the chunkserver's certificate: %w. If its disk is not mounted, mount it; otherwise run 'dfs join' to get a certificate", err)
+			return nil, fmt.Errorf("cannot load the chunkserver's certificate: %w. If its disk is not mounted, mount it; otherwise run 'dfs join --keep-config' to get a certificate", err)
 		} else if err != nil {
-			return nil, fmt.Errorf("cannot load the chunkserver's certificate: %w; run 'dfs join' to get a new one", err)
+			return nil, fmt.Errorf("cannot load the chunkserver's certificate: %w; run 'dfs join --keep-config' to get a new one", err)
 		}
 		identity = member.Holder
 	}

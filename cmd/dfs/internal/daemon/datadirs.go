@@ -115,7 +115,7 @@ func restartForDisks(ctx context.Context, log hclog.Logger, serve serveFunc) err
 		switch {
 		case ctx.Err() != nil:
 			return err
-		case !started && tried != nil: // for example, the kernel has made such a disk read-only
+		case !started && tried != nil: // for example, such a disk belongs to another server
 			log.Error("cannot start with the disks that have returned; starting without them", "disks", tried, "error", err)
 			without = append(without, tried...)
 		case returned == nil:
