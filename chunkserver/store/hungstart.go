@@ -155,8 +155,8 @@ func works(d Disk) bool {
 }
 
 // Each does one step of a start: it calls step with the index of each disk that is not set aside,
-// in parallel. It sets aside those in which step finds damage, and those that hang. Only
-// a probe can tell that, because a working disk can need minutes for one large directory.
+// in parallel. It sets aside those in which step finds damage, and those that hang. Only a probe
+// can tell that, because a working disk can need minutes for one large directory.
 //
 // Each returns the indexes for which step has succeeded. The other calls may still be running, and
 // undo, unless it is nil, follows each that succeeds after all. The error is the first other one of
