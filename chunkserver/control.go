@@ -197,8 +197,8 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 		}
 	}
 	v, err := c.fullyPreparedView(ctx, cfg.version)
-	if err == nil && !cfg.born && v.committed == 0 {
-		err = c.orBusy(ctx, func(ctx context.Context) error { return c.syncEmpty(ctx, cfg, v.rep) })
+	if err == nil && v.committed == 0 { // even if cfg is born, because the leader may have accepted a loss since
+		err = c.orBusy(ctx, func(ctx context.Context) error { return c.syncEmpty(ctx, v.rep) })
 	}
 	if err != nil {
 		return nil, err
@@ -210,10 +210,16 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 	return &dfsv1.ActivateReply{Replica: state}, nil
 }
 
-// syncEmpty makes the replicas of an unwritten chunk durable before the leader marks it as born. No
-// fsync covers them, so a power failure would turn a hole into a lost chunk. It does not wait for
-// the secondaries, because repair can copy the primary's replica.
-func (c *chunk) syncEmpty(ctx context.Context, cfg *chunkConfig, own *store.Replica) error {
+// syncEmpty makes the replicas of an unwritten chunk durable before the leader takes it for born or
+// synced. No fsync covers them, so a power failure would turn a hole into a lost chunk. It does not
+// wait for the secondaries, because repair can copy the primary's replica.
+func (c *chunk) syncEmpty(ctx context.Context, own *store.Replica) error {
+	c.mu.Lock()
+	cfg := c.cfg
+	c.mu.Unlock()
+	if cfg == nil {
+		return dfserr.Errorf(dfserr.ErrLeaseExpired, "sync chunk %s", c.id)
+	}
 	for _, server := range cfg.replicas[1:] {
 		c.srv.start(func() {
 			ctx, cancel := context.WithTimeout(c.srv.ctx, c.srv.cfg.PeerTimeout)

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"dfs/internal/dfs"
 	"dfs/internal/vfs/vfstest"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -214,21 +216,40 @@ func TestActivationClearsTornMark(t *testing.T) {
 	})
 }
 
-// The leader marks a chunk as born once it has activated it. A hole of a synced file must not
-// become a lost chunk then.
+// The leader marks a chunk as born once it has activated it, and clears its mark after a sync. A
+// hole of a synced file must not become a lost chunk then.
 func TestEmptyChunkSurvivesPowerLoss(t *testing.T) {
-	p := powered{}
-	inBubble(t, 3, p.tune, func(w *world) {
-		cfg := w.master.configure(testChunk, nil, w.nodes...)
-		if _, err := w.client(w.nodes[0]).Activate(w.ctx, &dfsv1.ActivateRequest{Config: cfg}); err != nil {
-			w.t.Fatal(err)
-		}
-		time.Sleep(time.Second) // virtual: the secondaries sync after the reply
-		p.losePower(w, w.nodes...)
-		for _, nd := range w.nodes {
-			if _, err := nd.srv().store().Replica(testChunk); err != nil {
-				w.t.Errorf("%s: %v", nd.host, err)
-			}
-		}
-	})
+	activate := func(w *world, cfg *dfsv1.ChunkConfig) error {
+		_, err := w.client(w.nodes[0]).Activate(w.ctx, &dfsv1.ActivateRequest{Config: cfg})
+		return err
+	}
+	for name, call := range map[string]func(*world, *dfsv1.ChunkConfig) error{
+		"an activation": activate,
+		"an activation during which the leader accepts the loss of all logs": func(w *world, cfg *dfsv1.ChunkConfig) error {
+			before := proto.CloneOf(cfg)
+			before.Born = true
+			return activate(w, before)
+		},
+		"a round of syncs": func(w *world, cfg *dfsv1.ChunkConfig) error {
+			wanted := []*dfsv1.SyncedChunk{{Chunk: testChunk, Version: cfg.GetVersion()}}
+			_, err := w.client(w.nodes[0]).SyncChunks(w.ctx, &dfsv1.SyncChunksRequest{Chunks: wanted})
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := powered{}
+			inBubble(t, 3, p.tune, func(w *world) {
+				if err := call(w, w.master.configure(testChunk, nil, w.nodes...)); err != nil {
+					w.t.Fatal(err)
+				}
+				time.Sleep(time.Second) // virtual: the secondaries sync after the reply
+				p.losePower(w, w.nodes...)
+				for _, nd := range w.nodes {
+					if _, err := nd.srv().store().Replica(testChunk); err != nil {
+						w.t.Errorf("%s: %v", nd.host, err)
+					}
+				}
+			})
+		})
+	}
 }

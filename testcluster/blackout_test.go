@@ -159,6 +159,13 @@ func TestWhatABlackoutLeaves(t *testing.T) {
 		}, make([]byte, n)},
 		"a gap between chunks":  {func(s *blackoutSite) { check(s.t, twoChunks(s).Close()) }, data[:n]},
 		"a gap in an open file": {func(s *blackoutSite) { twoChunks(s) }, data[:n]},
+		"an append during which a chunk gets a new version": {func(s *blackoutSite) {
+			f := s.open("/f", data[:n], 0)
+			check(s.t, second(s.c.CreateSnapshot(s.ctx, "/", "s")))
+			s.Net.SetDelay(ClientHost(0), MasterHost, 50*time.Millisecond) // the primary reaches the leader first
+			check(s.t, second(f.WriteAt(data[n:dfs.MiB+n], n)))
+			s.writeBack("/f", 1, 0, 1, 2)
+		}, data[:dfs.MiB+n]},
 		"a gap before another client's synced part": {func(s *blackoutSite) {
 			twoChunks(s)
 			s.c = s.dial(s.ctx, s.t)

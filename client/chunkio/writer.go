@@ -141,6 +141,22 @@ func (w *Writer) Idle() bool {
 	return len(w.queue) == 0
 }
 
+// Drain waits for the outcomes of the mutations that are outstanding now, whatever they are.
+func (w *Writer) Drain(ctx context.Context) error {
+	w.mu.Lock()
+	outstanding, chunk := slices.Clone(w.queue), w.loc.Chunk
+	w.mu.Unlock()
+	for _, p := range outstanding {
+		p.Hurry()
+		select {
+		case <-p.done:
+		case <-ctx.Done():
+			return dfserr.Errorf(ctx.Err(), "write to chunk %s", chunk)
+		}
+	}
+	return nil
+}
+
 // Do is Start and Wait.
 func (w *Writer) Do(ctx context.Context, m Mutation) (Result, error) {
 	p, err := w.Start(ctx, m)

@@ -128,8 +128,21 @@ func (f *File) lockGrow(ctx context.Context) (release func(), err error) {
 }
 
 // addChunk creates the chunk at an index, or returns the existing one. The caller holds grow.
-func (f *File) addChunk(ctx context.Context, index int64) (reply *dfsv1.AddChunkReply, err error) {
+func (f *File) addChunk(ctx context.Context, index int64) (*dfsv1.AddChunkReply, error) {
 	begun := f.t.Boot.Now()
+	reply, err := f.askToAdd(ctx, index)
+	if err == nil && reply.GetAppendedOutdated() {
+		err = f.syncAppended(ctx, index-1)
+	}
+	if err != nil {
+		return nil, err
+	}
+	f.gotChunk(begun, index, reply.GetChunk(), reply.GetAttr().GetChunks())
+	return reply, nil
+}
+
+// askToAdd is the call of addChunk to the leader. It requests a delegation if one is wanted.
+func (f *File) askToAdd(ctx context.Context, index int64) (reply *dfsv1.AddChunkReply, err error) {
 	stream, asked := f.pending.Ask(f.wantsWriteBack.Load())
 	defer func() { asked(reply.GetBehind()) }()
 	appended, version := f.appendedTo(index - 1)
@@ -151,7 +164,6 @@ func (f *File) addChunk(ctx context.Context, index int64) (reply *dfsv1.AddChunk
 		f.pending.AllowWideWindow()
 	}
 	f.learnLimit(reply.GetWriteLimit())
-	f.gotChunk(begun, index, reply.GetChunk(), reply.GetAttr().GetChunks())
 	return reply, nil
 }
 

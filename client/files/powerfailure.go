@@ -3,6 +3,7 @@ package files
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 
 	"dfs/internal/dfs"
@@ -77,10 +78,14 @@ type reach struct {
 	sent, acked int64
 }
 
-// advance forgets the writes before a version, and reports whether that is the latest.
+// advance forgets the writes before a version, and reports whether that is the latest. Writes that
+// are still on their way count for the new version, in which the Writer sends them again.
 func (r *reach) advance(to dfs.Version) bool {
 	if to > r.version {
-		*r = reach{version: to}
+		if r.sent <= r.acked {
+			r.sent = 0
+		}
+		r.version, r.acked = to, 0
 	}
 	return to == r.version
 }
@@ -106,4 +111,24 @@ func (in *inode) appendedTo(index int64) (int64, dfs.Version) {
 		return 0, 0
 	}
 	return max(k.reach.sent, k.reach.acked), k.reach.version
+}
+
+// syncAppended takes the place of appendedTo if the leader cannot use its result. It makes the
+// writes to a chunk durable, with those that are still on their way. It leaves the report of a lost
+// write to the next fsync.
+func (in *inode) syncAppended(ctx context.Context, index int64) error {
+	in.mu.Lock()
+	k := in.chunks[index]
+	in.mu.Unlock()
+	if k == nil { // a truncation has removed it
+		return nil
+	}
+	err := k.writer.Drain(ctx)
+	if err == nil {
+		err = in.t.Chunks.Sync(ctx, k.writer.Location())
+	}
+	if errors.Is(err, dfserr.ErrNotExist) {
+		return nil
+	}
+	return err
 }

@@ -298,9 +298,13 @@ func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv
 	if err != nil {
 		return nil, err
 	}
+	outdated, err := s.appendedOutdated(r)
+	if err != nil {
+		return nil, err
+	}
 	number := grant.end(true)
 	return &dfsv1.AddChunkReply{
-		Chunk: config, Attr: res.GetAttr(), Index: res.GetIndex(), Behind: uint64(number), WriteLimit: limit,
+		Chunk: config, Attr: res.GetAttr(), Index: res.GetIndex(), Behind: uint64(number), WriteLimit: limit, AppendedOutdated: outdated,
 		AmpleSpace: number != 0 && s.hasFreeSpace(id, config, wideWriteBackMinFree),
 	}, nil
 }

@@ -75,6 +75,25 @@ func (s *Service) lossOf(id dfs.InodeID) (*dfsv1.LossRecord, error) {
 	return v.LossOf(id)
 }
 
+// appendedOutdated reports whether an applied request has announced writes to an earlier version of
+// the chunk before. The state machine ignores those, because a truncation may have removed them.
+func (s *Service) appendedOutdated(r *dfsv1.AddChunkRequest) (bool, error) {
+	if r.GetAppended() <= 0 || r.GetIndex() == 0 {
+		return false, nil
+	}
+	v, err := s.View()
+	if err != nil {
+		return false, err
+	}
+	defer v.Close()
+	before, ok, err := v.FileChunk(dfs.InodeID(r.GetInode()), r.GetIndex()-1)
+	if err != nil || !ok {
+		return false, err
+	}
+	record, _, err := v.Chunk(before)
+	return uint64(record.Version) != r.GetAppendedVersion(), err
+}
+
 // addDoubted adds the closed files that may have lost writes to those of a page whose lengths are
 // not exact.
 func (s *Service) addDoubted(v *fsm.View, page *listing.Page) error {
