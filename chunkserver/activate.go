@@ -220,7 +220,8 @@ func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64, pre
 	long, done := c.interruptible(ctx)
 	defer done()
 	steps := []func(context.Context) error{a.prepareOthers, a.alignSelf, a.alignOthers}
-	if a.first = g.first && !g.readOnly && a.rep == nil && !a.needsSeedOrTrunc && c.hasQueuedWrite(); a.first {
+	isNew := g.first && a.rep == nil && !a.needsSeedOrTrunc && len(cfg.pins) == 0
+	if a.first = isNew && !g.readOnly && c.hasQueuedWrite(); a.first {
 		steps = []func(context.Context) error{a.alignSelf} // no other replica can hold data yet
 	}
 	for _, step := range steps {

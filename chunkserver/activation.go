@@ -219,6 +219,12 @@ func (a *activation) alignSelf(ctx context.Context) error {
 		return a.localError(err)
 	}
 	a.state, a.own = state, endOf(state)
+	if state.LastSeq == 0 && !a.first {
+		// No fsync covers an empty log, so a power failure would turn a hole into a lost chunk.
+		if err := a.rep.Sync(); err != nil {
+			return a.localError(err)
+		}
+	}
 	return nil
 }
 

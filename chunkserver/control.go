@@ -196,11 +196,7 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 			return nil, err
 		}
 	}
-	v, err := c.fullyPreparedView(ctx, cfg.version)
-	if err == nil && v.committed == 0 { // even if cfg is born, because the leader may have accepted a loss since
-		err = c.orBusy(ctx, func(ctx context.Context) error { return c.syncEmpty(ctx, v.rep) })
-	}
-	if err != nil {
+	if _, err := c.fullyPreparedView(ctx, cfg.version); err != nil {
 		return nil, err
 	}
 	state, err := c.describe()
@@ -208,41 +204,6 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 		return nil, err
 	}
 	return &dfsv1.ActivateReply{Replica: state}, nil
-}
-
-// syncEmpty makes the replicas of an unwritten chunk durable before the leader takes it for born or
-// synced. No fsync covers them, so a power failure would turn a hole into a lost chunk. It does not
-// wait for the secondaries, because repair can copy the primary's replica.
-func (c *chunk) syncEmpty(ctx context.Context, own *store.Replica) error {
-	c.mu.Lock()
-	cfg := c.cfg
-	c.mu.Unlock()
-	if cfg == nil {
-		return dfserr.Errorf(dfserr.ErrLeaseExpired, "sync chunk %s", c.id)
-	}
-	for _, server := range cfg.replicas[1:] {
-		c.srv.start(func() {
-			ctx, cancel := context.WithTimeout(c.srv.ctx, c.srv.cfg.PeerTimeout)
-			defer cancel()
-			if peer, err := c.srv.peer(server); err == nil {
-				_, _ = peer.ConfirmSync(ctx, &dfsv1.ConfirmSyncRequest{Config: cfg.wire})
-			}
-		})
-	}
-	if err := c.lock(ctx); err != nil { // housekeeping watches the work of the token's holder
-		return err
-	}
-	synced := make(chan error, 1)
-	c.srv.start(func() {
-		defer c.unlock()
-		synced <- own.Sync()
-	})
-	select {
-	case err := <-synced:
-		return err
-	case <-ctx.Done():
-		return dfserr.Errorf(ctx.Err(), "sync chunk %s", c.id)
-	}
 }
 
 // reactivate makes an active primary prepare its replicas again, because some may have restarted.

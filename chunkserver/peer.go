@@ -56,7 +56,11 @@ func (h *handlers) Prepare(ctx context.Context, req *dfsv1.PrepareRequest) (*dfs
 		return nil, err
 	}
 	defer c.unlock()
-	return c.prepare(cfg, req)
+	reply, err := c.prepare(cfg, req)
+	if reply.GetReady() && req.GetLastSeq() == 0 { // the log stays empty: see alignSelf
+		err = c.replica().Sync()
+	}
+	return reply, err
 }
 
 // preempt refuses a stale version, and interrupts a long wait on behalf of an older configuration.

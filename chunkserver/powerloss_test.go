@@ -216,8 +216,8 @@ func TestActivationClearsTornMark(t *testing.T) {
 	})
 }
 
-// The leader marks a chunk as born once it has activated it, and clears its mark after a sync. A
-// hole of a synced file must not become a lost chunk then.
+// No fsync of a program covers an empty log, but the leader may come to expect it. A hole of a
+// synced file or of a snapshot must not become a lost chunk then.
 func TestEmptyChunkSurvivesPowerLoss(t *testing.T) {
 	activate := func(w *world, cfg *dfsv1.ChunkConfig) error {
 		_, err := w.client(w.nodes[0]).Activate(w.ctx, &dfsv1.ActivateRequest{Config: cfg})
@@ -229,6 +229,15 @@ func TestEmptyChunkSurvivesPowerLoss(t *testing.T) {
 			before := proto.CloneOf(cfg)
 			before.Born = true
 			return activate(w, before)
+		},
+		"a question for its length": func(w *world, cfg *dfsv1.ChunkConfig) error {
+			_, err := w.client(w.nodes[0]).Stat(w.ctx, &dfsv1.ChunkStatRequest{Chunk: testChunk, Version: cfg.GetVersion(), Exact: true})
+			return err
+		},
+		"the first write, after a snapshot of the empty chunk": func(w *world, _ *dfsv1.ChunkConfig) error {
+			cfg := w.master.configure(testChunk, func(c *dfsv1.ChunkConfig) { c.Pins = []uint64{c.GetVersion() - 1} }, w.nodes...)
+			_, err := answer(w.writer(w.nodes[0]).send(writeHeader(testChunk, cfg.GetVersion(), 0, text(1, 100), 1, 1), text(1, 100)))
+			return err
 		},
 		"a round of syncs": func(w *world, cfg *dfsv1.ChunkConfig) error {
 			wanted := []*dfsv1.SyncedChunk{{Chunk: testChunk, Version: cfg.GetVersion()}}
@@ -242,7 +251,6 @@ func TestEmptyChunkSurvivesPowerLoss(t *testing.T) {
 				if err := call(w, w.master.configure(testChunk, nil, w.nodes...)); err != nil {
 					w.t.Fatal(err)
 				}
-				time.Sleep(time.Second) // virtual: the secondaries sync after the reply
 				p.losePower(w, w.nodes...)
 				for _, nd := range w.nodes {
 					if _, err := nd.srv().store().Replica(testChunk); err != nil {

@@ -57,7 +57,7 @@ func (c *chunk) syncInBackground(ctx context.Context, version dfs.Version, activ
 		activating.Release()
 		v, state = c.committedState(version)
 	}
-	if state == nil || c.syncAll(ctx, v, false) != nil || state.GetSeq() == 0 && c.syncEmpty(ctx, v.rep) != nil {
+	if state == nil || c.syncAll(ctx, v, false) != nil {
 		return nil
 	}
 	return state
