@@ -225,3 +225,11 @@ func TestTimedOutCopyEnds(t *testing.T) {
 		expect(f, "the copy is running", f.r.Copying(f.id, c.Target), false)
 	})
 }
+
+// A scan would queue it too, but none starts while other chunks wait for their retries.
+func TestFailedCopyIsQueuedAgain(t *testing.T) {
+	withCopy(t, "the target reports the failure", func(f *fixture) {
+		f.copied(4, dfserr.ErrUnavailable)
+		expect(f, "tasks", f.queued(), 1)
+	})
+}

@@ -337,10 +337,15 @@ func (r *Repairer) finishCopy(ctx context.Context, id dfs.ChunkID, target dfs.Se
 	return nil
 }
 
+// endCopy ends a copy order. After a failure it queues the chunk again, because writers may be
+// waiting for the copy, and no scan starts while the planner has other tasks.
 func (r *Repairer) endCopy(id dfs.ChunkID, target dfs.ServerID, failed bool) {
 	r.mu.Lock()
-	defer r.mu.Unlock()
 	r.endCopyLocked(id, target, failed)
+	r.mu.Unlock()
+	if failed {
+		r.Observe(id)
+	}
 }
 
 // admitReplica commits the configuration that follows a complete copy (repair.Joined). It adds the
