@@ -131,11 +131,11 @@ func (b *heartbeatState) queueBornLocked(ids ...uint64) {
 	b.born = append(b.born, ids[:min(len(ids), maxBorn-len(b.born))]...)
 }
 
-// hasReleases reports whether any release still waits for a heartbeat.
+// hasReleases reports whether any release still waits for a heartbeat, or for the answer to one.
 func (b *heartbeatState) hasReleases() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return len(b.released) > 0
+	return len(b.released) > 0 || len(b.releasing) > 0
 }
 
 // queueCorrupt queues the report of a corrupt replica, even if it is already known to be corrupt.

@@ -179,6 +179,9 @@ func TestCleanStop(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
 		w.retry(0, text(1, 5000), 9, 1)
+		w.master.mu.Lock()
+		w.master.beforeRelease = func() error { time.Sleep(100 * time.Millisecond); return nil } // it is busy
+		w.master.mu.Unlock()
 		start := time.Now()
 		if err := w.nodes[0].srv().Close(); err != nil {
 			t.Fatal(err)
