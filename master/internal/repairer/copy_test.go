@@ -223,6 +223,7 @@ func TestTimedOutCopyEnds(t *testing.T) {
 		f.r.mu.Unlock()
 		f.r.pollCopies()
 		expect(f, "the copy is running", f.r.Copying(f.id, c.Target), false)
+		expect(f, "tasks", f.queued(), 1)
 	})
 }
 

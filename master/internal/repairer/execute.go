@@ -2,6 +2,7 @@ package repairer
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -111,11 +112,11 @@ const copyPollInterval = 10 * time.Second
 // out.
 func (r *Repairer) pollCopies() {
 	now := time.Now()
+	timedOut := map[dfs.ChunkID]dfs.ServerID{}
 	r.mu.Lock()
-	defer r.mu.Unlock()
 	for id, c := range r.inFlight {
 		if !r.planner.IsRunning(id) {
-			r.endCopyLocked(id, c.target, true)
+			timedOut[id] = c.target
 			continue
 		}
 		if now.Before(c.pollAt) || id.IsStripe() { // a rebuild answers its caller
@@ -133,6 +134,10 @@ func (r *Repairer) pollCopies() {
 					"chunk", id.String(), "target", c.target.String(), "error", err)
 			}
 		})
+	}
+	r.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(timedOut)) {
+		r.endCopy(id, timedOut[id], true)
 	}
 }
 
