@@ -166,6 +166,20 @@ func TestWhatABlackoutLeaves(t *testing.T) {
 			check(s.t, second(f.WriteAt(data[n:dfs.MiB+n], n)))
 			s.writeBack("/f", 1, 0, 1, 2)
 		}, data[:dfs.MiB+n]},
+		"the same, repeated after a timeout": {func(s *blackoutSite) {
+			f := s.open("/f", data[:n], 0)
+			check(s.t, second(s.c.CreateSnapshot(s.ctx, "/", "s")))
+			s.Net.SetDelay(ClientHost(0), MasterHost, 50*time.Millisecond)
+			s.Net.SetDelay(MasterHost, ClientHost(0), time.Second)
+			brief, cancel := context.WithTimeout(s.ctx, time.Second) // only the reply comes too late
+			defer cancel()
+			if _, err := f.WithContext(brief).WriteAt(data[n:dfs.MiB+n], n); err == nil {
+				s.t.Fatal("the write has not timed out")
+			}
+			s.Net.SetDelay(MasterHost, ClientHost(0), 0)
+			check(s.t, second(f.WriteAt(data[n:dfs.MiB+n], n)))
+			s.writeBack("/f", 1, 0, 1, 2)
+		}, data[:dfs.MiB+n]},
 		"a gap before another client's synced part": {func(s *blackoutSite) {
 			twoChunks(s)
 			s.c = s.dial(s.ctx, s.t)

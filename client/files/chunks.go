@@ -21,6 +21,7 @@ type openChunk struct {
 	count     holeCount       // to report to the leader; zero if there is nothing to report
 	syncedSeq dfs.Seq         // every replica has synced the mutations up to this one
 	reach     reach
+	syncOwed  bool // the leader may lack appendedTo, so a sync must precede the writes to later chunks
 }
 
 // writersKept is the number of a file's Writers beyond which idle ones are evicted.
@@ -131,8 +132,11 @@ func (f *File) lockGrow(ctx context.Context) (release func(), err error) {
 func (f *File) addChunk(ctx context.Context, index int64) (*dfsv1.AddChunkReply, error) {
 	begun := f.t.Boot.Now()
 	reply, err := f.askToAdd(ctx, index)
-	if err == nil && reply.GetAppendedOutdated() {
-		err = f.syncAppended(ctx, index-1)
+	if err != nil || reply.GetAppendedOutdated() { // a call that fails may have added the chunk
+		f.oweSync(index - 1)
+	}
+	if err == nil {
+		err = f.syncOwed(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -224,10 +228,11 @@ func (f *File) chunksToWrite(ctx context.Context, index int64) (reply *dfsv1.Get
 func (f *File) askToWrite(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfsv1.GetChunksReply, error) {
 	r.Inode, r.ForWrite = uint64(f.id), true
 	reply, err := f.t.askChunks(ctx, r)
-	if err == nil {
-		f.learnLimit(reply.GetWriteLimit())
+	if err != nil {
+		return nil, err
 	}
-	return reply, err
+	f.learnLimit(reply.GetWriteLimit())
+	return reply, f.syncOwed(ctx)
 }
 
 // acked records an acknowledged mutation that ends at off in the chunk.

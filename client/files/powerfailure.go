@@ -100,6 +100,9 @@ func (in *inode) sent(fr *frame) {
 	}
 }
 
+// mayBeUnsynced reports whether a write to the chunk is unsynced, or still on its way.
+func (k *openChunk) mayBeUnsynced() bool { return k.unsynced || k.reach.sent > k.reach.acked }
+
 // appendedTo returns how far the client has written a chunk to which it is about to add a
 // successor, or 0 if all that is synced. If a power failure leaves less, the leader cuts off the
 // later chunks, so that the file has no gap.
@@ -107,28 +110,49 @@ func (in *inode) appendedTo(index int64) (int64, dfs.Version) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	k := in.chunks[index]
-	if k == nil || !k.unsynced && k.reach.sent <= k.reach.acked {
+	if k == nil || !k.mayBeUnsynced() {
 		return 0, 0
 	}
 	return max(k.reach.sent, k.reach.acked), k.reach.version
 }
 
-// syncAppended takes the place of appendedTo if the leader cannot use its result. It makes the
-// writes to a chunk durable, with those that are still on their way. It leaves the report of a lost
-// write to the next fsync.
-func (in *inode) syncAppended(ctx context.Context, index int64) error {
+// oweSync records that a sync of a chunk must take the place of appendedTo, because the leader may
+// not have used that. The debt outlasts a write that fails, since the program may repeat it.
+func (in *inode) oweSync(index int64) {
 	in.mu.Lock()
-	k := in.chunks[index]
-	in.mu.Unlock()
-	if k == nil { // a truncation has removed it
-		return nil
+	defer in.mu.Unlock()
+	if k := in.chunks[index]; k != nil && k.mayBeUnsynced() {
+		k.syncOwed = true
 	}
-	err := k.writer.Drain(ctx)
-	if err == nil {
-		err = in.t.Chunks.Sync(ctx, k.writer.Location())
+}
+
+// syncOwed makes the writes to the chunks of oweSync durable, with those that are still on their
+// way. It leaves the report of a lost write to the next fsync.
+func (in *inode) syncOwed(ctx context.Context) error {
+	for k := in.firstOwed(); k != nil; k = in.firstOwed() {
+		err := k.writer.Drain(ctx)
+		if err == nil {
+			err = in.t.Chunks.Sync(ctx, k.writer.Location())
+		}
+		if err != nil && !errors.Is(err, dfserr.ErrNotExist) {
+			return err
+		}
+		in.mu.Lock()
+		k.syncOwed = false
+		in.mu.Unlock()
 	}
-	if errors.Is(err, dfserr.ErrNotExist) {
-		return nil
+	return nil
+}
+
+// firstOwed returns the first chunk of oweSync, or nil.
+func (in *inode) firstOwed() (first *openChunk) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	var at int64
+	for index, k := range in.chunks {
+		if k.syncOwed && (first == nil || index < at) {
+			first, at = k, index
+		}
 	}
-	return err
+	return first
 }
