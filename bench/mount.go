@@ -196,13 +196,13 @@ func readFileWhole(name string, want int64) error {
 }
 
 // randomOnFile runs concurrent 4 KiB operations at random aligned offsets of a file of the stream's
-// size, for e.window. It returns operations per second.
-func randomOnFile(ctx context.Context, e *env, dir string, do func(f *os.File, p []byte, off int64) error) (float64, error) {
+// size, for e.window. It calls evict after it has written the file, and returns operations per second.
+func randomOnFile(ctx context.Context, e *env, dir string, evict func() error, do func(*os.File, []byte, int64) (int, error)) (float64, error) {
 	name := filepath.Join(dir, "stream")
 	if err := writeLocal(name, e.streamBytes); err != nil {
 		return 0, err
 	}
-	if err := e.makeCold(ctx, dir); err != nil {
+	if err := evict(); err != nil {
 		return 0, err
 	}
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
@@ -215,7 +215,8 @@ func randomOnFile(ctx context.Context, e *env, dir string, do func(f *os.File, p
 	var done atomic.Int64
 	if _, err := e.callRate(ctx, mountThreads, func(_ context.Context, _, _ int) error {
 		done.Add(1)
-		return do(f, make([]byte, block), rand.Int64N(e.streamBytes/block)*block)
+		_, err := do(f, make([]byte, block), rand.Int64N(e.streamBytes/block)*block)
+		return err
 	}); err != nil {
 		return 0, err
 	}
@@ -226,17 +227,13 @@ func randomOnFile(ctx context.Context, e *env, dir string, do func(f *os.File, p
 }
 
 func randomReads(ctx context.Context, e *env, dir string) (float64, error) {
-	return randomOnFile(ctx, e, dir, func(f *os.File, p []byte, off int64) error {
-		_, err := f.ReadAt(p, off)
-		return err
-	})
+	return randomOnFile(ctx, e, dir, func() error { return e.makeCold(ctx, dir) }, (*os.File).ReadAt)
 }
 
+// randomWrites keeps the mount. A new one would be another client, which gets no write-back for the
+// first three seconds, and the row would measure how much of its window falls into those.
 func randomWrites(ctx context.Context, e *env, dir string) (float64, error) {
-	return randomOnFile(ctx, e, dir, func(f *os.File, p []byte, off int64) error {
-		_, err := f.WriteAt(p, off)
-		return err
-	})
+	return randomOnFile(ctx, e, dir, dropCaches, (*os.File).WriteAt)
 }
 
 func appendFsync(ctx context.Context, e *env, dir string) (float64, error) {
