@@ -196,7 +196,8 @@ func readFileWhole(name string, want int64) error {
 }
 
 // randomOnFile runs concurrent 4 KiB operations at random aligned offsets of a file of the stream's
-// size, for e.window. It calls evict after it has written the file, and returns operations per second.
+// size, for e.window. It calls evict after it has written the file, and returns operations per
+// second.
 func randomOnFile(ctx context.Context, e *env, dir string, evict func() error, do func(*os.File, []byte, int64) (int, error)) (float64, error) {
 	name := filepath.Join(dir, "stream")
 	if err := writeLocal(name, e.streamBytes); err != nil {
