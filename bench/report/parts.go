@@ -19,14 +19,15 @@ type part struct {
 
 func parts() []part {
 	const slowParts = "LeaveSlow|LeaveFrozen|LeaveHung|FromSlow|OverASlow|WithAHung|Flood|LeaderSlow|LeaderCutOff|CannotReach|ReachesNoOther"
+	const peers = "-peers -systems dfs|FS" // No table shows the local disk.
 	return []part{
 		// All systems keep deleted files for a while, so one part would need too much space.
-		{name: "writes", flags: "-peers", rows: "^stream: write until fsync"},
-		{name: "syncs", flags: "-peers", rows: "^stream: write until sync"},
-		{name: "read", flags: "-peers -rounds 11", rows: "^stream: read, cold$"},
-		{name: "reads", flags: "-peers -rounds 11", rows: "^stream: read, cold, 4"},
-		{name: "warm", flags: "-peers", rows: "^stream: read, warm"},
-		{name: "small", flags: "-peers -most-rounds 31", rows: "^small"},
+		{name: "writes", flags: peers, rows: "^stream: write until fsync"},
+		{name: "syncs", flags: peers, rows: "^stream: write until sync"},
+		{name: "read", flags: peers + " -rounds 11", rows: "^stream: read, cold$"},
+		{name: "reads", flags: peers + " -rounds 11", rows: "^stream: read, cold, 4"},
+		{name: "warm", flags: peers, rows: "^stream: read, warm"},
+		{name: "small", flags: peers + " -most-rounds 31", rows: "^small"},
 		{name: "programs", flags: "-peers -systems ^dfs$|MooseFS -rounds 11", rows: "^tree"},
 		{name: "disks", flags: "-hard-disks"},
 		{name: "trees", rows: "^per file: (cp|cat)"},
