@@ -38,7 +38,7 @@ func perFileRows() []row {
 		{name: "cat of Go's src/crypto, new mount", prepare: copyCrypto, timed: catTree},
 		{name: "initdb", timed: initDB, needs: initDBProgram},
 	} {
-		rows = append(rows, row{name: "per file: " + j.name, unit: "s", lower: true, rounds: 3, run: j.onNewMount, base: onDisk(j.onDisk)})
+		rows = append(rows, row{name: "per file: " + j.name, unit: "s", lower: true, run: j.onNewMount, base: onDisk(j.onDisk)})
 	}
 	return rows
 }

@@ -30,7 +30,7 @@ func parts() []part {
 		{name: "small", flags: peers + " -most-rounds 31", rows: "^small"},
 		{name: "programs", flags: "-peers -systems ^dfs$|MooseFS -rounds 11", rows: "^tree"},
 		{name: "disks", flags: "-hard-disks"},
-		{name: "trees", rows: "^per file: (cp|cat)"},
+		{name: "trees", flags: "-rounds 11 -most-rounds 31", rows: "^per file: (cp|cat)"},
 		{name: "coding", rows: "^coding"},
 		{name: "failover", flags: "-stalls 5", rows: "master"},
 		{name: "network", command: []string{"go", "test", "-v", "-count=1", "./testcluster", "-run", "TestPaper|TestFastLink"}},

@@ -10,7 +10,7 @@ import hdfs
 from cluster import drop_cache
 from hosts import MIB, ask, report
 
-SIZE_MIB, ROUNDS = 1024, 5
+SIZE_MIB, ROUNDS = 1024, 11
 
 
 def seconds(pid):
