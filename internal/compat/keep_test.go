@@ -111,6 +111,7 @@ func TestKeep(t *testing.T) {
 	k.coded(bin)
 	mirror := k.mirrored(newProgram(t))
 	k.lost()
+	k.reverted(newProgram(t))
 	k.must(k.c.Mkdir(ctx, runningDir, 0o755))
 	mounted := k.mounted(bin, filepath.Join(dir, "mnt"))
 	k.locks()

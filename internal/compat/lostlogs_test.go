@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/client"
 	"dfs/internal/suite"
 	"dfs/testcluster"
 )
@@ -20,7 +21,7 @@ func TestRevertOfAnEarlierReleasesLosses(t *testing.T) {
 	suite.Need(t, suite.FUSE)
 	p, k := newProgram(t), &keeper{t: t, ctx: t.Context()}
 	dir, mnt, old := filepath.Join(p.dir, "cluster"), filepath.Join(p.dir, "mnt"), *p
-	old.bin = suite.LastRelease(t)
+	old.bin = suite.Release(t, "3a072056")
 	expect := func(p *program, want int, args ...string) string {
 		t.Helper()
 		status, out := p.run(args...)
@@ -37,23 +38,20 @@ func TestRevertOfAnEarlierReleasesLosses(t *testing.T) {
 	t.Cleanup(func() { old.run("umount", mnt) })
 	c, err := cl.Client(k.ctx, "test")
 	k.must(err)
-	logs := map[string]string{"/absent": "", "/short": "", "/read": "", "/unnoticed": ""}
+	logs := map[string]client.ChunkID{"/absent": 0, "/short": 0, "/read": 0, "/unnoticed": 0}
 	for name := range logs {
 		k.must(os.WriteFile(mnt+name, pattern(1, 0, 20_000), 0o644))
 		chunks, err := c.Admin().Chunks(k.ctx, name)
 		k.must(err)
-		logs[name] = chunks[0].Chunk.String()
+		logs[name] = chunks[0].Chunk
 	}
 	k.must(c.Close())
 	expect(&old, 0, "umount", mnt)
 	k.must(cl.KillMaster(k.ctx))
-	logOf := func(node testcluster.Node, name string) string {
-		return filepath.Join(node.DataDir, "chunks", logs[name][14:], logs[name])
-	}
 	for i, node := range cl.Nodes("chunkserver") {
 		k.must(cl.KillChunkserver(k.ctx, i))
 		k.must(os.RemoveAll(filepath.Join(node.DataDir, "boot"))) // as if the machine had another boot id
-		k.must(errors.Join(os.Remove(logOf(node, "/absent")), os.Truncate(logOf(node, "/short"), 64)))
+		k.must(errors.Join(os.Remove(logOf(node, logs["/absent"])), os.Truncate(logOf(node, logs["/short"]), 64)))
 	}
 	awaitMissing := func(p *program, name string) {
 		t.Helper()
@@ -69,7 +67,7 @@ func TestRevertOfAnEarlierReleasesLosses(t *testing.T) {
 	awaitMissing(&old, "/short")
 	expect(&old, 0, "local", "down", "--dir", dir)
 	for _, node := range cl.Nodes("chunkserver") { // that release examines only the newest chunks
-		k.must(errors.Join(os.Truncate(logOf(node, "/read"), 64), os.Truncate(logOf(node, "/unnoticed"), 64)))
+		k.must(errors.Join(os.Truncate(logOf(node, logs["/read"]), 64), os.Truncate(logOf(node, logs["/unnoticed"]), 64)))
 	}
 
 	expect(p, 0, "local", "up", "--dir", dir)

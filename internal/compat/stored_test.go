@@ -161,6 +161,7 @@ func TestStored(t *testing.T) {
 			o.mustHave("at first", r.tree, runningDir)
 			o.checkRunning()
 			o.checkLocks()
+			o.checkLosses()
 			o.failOver()
 			o.checkStripes()
 			o.changeAll()

@@ -5,8 +5,8 @@ import (
 	"runtime/debug"
 )
 
-// Release is the number of the latest release that this code includes.
-const Release = "0.6.0"
+// Release is the number of the next release, which this code is going to be.
+const Release = "0.8.0"
 
 // ClientVersion returns the version that a client tells the leader: Release, and the commit if the
 // program was built in a checkout of dfs.

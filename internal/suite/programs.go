@@ -64,13 +64,19 @@ func Program(t testing.TB) string {
 	return Make(t, "bin/dfs")
 }
 
-// LastRelease returns the path of the last release's dfs binary. Like a test that needs Downloads,
-// its caller keeps the machine's network.
-func LastRelease(t testing.TB) string {
+// Release returns the path of the dfs binary of a commit. Like a test that needs Downloads, its
+// caller keeps the machine's network.
+func Release(t testing.TB, commit string) string {
 	t.Helper()
 	Long(t)
 	Need(t, GitHistory)
-	return Make(t, "out/releases/dfs-"+lastRelease(t))
+	return Make(t, "out/releases/dfs-"+commit)
+}
+
+// LastRelease is Release for the last release.
+func LastRelease(t testing.TB) string {
+	t.Helper()
+	return Release(t, lastRelease(t))
 }
 
 // lastRelease returns the commit of the changelog's newest release, unless the user names another.

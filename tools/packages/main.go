@@ -69,15 +69,15 @@ func build(binaries []string, jar, version, out string, onlyImage bool) error {
 	return nil
 }
 
-// latestRelease repeats dfs.Release, because this module does not depend on the main one.
-const latestRelease = "0.6.0"
+// nextRelease repeats dfs.Release, because this module does not depend on the main one.
+const nextRelease = "0.8.0"
 
 // release converts the output of git describe (a tag, a tag with a suffix, or a bare commit) to a
 // package version, which must begin with a number and contain no hyphen.
 func release(described string) string {
 	number, after, _ := strings.Cut(described, "-")
 	if !strings.Contains(number, ".") {
-		number, after = latestRelease, described
+		number, after = nextRelease, described
 	}
 	if number = strings.TrimPrefix(number, "v"); after == "" {
 		return number

@@ -39,7 +39,7 @@ func TestPackages(t *testing.T) {
 func TestRelease(t *testing.T) {
 	for described, want := range map[string]string{
 		"v1.2.3": "1.2.3", "1.2.3": "1.2.3", "v1.2.3-4-gabc-dirty": "1.2.3+4.gabc.dirty",
-		"abc1234": latestRelease + "+abc1234", "5f65900-dirty": latestRelease + "+5f65900.dirty", "unknown": latestRelease + "+unknown", "0": latestRelease + "+0",
+		"abc1234": nextRelease + "+abc1234", "5f65900-dirty": nextRelease + "+5f65900.dirty", "unknown": nextRelease + "+unknown", "0": nextRelease + "+0",
 	} {
 		if got := release(described); got != want {
 			t.Errorf("%s is released as %s, want %s", described, got, want)
