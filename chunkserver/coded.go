@@ -148,7 +148,7 @@ func (s *Server) syncCoded(ctx context.Context, req *dfsv1.SyncRequest, failed e
 	}
 	reply, _ := s.callReportFailure(ctx, &dfsv1.ReportFailureRequest{Chunk: req.GetChunk(), Reason: "lookup"}) // failed stands after an error
 	if stripe := reply.GetConfig().GetStripe(); stripe != nil {
-		return &dfsv1.SyncReply{ChunkLength: stripe.GetLength()}
+		return &dfsv1.SyncReply{ChunkLength: stripe.GetLength(), PowerFailedAt: s.powerFailedAt.Load()}
 	}
 	return nil
 }

@@ -45,5 +45,6 @@ func (h *handlers) Digest(ctx context.Context, req *dfsv1.DigestRequest) (*dfsv1
 			break
 		}
 	}
+	reply.PowerFailedAt = s.powerFailedAt.Load()
 	return reply, nil
 }

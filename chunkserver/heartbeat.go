@@ -359,6 +359,7 @@ func (h *heartbeat) handleReply(reply *dfsv1.HeartbeatReply) error {
 	}
 	s.members.update(reply)
 	s.verdicts.last.Store(reply)
+	s.powerFailedAt.Raise(reply.GetPowerFailedAt())
 	if s.guard != nil {
 		s.learnAdmissions(reply)
 		s.learnPermitKeys(reply)

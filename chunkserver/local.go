@@ -114,6 +114,9 @@ func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (reply *d
 		reply, err = v.plan(ctx, off, n)
 		return err
 	})
+	if err == nil {
+		reply.PowerFailedAt = s.powerFailedAt.Load()
+	}
 	return reply, err
 }
 

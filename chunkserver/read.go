@@ -108,6 +108,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 		got := f.Len()
 		header.Reset()
 		header.Offset, header.Length, header.Crcs, header.ChunkLength, header.Version = off, got, f.CRCs, f.length, uint64(f.version)
+		header.PowerFailedAt = s.powerFailedAt.Load()
 		frame := rpc.Frame{Header: header, Data: f.Data}
 		if last := len(f.Data) - 1; got > backlogReply {
 			buf, written := f.Data[last], s.backlog.add(from)

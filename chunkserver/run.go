@@ -26,12 +26,12 @@ type run struct {
 	chain  []link // the link to the next server, if any; a primary has it only with two or more secondaries
 	fanOut bool   // primary: mutations use all direct links instead of the chain
 
-	syncRequested dfs.Seq        // sync up to here: on every replica for a primary, locally for a secondary
-	syncUrgent    dfs.Seq        // the part of syncRequested that a client waits for
-	ownSynced     dfs.Seq        // the local log was synced on request up to here
-	syncLevelAt   time.Time      // primary: when housekeeping last saw that all replicas had synced equally far
-	syncWaiters   []commitWaiter // primary: callers of syncAll
-	unsynced      []unsynced     // committed; acknowledged after the sync; ascending by seq, except for retries
+	syncRequested dfs.Seq      // sync up to here: on every replica for a primary, locally for a secondary
+	syncUrgent    dfs.Seq      // the part of syncRequested that a client waits for
+	ownSynced     dfs.Seq      // the local log was synced on request up to here
+	syncLevelAt   time.Time    // primary: when housekeeping last saw that all replicas had synced equally far
+	syncWaiters   []syncWaiter // primary
+	unsynced      []unsynced   // committed; acknowledged after the sync; ascending by seq, except for retries
 }
 
 // completeLocked records that the log has every acknowledged mutation, and not just those that the

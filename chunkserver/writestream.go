@@ -186,6 +186,7 @@ func (ws *writeStream) send(ctx context.Context, s *Server) error {
 		s.countAcks(who, batch)
 		for i := range batch {
 			batch[i].fill(msg)
+			msg.PowerFailedAt = s.powerFailedAt.Load()
 			if err := ws.stream.SendMsg(msg); err != nil {
 				return err
 			}

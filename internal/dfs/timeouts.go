@@ -56,6 +56,10 @@ const MaxListing = 10 * time.Minute
 // PingInterval is how often a chunkserver shows each master of a group that it reaches it.
 const PingInterval = 4 * time.Second
 
+// LossRefusal is how long a file that has lost writes cannot replace another one, if the caller has
+// outlived the power failure. Its program may believe that the file is whole.
+const LossRefusal = 10 * time.Minute
+
 // The leader has the chunks of closed files synced in rounds (docs/design/power-failures.md).
 const (
 	SyncInterval   = 5 * time.Second // between the starts of two rounds

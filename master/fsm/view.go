@@ -42,6 +42,12 @@ func (f *FSM) view(open func() (*kv.ReadTxn, error)) (*View, error) {
 // Index returns the view's index.
 func (v *View) Index() dfs.Index { return v.at }
 
+// Applied reports whether a request has taken effect, so that a repetition only gets its reply.
+func (v *View) Applied(h *dfsv1.MutationHeader) (bool, error) {
+	reply, err := typed[*dfsv1.CachedReply](v.load(schema.AppendReplyKey(nil, dfs.SessionID(h.GetSession()), h.GetSeq())))
+	return reply != nil && reply.GetSeq() == h.GetSeq(), err
+}
+
 // BypassCache makes the view neither use nor fill the cache, from which a scan would evict what
 // clients need.
 func (v *View) BypassCache() { v.cache = nil }

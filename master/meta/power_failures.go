@@ -114,3 +114,20 @@ func (s *Service) addDoubted(v *fsm.View, page *listing.Page) error {
 	slices.SortFunc(page.Open, func(a, b listing.OpenEntry) int { return cmp.Compare(a.At, b.At) })
 	return nil
 }
+
+// AddPowerFailure completes a reply that may show the length or the chunks of a file. It follows
+// the handler, so that it covers every power failure whose effects the handler has seen.
+func (s *Service) AddPowerFailure(reply any) {
+	switch r := reply.(type) {
+	case *dfsv1.AttrReply:
+		r.PowerFailedAt = s.replicas.PowerFailedAt()
+	case *dfsv1.OpenReply:
+		r.PowerFailedAt = s.replicas.PowerFailedAt()
+	case *dfsv1.ReadDirReply:
+		r.PowerFailedAt = s.replicas.PowerFailedAt()
+	case *dfsv1.GetChunksReply:
+		r.PowerFailedAt = s.replicas.PowerFailedAt()
+	case *dfsv1.AddChunkReply:
+		r.PowerFailedAt = s.replicas.PowerFailedAt()
+	}
+}

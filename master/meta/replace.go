@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -20,10 +21,6 @@ import (
 // replaced another. The leader therefore syncs such a file first, like ext4 with auto_da_alloc. It
 // does so for every kind of client (docs/design/power-failures.md).
 
-// lossRefusal is how long a file that has lost writes cannot replace another one, if the caller has
-// outlived the power failure. Its program may believe that the file is whole.
-const lossRefusal = 10 * time.Minute
-
 // syncReplacement prepares a command that has one rename.
 func (s *Service) syncReplacement(ctx context.Context, cmd *dfsv1.Command, r *dfsv1.RenameRequest) error {
 	if r.GetNoReplace() || s.Level < fsm.LevelPowerFailures {
@@ -39,9 +36,9 @@ func (s *Service) syncReplacement(ctx context.Context, cmd *dfsv1.Command, r *df
 		cmd.NameWasFree = !r.GetExchange() && s.replicas.Unsynced.MarkOf(source).UnsyncedFile != nil
 		return nil
 	}
-	err := s.syncFile(ctx, cmd, source)
+	err := s.syncFile(ctx, cmd, source, r.GetGuard())
 	if err == nil && r.GetExchange() {
-		err = s.syncFile(ctx, cmd, target)
+		err = s.syncFile(ctx, cmd, target, r.GetGuard())
 	}
 	return err
 }
@@ -50,9 +47,11 @@ func (s *Service) syncReplacement(ctx context.Context, cmd *dfsv1.Command, r *df
 // each file that gets a name, unless the batch can take no name from any file.
 func (s *Service) syncBatch(ctx context.Context, cmd *dfsv1.Command) error {
 	var named []*dfsv1.Ref
+	var guard *dfsv1.ReplaceGuard // the same in all renames
 	replaces := false
 	for _, c := range cmd.GetBatch().GetChanges() {
 		if r := c.GetRename(); r != nil {
+			guard = r.GetGuard()
 			if named = append(named, entryOf(r.GetOldParent(), r.GetOldName())); r.GetExchange() {
 				named = append(named, entryOf(r.GetNewParent(), r.GetNewName()))
 			}
@@ -68,7 +67,7 @@ func (s *Service) syncBatch(ctx context.Context, cmd *dfsv1.Command) error {
 	g.SetLimit(tailParallel)
 	for _, ref := range named {
 		if id, n := s.peek(cmd, ref); n.IsRegular() {
-			g.Go(func() error { return s.syncFile(ctx, cmd, id) })
+			g.Go(func() error { return s.syncFile(ctx, cmd, id, guard) })
 		}
 	}
 	return g.Wait()
@@ -89,18 +88,46 @@ func (s *Service) peek(cmd *dfsv1.Command, ref *dfsv1.Ref) (dfs.InodeID, namespa
 	return id, n
 }
 
-// syncFile puts a file's data on stable storage. It returns ErrUnsyncedLost if some is lost.
-func (s *Service) syncFile(ctx context.Context, cmd *dfsv1.Command, id dfs.InodeID) error {
+// syncFile puts a file's data on stable storage. It returns ErrUnsyncedLost if some is lost, or may
+// be. guard is nil for clients up to release 0.7.0.
+func (s *Service) syncFile(ctx context.Context, cmd *dfsv1.Command, id dfs.InodeID, guard *dfsv1.ReplaceGuard) error {
 	if s.replicas.Unsynced.MarkOf(id).UnsyncedFile != nil {
 		if err := s.syncChunks(ctx, id, cmd.GetCommitLength()); err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
 			return err
 		}
 	}
-	loss, err := s.lossOf(id)
-	if session := cmd.GetHeader().GetSession(); loss != nil && session < loss.GetWrittenAt() && s.Now().Sub(time.Unix(0, loss.GetTimeNs())) < lossRefusal {
-		return dfserr.Errorf(dfserr.ErrUnsyncedLost, "inode %d has just lost writes, and would replace another file", id)
+	v, err := s.View()
+	if err != nil {
+		return err
+	}
+	defer v.Close()
+	if applied, err := v.Applied(cmd.GetHeader()); applied || err != nil { // a repeated request gets its first reply
+		return err
+	}
+	if guard != nil && guard.GetCheckedAt() < s.replicas.PowerFailedAt() { // only after the sync, which may have waited for the failure's end
+		return dfserr.Errorf(dfserr.ErrUnsyncedLost, "a chunkserver has lost power since the client checked inode %d", id)
+	}
+	loss, err := v.LossOf(id)
+	if loss == nil {
+		return err
+	}
+	n, _, err := v.Inode(id)
+	if s.mayTakeForWhole(cmd.GetHeader(), guard, loss, n.Length) {
+		return dfserr.Errorf(dfserr.ErrUnsyncedLost,
+			"the source (inode %d) is incomplete, and would replace another file; write it again, or remove the destination first", id)
 	}
 	return err
+}
+
+// mayTakeForWhole reports whether the caller of a rename may not know that a file has lost writes.
+// A program that has started after the loss knows the file only as it is, and must be able to
+// rotate its log. The age of a shell's caller is unknown, so that file must have grown again.
+func (s *Service) mayTakeForWhole(h *dfsv1.MutationHeader, guard *dfsv1.ReplaceGuard, loss *dfsv1.LossRecord, length int64) bool {
+	if guard != nil && guard.GetFirstSession() == 0 {
+		return !loss.GetAcknowledged() && length <= loss.GetLength()
+	}
+	began := cmp.Or(guard.GetFirstSession(), h.GetSession())
+	return began < loss.GetWrittenAt() && s.Now().Sub(time.Unix(0, loss.GetTimeNs())) < dfs.LossRefusal
 }
 
 // syncChunks is the part of syncFile for a marked file. closing is the request that closes it, or
@@ -123,14 +150,14 @@ func (s *Service) syncChunks(ctx context.Context, id dfs.InodeID, closing *dfsv1
 	if slices.ContainsFunc(closing.GetCounts(), (*dfsv1.HoleCount).GetLost) {
 		return dfserr.Errorf(dfserr.ErrUnsyncedLost, "inode %d", id)
 	}
-	acked := map[uint64]dfs.Seq{}
+	counts := map[uint64]*dfsv1.HoleCount{}
 	for _, c := range closing.GetCounts() {
-		acked[c.GetChunk()] = dfs.Seq(c.GetSeq())
+		counts[c.GetChunk()] = c
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(tailParallel)
 	for _, c := range list {
-		g.Go(func() error { return s.replicas.Configs.Sync(ctx, dfs.ChunkID(c.GetChunk()), acked[c.GetChunk()]) })
+		g.Go(func() error { return s.replicas.Configs.Sync(ctx, dfs.ChunkID(c.GetChunk()), counts[c.GetChunk()]) })
 	}
 	return g.Wait()
 }

@@ -10,12 +10,19 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Sync puts a chunk's acknowledged writes on stable storage on every replica. It returns
-// ErrUnsyncedLost if the logs lack recorded writes, or end before the mutation acked.
-func (co *Coordinator) Sync(ctx context.Context, id dfs.ChunkID, acked dfs.Seq) error {
+// Sync puts a chunk's acknowledged writes on stable storage. It does not wait for the slowest of
+// three or more replicas if the chunk's record requires all of those writes. It returns
+// ErrUnsyncedLost if the logs lack recorded writes, or the last one of a writer that is about to
+// record count, which may be nil.
+func (co *Coordinator) Sync(ctx context.Context, id dfs.ChunkID, count *dfsv1.HoleCount) error {
 	synced := false
 	err := co.askPrimary(ctx, id, co.Records.Owned, "sync it at", func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error {
-		_, err := c.Sync(ctx, &dfsv1.SyncRequest{Chunk: uint64(id), Version: uint64(version), AckedSeq: uint64(acked)})
+		r, _ := co.Records.Chunk(id) // after an error it requires nothing, and the call waits for all replicas
+		req := &dfsv1.SyncRequest{Chunk: uint64(id), Version: uint64(version), AckedSeq: count.GetSeq(), RequiredSeq: uint64(r.RequiredSeq)}
+		if count.GetVersion() == uint64(version) { // the count of an earlier version requires nothing
+			req.RequiredSeq = max(req.GetRequiredSeq(), count.GetSeq())
+		}
+		_, err := c.Sync(ctx, req)
 		if synced = err == nil; errors.Is(err, dfserr.ErrUnsyncedLost) {
 			return nil // a retry would not help
 		}

@@ -25,6 +25,7 @@ func (ds *Defects) MayReduceAsking(ctx context.Context, id dfs.ChunkID, r *chunk
 	if _, unsure := ds.examineLogs(ctx, id, r, left); unsure {
 		return false
 	}
+	ds.stopAwaitingUnsynced(id, r)
 	return ds.MayReduceTo(id, r, left) || ds.mayReduceGiven(id, r, left, ds.askUnreported(ctx, id, r, left))
 }
 

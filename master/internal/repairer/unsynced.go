@@ -53,6 +53,21 @@ func (ds *Defects) RecordReportedUnsynced(id dfs.ChunkID, server dfs.ServerID) {
 	}
 }
 
+// stopAwaitingUnsynced marks a chunk's absent replicas as unsynced if two of its other servers have
+// lost power, and one of them required writes too. Two power failures end the guarantee for unsynced
+// writes, but MayReduceTo would count only one, and the replica that is short may soon leave.
+func (ds *Defects) stopAwaitingUnsynced(id dfs.ChunkID, r *chunks.Record) {
+	short := func(s dfs.ServerID) bool { return ds.Of(id, s)&(DefectStale|DefectMissing) != 0 }
+	if rebooted := ds.Fleet.Rebooted(r.Replicas); len(rebooted) < 2 || !slices.ContainsFunc(rebooted, short) {
+		return
+	}
+	for _, s := range r.Replicas {
+		if !ds.Fleet.Alive(s) {
+			ds.Update(id, s, DefectUnsynced, 0)
+		}
+	}
+}
+
 // markPowerLoss records DefectUnsynced for every replica for which MayLackUnsynced holds, once no
 // more witnesses are expected.
 func (r *Repairer) markPowerLoss(ctx context.Context) error {

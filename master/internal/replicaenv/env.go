@@ -80,10 +80,11 @@ type Env struct {
 	Level   uint32          // the apply level of the term
 	Context context.Context // ends with the term
 
-	settings atomic.Pointer[settings.Values]
-	wg       sync.WaitGroup
-	mu       sync.Mutex
-	end      bool // guarded by mu; no new goroutines may start
+	settings      atomic.Pointer[settings.Values]
+	powerFailedAt async.Highest
+	wg            sync.WaitGroup
+	mu            sync.Mutex
+	end           bool // guarded by mu; no new goroutines may start
 }
 
 // New returns the Env of a term that ends with ctx. Its fleet knows the servers in the metadata.
@@ -98,6 +99,7 @@ func New(ctx context.Context, cfg Config, meta records.Metadata) (*Env, error) {
 	defer v.Close()
 	err = v.Servers(func(id dfs.ServerID, s *dfsv1.ServerRecord) bool {
 		e.Fleet.Known(id, s)
+		e.powerFailedAt.Raise(s.GetPowerFailedAt())
 		return true
 	})
 	if err != nil {
@@ -112,6 +114,17 @@ func New(ctx context.Context, cfg Config, meta records.Metadata) (*Env, error) {
 	e.BeganAt = v.Index()
 	e.Calls = chunkcalls.New(cfg.Pool, cfg.Permits, e.Fleet, e.Records, e.Settings)
 	return e, nil
+}
+
+// PowerFailedAt returns the index of the latest return of any chunkserver from a power failure, or
+// 0. Replies carry it to clients, which then check their unsynced writes.
+func (e *Env) PowerFailedAt() uint64 { return e.powerFailedAt.Load() }
+
+// NotePowerFailure raises PowerFailedAt. It must precede the registration of the server.
+func (e *Env) NotePowerFailure() error {
+	index, err := e.Records.Index()
+	e.powerFailedAt.Raise(uint64(index))
+	return err
 }
 
 // Close ends the heartbeat streams and waits for all background goroutines. The term's context must

@@ -25,7 +25,10 @@ func (rc *Receiver) recordReturn(ctx context.Context, known *dfsv1.ServerRecord,
 	}
 	err := rc.commitEvent(ctx, event)
 	if errors.Is(err, dfserr.ErrNoSpace) { // a full master must still serve reads, and a loss then stays an error
-		return nil
+		err = nil
+	}
+	if err == nil && event.GetPowerFailed() {
+		err = rc.NotePowerFailure()
 	}
 	return err
 }

@@ -436,6 +436,7 @@ func (rc *Receiver) heartbeatReply(id dfs.ServerID, reg *fleet.Registration, num
 		Room:           rc.MinFreeBytes,
 		Masters:        rc.Masters(),
 		TimeNs:         time.Now().UnixNano(),
+		PowerFailedAt:  rc.PowerFailedAt(),
 	}
 	reply.Sound, reply.Short = rc.defects.RecoveryStatus(id, reg)
 	if index, err := rc.Records.Index(); err == nil { // other callers notice a failure of the store

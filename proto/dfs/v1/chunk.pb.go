@@ -380,6 +380,7 @@ type WriteAck struct {
 	// The last seq in the primary's log when that activation began. Mutations with a higher seq that were acknowledged
 	// before the activation are lost.
 	BeganSeq      uint64 `protobuf:"varint,21,opt,name=began_seq,json=beganSeq,proto3" json:"began_seq,omitempty"`
+	PowerFailedAt uint64 `protobuf:"varint,22,opt,name=power_failed_at,json=powerFailedAt,proto3" json:"power_failed_at,omitempty"` // as in AttrReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -494,6 +495,13 @@ func (x *WriteAck) GetActivation() uint64 {
 func (x *WriteAck) GetBeganSeq() uint64 {
 	if x != nil {
 		return x.BeganSeq
+	}
+	return 0
+}
+
+func (x *WriteAck) GetPowerFailedAt() uint64 {
+	if x != nil {
+		return x.PowerFailedAt
 	}
 	return 0
 }
@@ -961,6 +969,7 @@ type ReadHeader struct {
 	Version     uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	// If not 0, the server has declined the read, because this many other machines wait. No other field is set.
 	Declined      uint32 `protobuf:"varint,6,opt,name=declined,proto3" json:"declined,omitempty"`
+	PowerFailedAt uint64 `protobuf:"varint,7,opt,name=power_failed_at,json=powerFailedAt,proto3" json:"power_failed_at,omitempty"` // as in AttrReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1033,6 +1042,13 @@ func (x *ReadHeader) GetVersion() uint64 {
 func (x *ReadHeader) GetDeclined() uint32 {
 	if x != nil {
 		return x.Declined
+	}
+	return 0
+}
+
+func (x *ReadHeader) GetPowerFailedAt() uint64 {
+	if x != nil {
+		return x.PowerFailedAt
 	}
 	return 0
 }
@@ -1309,6 +1325,7 @@ type ReadPlanReply struct {
 	// request named a different process.
 	Process       []byte `protobuf:"bytes,7,opt,name=process,proto3" json:"process,omitempty"`
 	Socket        string `protobuf:"bytes,8,opt,name=socket,proto3" json:"socket,omitempty"`
+	PowerFailedAt uint64 `protobuf:"varint,9,opt,name=power_failed_at,json=powerFailedAt,proto3" json:"power_failed_at,omitempty"` // as in AttrReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1397,6 +1414,13 @@ func (x *ReadPlanReply) GetSocket() string {
 		return x.Socket
 	}
 	return ""
+}
+
+func (x *ReadPlanReply) GetPowerFailedAt() uint64 {
+	if x != nil {
+		return x.PowerFailedAt
+	}
+	return 0
 }
 
 type DigestRequest struct {
@@ -1496,7 +1520,8 @@ type DigestReply struct {
 	// For each 64 KiB of the range, up to the chunk's length: the SHA-256 of its bytes without trailing zeros, or
 	// nothing if it has only zeros.
 	Pieces        [][]byte `protobuf:"bytes,1,rep,name=pieces,proto3" json:"pieces,omitempty"`
-	PieceSize     int64    `protobuf:"varint,2,opt,name=piece_size,json=pieceSize,proto3" json:"piece_size,omitempty"` // as in the request, and then the size of the pieces; earlier releases ignore it, and leave 0 here
+	PieceSize     int64    `protobuf:"varint,2,opt,name=piece_size,json=pieceSize,proto3" json:"piece_size,omitempty"`               // as in the request, and then the size of the pieces; earlier releases ignore it, and leave 0 here
+	PowerFailedAt uint64   `protobuf:"varint,3,opt,name=power_failed_at,json=powerFailedAt,proto3" json:"power_failed_at,omitempty"` // as in AttrReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1545,6 +1570,13 @@ func (x *DigestReply) GetPieceSize() int64 {
 	return 0
 }
 
+func (x *DigestReply) GetPowerFailedAt() uint64 {
+	if x != nil {
+		return x.PowerFailedAt
+	}
+	return 0
+}
+
 type SyncRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Chunk   uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
@@ -1552,9 +1584,12 @@ type SyncRequest struct {
 	Permit  []byte                 `protobuf:"bytes,4,opt,name=permit,proto3" json:"permit,omitempty"` // as in ServerAddr
 	// The acked fields identify the caller's last mutation that was acknowledged but not synced. acked_writer is 0 if
 	// there is none.
-	AckedWriter   uint64 `protobuf:"varint,20,opt,name=acked_writer,json=ackedWriter,proto3" json:"acked_writer,omitempty"`
-	AckedRequest  uint64 `protobuf:"varint,21,opt,name=acked_request,json=ackedRequest,proto3" json:"acked_request,omitempty"`
-	AckedSeq      uint64 `protobuf:"varint,22,opt,name=acked_seq,json=ackedSeq,proto3" json:"acked_seq,omitempty"`
+	AckedWriter  uint64 `protobuf:"varint,20,opt,name=acked_writer,json=ackedWriter,proto3" json:"acked_writer,omitempty"`
+	AckedRequest uint64 `protobuf:"varint,21,opt,name=acked_request,json=ackedRequest,proto3" json:"acked_request,omitempty"`
+	AckedSeq     uint64 `protobuf:"varint,22,opt,name=acked_seq,json=ackedSeq,proto3" json:"acked_seq,omitempty"`
+	// The chunk's record requires the mutations up to this one, so a log without them will be found short. If the chunk
+	// has no later mutation, the call need not wait for the slowest of three or more replicas.
+	RequiredSeq   uint64 `protobuf:"varint,23,opt,name=required_seq,json=requiredSeq,proto3" json:"required_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1627,6 +1662,13 @@ func (x *SyncRequest) GetAckedRequest() uint64 {
 func (x *SyncRequest) GetAckedSeq() uint64 {
 	if x != nil {
 		return x.AckedSeq
+	}
+	return 0
+}
+
+func (x *SyncRequest) GetRequiredSeq() uint64 {
+	if x != nil {
+		return x.RequiredSeq
 	}
 	return 0
 }
@@ -1792,7 +1834,8 @@ type SyncReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FailedServer  uint64                 `protobuf:"varint,1,opt,name=failed_server,json=failedServer,proto3" json:"failed_server,omitempty"`
 	ChunkLength   int64                  `protobuf:"varint,2,opt,name=chunk_length,json=chunkLength,proto3" json:"chunk_length,omitempty"`
-	Tail          bool                   `protobuf:"varint,3,opt,name=tail,proto3" json:"tail,omitempty"` // this was the file's last chunk at some moment during the call
+	Tail          bool                   `protobuf:"varint,3,opt,name=tail,proto3" json:"tail,omitempty"`                                          // this was the file's last chunk at some moment during the call
+	PowerFailedAt uint64                 `protobuf:"varint,4,opt,name=power_failed_at,json=powerFailedAt,proto3" json:"power_failed_at,omitempty"` // as in AttrReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1846,6 +1889,13 @@ func (x *SyncReply) GetTail() bool {
 		return x.Tail
 	}
 	return false
+}
+
+func (x *SyncReply) GetPowerFailedAt() uint64 {
+	if x != nil {
+		return x.PowerFailedAt
+	}
+	return 0
 }
 
 type ChunkStatRequest struct {
@@ -4341,7 +4391,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\n" +
 	"WriteFrame\x12+\n" +
 	"\x06header\x18\x01 \x01(\v2\x13.dfs.v1.WriteHeaderR\x06header\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\xd5\x02\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\xfd\x02\n" +
 	"\bWriteAck\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x10\n" +
@@ -4358,7 +4408,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\n" +
 	"activation\x18\x14 \x01(\x06R\n" +
 	"activation\x12\x1b\n" +
-	"\tbegan_seq\x18\x15 \x01(\x04R\bbeganSeq\"\xc3\x04\n" +
+	"\tbegan_seq\x18\x15 \x01(\x04R\bbeganSeq\x12&\n" +
+	"\x0fpower_failed_at\x18\x16 \x01(\x04R\rpowerFailedAt\"\xc3\x04\n" +
 	"\rForwardHeader\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x10\n" +
@@ -4410,7 +4461,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x06permit\x18\x05 \x01(\fR\x06permit\x12\x13\n" +
 	"\x05as_of\x18\x06 \x01(\x04R\x04asOf\x12\x1d\n" +
 	"\n" +
-	"decline_at\x18\a \x01(\rR\tdeclineAt\"\xad\x01\n" +
+	"decline_at\x18\a \x01(\rR\tdeclineAt\"\xd5\x01\n" +
 	"\n" +
 	"ReadHeader\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
@@ -4418,7 +4469,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x04crcs\x18\x03 \x03(\aB\x02\x10\x01R\x04crcs\x12!\n" +
 	"\fchunk_length\x18\x04 \x01(\x03R\vchunkLength\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\x04R\aversion\x12\x1a\n" +
-	"\bdeclined\x18\x06 \x01(\rR\bdeclined\"K\n" +
+	"\bdeclined\x18\x06 \x01(\rR\bdeclined\x12&\n" +
+	"\x0fpower_failed_at\x18\a \x01(\x04R\rpowerFailedAt\"K\n" +
 	"\tReadFrame\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.dfs.v1.ReadHeaderR\x06header\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"\xca\x02\n" +
@@ -4446,7 +4498,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\n" +
 	"log_offset\x18\x03 \x01(\x03R\tlogOffset\x12\x16\n" +
 	"\x06before\x18\x04 \x01(\rR\x06before\x12\x14\n" +
-	"\x05after\x18\x05 \x01(\rR\x05after\"\xf1\x01\n" +
+	"\x05after\x18\x05 \x01(\rR\x05after\"\x99\x02\n" +
 	"\rReadPlanReply\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12!\n" +
 	"\fchunk_length\x18\x02 \x01(\x03R\vchunkLength\x12\x18\n" +
@@ -4455,7 +4507,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\aextents\x18\x05 \x03(\v2\x15.dfs.v1.PlannedExtentR\aextents\x12\x16\n" +
 	"\x04crcs\x18\x06 \x03(\aB\x02\x10\x01R\x04crcs\x12\x18\n" +
 	"\aprocess\x18\a \x01(\fR\aprocess\x12\x16\n" +
-	"\x06socket\x18\b \x01(\tR\x06socket\"\xbb\x01\n" +
+	"\x06socket\x18\b \x01(\tR\x06socket\x12&\n" +
+	"\x0fpower_failed_at\x18\t \x01(\x04R\rpowerFailedAt\"\xbb\x01\n" +
 	"\rDigestRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -4464,18 +4517,20 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x06permit\x18\x05 \x01(\fR\x06permit\x12\x13\n" +
 	"\x05as_of\x18\x06 \x01(\x04R\x04asOf\x12\x1d\n" +
 	"\n" +
-	"piece_size\x18\a \x01(\x03R\tpieceSize\"D\n" +
+	"piece_size\x18\a \x01(\x03R\tpieceSize\"l\n" +
 	"\vDigestReply\x12\x16\n" +
 	"\x06pieces\x18\x01 \x03(\fR\x06pieces\x12\x1d\n" +
 	"\n" +
-	"piece_size\x18\x02 \x01(\x03R\tpieceSize\"\xc0\x01\n" +
+	"piece_size\x18\x02 \x01(\x03R\tpieceSize\x12&\n" +
+	"\x0fpower_failed_at\x18\x03 \x01(\x04R\rpowerFailedAt\"\xe3\x01\n" +
 	"\vSyncRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06permit\x18\x04 \x01(\fR\x06permit\x12!\n" +
 	"\facked_writer\x18\x14 \x01(\x04R\vackedWriter\x12#\n" +
 	"\racked_request\x18\x15 \x01(\x04R\fackedRequest\x12\x1b\n" +
-	"\tacked_seq\x18\x16 \x01(\x04R\backedSeqJ\x04\b\x03\x10\x04\"@\n" +
+	"\tacked_seq\x18\x16 \x01(\x04R\backedSeq\x12!\n" +
+	"\frequired_seq\x18\x17 \x01(\x04R\vrequiredSeqJ\x04\b\x03\x10\x04\"@\n" +
 	"\x11SyncChunksRequest\x12+\n" +
 	"\x06chunks\x18\x01 \x03(\v2\x13.dfs.v1.SyncedChunkR\x06chunks\">\n" +
 	"\x0fSyncChunksReply\x12+\n" +
@@ -4484,11 +4539,12 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x10\n" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\x12\x16\n" +
-	"\x06length\x18\x04 \x01(\x03R\x06length\"g\n" +
+	"\x06length\x18\x04 \x01(\x03R\x06length\"\x8f\x01\n" +
 	"\tSyncReply\x12#\n" +
 	"\rfailed_server\x18\x01 \x01(\x04R\ffailedServer\x12!\n" +
 	"\fchunk_length\x18\x02 \x01(\x03R\vchunkLength\x12\x12\n" +
-	"\x04tail\x18\x03 \x01(\bR\x04tail\"\x92\x02\n" +
+	"\x04tail\x18\x03 \x01(\bR\x04tail\x12&\n" +
+	"\x0fpower_failed_at\x18\x04 \x01(\x04R\rpowerFailedAt\"\x92\x02\n" +
 	"\x10ChunkStatRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +

@@ -1281,6 +1281,7 @@ type HeartbeatReply struct {
 	Rejoined       bool          `protobuf:"varint,33,opt,name=rejoined,proto3" json:"rejoined,omitempty"`                                   // the server has registered before, and this is the first stream of its process
 	SlowDisks      []string      `protobuf:"bytes,34,rep,name=slow_disks,json=slowDisks,proto3" json:"slow_disks,omitempty"`                 // the directories of this server's disks that have a verdict
 	SlowLinks      []uint64      `protobuf:"varint,35,rep,packed,name=slow_links,json=slowLinks,proto3" json:"slow_links,omitempty"`         // the servers that are avoided for their links
+	PowerFailedAt  uint64        `protobuf:"varint,36,opt,name=power_failed_at,json=powerFailedAt,proto3" json:"power_failed_at,omitempty"`  // as in AttrReply; the server passes it on to its clients
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1488,6 +1489,13 @@ func (x *HeartbeatReply) GetSlowLinks() []uint64 {
 		return x.SlowLinks
 	}
 	return nil
+}
+
+func (x *HeartbeatReply) GetPowerFailedAt() uint64 {
+	if x != nil {
+		return x.PowerFailedAt
+	}
+	return 0
 }
 
 type ChunkReport struct {
@@ -2043,7 +2051,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x05least\x18\x03 \x01(\x04R\x05least\"5\n" +
 	"\tPermitKey\x12\x16\n" +
 	"\x06period\x18\x01 \x01(\x04R\x06period\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\"\xce\x06\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"\xf6\x06\n" +
 	"\x0eHeartbeatReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x16\n" +
@@ -2077,7 +2085,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"slow_disks\x18\" \x03(\tR\tslowDisks\x12\x1d\n" +
 	"\n" +
-	"slow_links\x18# \x03(\x04R\tslowLinks\"\xca\x01\n" +
+	"slow_links\x18# \x03(\x04R\tslowLinks\x12&\n" +
+	"\x0fpower_failed_at\x18$ \x01(\x04R\rpowerFailedAt\"\xca\x01\n" +
 	"\vChunkReport\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x16\n" +
