@@ -223,12 +223,16 @@ func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 		}
 		r.Conditions[i] = &dfsv1.Condition{Kind: want.kind, Ref: at, Inode: uint64(want.inode), Version: uint64(want.version), ErrorReason: want.reason}
 	}
+	var renames []*dfsv1.RenameRequest
 	for i, change := range b.changes {
 		if r.Changes[i], err = change(ctx, c); err != nil {
 			return err
 		}
+		if rename := r.Changes[i].GetRename(); rename != nil {
+			renames = append(renames, rename)
+		}
 	}
-	return mutate(ctx, c, dfsv1.MasterClient.Batch, r, &r.Header)
+	return c.guardRenames(ctx, renames, func() error { return mutate(ctx, c, dfsv1.MasterClient.Batch, r, &r.Header) })
 }
 
 // CreateUnnamedFile creates and opens a file without a name, as O_TMPFILE does. The file gets the

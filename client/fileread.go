@@ -65,6 +65,9 @@ func (c *Client) ReadFile(ctx context.Context, path string) ([]byte, error) {
 		return nil, pathErr("read", path, dfserr.ErrIsDir)
 	}
 	if a.GetInline() {
+		if err := c.files.Confirm(ctx, dfs.InodeID(a.GetInode())); err != nil { // a loss may have emptied it
+			return nil, pathErr("read", path, err)
+		}
 		p := make([]byte, a.GetLength())
 		files.CopyInline(p, 0, reply.GetInlineData(), a.GetLength())
 		return p, nil

@@ -136,11 +136,14 @@ func (f *File) ReadFrom(r io.Reader) (int64, error) {
 // gives ErrInvalid.
 func (c *Client) WriteFile(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
 	if len(data) <= dfs.InlineMax {
+		truncated := c.files.BeginTruncation()
 		reply, err := c.create(ctx, path, namespace.TypeRegular|namespace.PermBits(perm), func(r *dfsv1.CreateRequest) {
 			r.Exclusive, r.Truncate, r.Data = false, true, data
 		})
 		if err == nil {
-			c.files.Forget(dfs.InodeID(reply.GetAttr().GetInode()))
+			inode := dfs.InodeID(reply.GetAttr().GetInode())
+			c.files.Forget(inode)
+			truncated(inode, 0)
 			if reply.GetAttr().GetMode()&namespace.TypeMask != namespace.TypeRegular { // below dfs.LevelReads the master ignores the data
 				err = errNotRegular()
 			}

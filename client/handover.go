@@ -128,10 +128,10 @@ func (i Inodes) Inherit(ctx context.Context, from Inheritance) (map[uint64]Inher
 // restore is the part of Inherit that needs no master.
 func (c *Client) restore(from Inheritance) *heir {
 	h := &heir{state: from.State, files: map[uint64]InheritedFile{}, open: map[InodeID]bool{}}
-	opened := files.SavedInodes(from.State)
+	opened, unsynced := files.SavedInodes(from.State), files.UnsyncedInodes(from.State)
 	h.due = c.masters.Restore(from.State) || len(opened) > 0
 	c.masters.Snapshots.Restore(from.State)
-	c.masters.Permits.Restore(from.State, slices.Concat(from.Kept, opened))
+	c.masters.Permits.Restore(from.State, slices.Concat(from.Kept, opened, unsynced))
 	c.pending.Restore(from.State)
 	c.locks.Restore(from.State)
 	written := map[InodeID]bool{}
@@ -143,8 +143,8 @@ func (c *Client) restore(from Inheritance) *heir {
 		}
 	}
 	h.written = slices.Sorted(maps.Keys(written))
-	for _, inode := range opened {
-		c.masters.Permits.Drop(inode) // the open file has pinned it again
+	for _, inode := range slices.Concat(opened, unsynced) {
+		c.masters.Permits.Drop(inode) // package files has pinned it again
 	}
 	return h
 }
@@ -159,9 +159,7 @@ func (c *Client) restoredFile(r files.Restored) *File {
 		flag = os.O_WRONLY
 	}
 	f := c.newFile(fmt.Sprintf("inode %d", r.File.ID()), flag, r.File, &metacache.Attr{Inode: namespace.Inode{Mode: r.Type, Length: r.Length}})
-	if f.appends, f.owner = r.Appends, r.Owner; r.Broken {
-		f.broken = r.File.Failure()
-	}
+	f.appends, f.owner = r.Appends, r.Owner
 	return f
 }
 

@@ -21,9 +21,11 @@ func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to 
 		return err
 	}
 	var own error // from each
-	err := f.open.EachData(ctx, off, end, func(from, to int64) error {
-		own = each(from, to)
-		return own
+	err := f.open.Confirmed(ctx, func() error {
+		return f.open.EachData(ctx, off, end, func(from, to int64) error {
+			own = each(from, to)
+			return own
+		})
 	})
 	return cmp.Or(own, pathErr("seek", f.name, err))
 }
@@ -47,7 +49,11 @@ func (f *File) Checksum(ctx context.Context) (uint32, error) {
 	if err := f.useFor("checksum", false); err != nil {
 		return 0, err
 	}
-	sum, err := f.open.Checksum(ctx)
+	var sum uint32
+	err := f.open.Confirmed(ctx, func() (err error) {
+		sum, err = f.open.Checksum(ctx)
+		return err
+	})
 	return sum, pathErr("checksum", f.name, err)
 }
 
@@ -62,6 +68,10 @@ func (f *File) Digest(ctx context.Context) ([32]byte, error) {
 	if err := f.LowLevel().Flush(ctx); err != nil {
 		return [32]byte{}, err
 	}
-	sum, err := f.open.Digest(ctx)
+	var sum [32]byte
+	err := f.open.Confirmed(ctx, func() (err error) {
+		sum, err = f.open.Digest(ctx)
+		return err
+	})
 	return sum, pathErr("digest", f.name, err)
 }

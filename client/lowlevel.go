@@ -139,8 +139,8 @@ func (l LowLevelFile) CloseAsync(ctx context.Context, modifiedAt func() time.Tim
 // locks on the file have passed to another client. If the locks are lost, its context ends and the
 // error is ErrLocksLost.
 func (l LowLevelFile) UnderLocks(ctx context.Context, change func(context.Context) error) error {
-	if l.f.broken != nil {
-		return pathErr("write", l.f.name, l.f.broken)
+	if err := l.f.open.Loss(); err != nil {
+		return pathErr("write", l.f.name, err)
 	}
 	return pathErr("write", l.f.name, l.f.open.Locks.Change(ctx, change))
 }

@@ -331,7 +331,7 @@ func renameRequest(ctx context.Context, oldPath, newPath string) (*dfsv1.RenameR
 
 // renameAs sends a rename request that lacks only its header.
 func (c *Client) renameAs(ctx context.Context, r *dfsv1.RenameRequest) error {
-	return mutate(ctx, c, dfsv1.MasterClient.Rename, r, &r.Header)
+	return c.guardRenames(ctx, []*dfsv1.RenameRequest{r}, func() error { return mutate(ctx, c, dfsv1.MasterClient.Rename, r, &r.Header) })
 }
 
 // setAttr changes attributes of path.

@@ -53,7 +53,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		inode := s.inodeOf(r.Node)
 		id, reads := handleOf(r)
 		a, ok := s.backend.Known(inode)
-		if !ok {
+		if !ok || reads && s.mayHaveLost(inode) {
 			return false
 		}
 		if a.regular() {
@@ -86,7 +86,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 // fastWrite is fastPath for a WRITE. Its steps are those of writeAndDrop.
 func (s *Server) fastWrite(ctx context.Context, r *fuse.WriteRequest, begun time.Time) bool {
 	h, err := s.file(r.Handle)
-	if err != nil || len(r.Data) > maxFastWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack {
+	if err != nil || len(r.Data) > maxFastWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack || !s.noteWriter(h, r, false) {
 		return false
 	}
 	endOverlay := s.pages.BeginOverlay(h.inode, r.Offset, r.Data)

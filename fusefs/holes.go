@@ -30,6 +30,9 @@ func (s *Server) lseek(ctx context.Context, r *wire.LseekRequest) error {
 	}
 	state := fileState{lease: s.backend.Lease(h.inode), changes: h.file.Changes()}
 	a, err := s.backend.GetAttr(ctx, h.inode)
+	if err == nil {
+		err = s.confirm(ctx, r.Handle)
+	}
 	if err != nil {
 		return err
 	}

@@ -91,12 +91,25 @@ func (u *unreportedLosses) add(inode dfs.InodeID, writer uint32) {
 	list := u.files[inode]
 	switch i := slices.IndexFunc(list, func(l loss) bool { return l.writer == writer }); {
 	case i < 0:
-		u.files[inode] = append(list, loss{inode, writer, byNobody, u.savedWriters.Add(uint64(inode), uint64(writer))})
-		u.savedFiles.Put(inode)
-		u.count.Store(int64(len(u.files)))
+		u.addLocked(inode, writer, byNobody)
 	case list[i].closed == byKilled: // This is another program.
 		list[i].setClosed(byNobody)
 	}
+}
+
+// addForFlush records a loss that only `dfs flush` must still report.
+func (u *unreportedLosses) addForFlush(inode dfs.InodeID, writer uint32) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if !slices.ContainsFunc(u.files[inode], func(l loss) bool { return l.writer == writer }) {
+		u.addLocked(inode, writer, byKilled)
+	}
+}
+
+func (u *unreportedLosses) addLocked(inode dfs.InodeID, writer uint32, closed closers) {
+	u.files[inode] = append(u.files[inode], loss{inode, writer, closed, u.savedWriters.Add(uint64(inode), uint64(writer), uint64(closed))})
+	u.savedFiles.Put(inode)
+	u.count.Store(int64(len(u.files)))
 }
 
 func (l *loss) setClosed(by closers) {

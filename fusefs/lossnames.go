@@ -100,8 +100,9 @@ func (s *Server) nameLosses(ctx context.Context, r *fuse.GetxattrRequest) error 
 }
 
 // TakeLostFiles returns the files whose writes have died with a worker of the mount that contains
-// path: those that this user has written, or all for root. The mount stops reporting them, so the
-// caller must show them, even with an error. A file that is not found below path is "inode N".
+// path, or that Flush has found to be lost in a power failure: those that this user has written, or
+// all for root. The mount stops reporting them, so the caller must show them, even with an error. A
+// file that is not found below path is "inode N".
 func TakeLostFiles(path string) (names []string, _ error) {
 	for buf := make([]byte, 64*dfs.KiB); ; {
 		n, err := unix.Getxattr(path, lossesName, buf)

@@ -52,6 +52,9 @@ const (
 	handleKilled                       // see noteClose
 )
 
+// handleThread is the first of the bits of handleFlags that have the thread of the open.
+const handleThread = 40
+
 // The values of a lock owner's record, whose key is the handle.
 const (
 	ownerID = iota
@@ -162,11 +165,15 @@ func (v *savedState) orphaned() bool {
 }
 
 // saveHandle is newHandle for a file that has just been opened.
-func (s *Server) saveHandle(id fuse.HandleID, f File, a *Attr, flags uint32, opener client.Caller) *fileHandle {
+func (s *Server) saveHandle(id fuse.HandleID, f File, a *Attr, flags uint32, opener client.Caller, thread uint32) *fileHandle {
 	h := s.newHandle(f, a, flags)
+	h.opener = opener.UID
+	if h.writes { // for mapped pages and fallocate
+		s.setProgram(h, s.programOf(thread))
+	}
 	if f, ok := f.(*sdkFile); ok && s.saved.file != nil {
 		f.f.LowLevel().Save(uint64(id), opener)
-		h.saved = s.saved.handles.Add(uint64(id), uint64(a.Inode), uint64(flags))
+		h.saved = s.saved.handles.Add(uint64(id), uint64(a.Inode), uint64(thread)<<handleThread|uint64(flags))
 	}
 	return h
 }

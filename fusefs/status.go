@@ -44,7 +44,8 @@ func Status(dir string) ([]byte, error) {
 
 // Flush returns when all completed operations on the mount that contains path are durable in the
 // cluster. It returns ErrUnsupported if that is not a dfs mount, or one that does not support
-// flushing. It fails while the mount refuses to open files that TakeLostFiles would return.
+// flushing. It fails while the mount refuses to open files that TakeLostFiles would return, and
+// once if a power failure of the servers has taken writes of this user.
 func Flush(path string) error {
 	_, err := unix.Getxattr(path, flushName, nil)
 	if wire.UnknownAttribute(err) {
@@ -75,7 +76,7 @@ func (s *Server) controlXattr(ctx context.Context, r *fuse.GetxattrRequest) (ok 
 	if r.Name != flushName {
 		return s.statusXattr(r)
 	}
-	err = s.flushMount(ctx)
+	err = s.flushMount(ctx, s.caller(&r.Header).UID)
 	if earlier := s.syncErr.Swap(nil); earlier != nil {
 		err = *earlier
 	}
@@ -88,7 +89,7 @@ func (s *Server) controlXattr(ctx context.Context, r *fuse.GetxattrRequest) (ok 
 // syncFS answers SYNCFS. The backend reports a loss only once, and sync(2) discards errors, so the
 // mount keeps the error for Flush.
 func (s *Server) syncFS(ctx context.Context, r *wire.SyncFSRequest) error {
-	err := s.flushMount(ctx)
+	err := s.flushMount(ctx, s.caller(&r.Header).UID)
 	if err != nil && ctx.Err() == nil {
 		s.syncErr.Store(&err)
 	}
@@ -99,9 +100,9 @@ func (s *Server) syncFS(ctx context.Context, r *wire.SyncFSRequest) error {
 	return nil
 }
 
-// flushMount makes all completed operations durable.
-func (s *Server) flushMount(ctx context.Context) error {
-	return cmp.Or(s.flushAll(ctx, true), s.backend.Flush(ctx))
+// flushMount makes all completed operations durable, for a user.
+func (s *Server) flushMount(ctx context.Context, uid uint32) error {
+	return cmp.Or(s.flushAll(ctx, true, uid), s.backend.Flush(ctx), s.takeLostWrites(ctx, uid))
 }
 
 // blockingLoss returns an error if a crash has lost writes of which the caller must still learn.

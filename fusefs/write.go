@@ -65,6 +65,9 @@ func (s *Server) writeAndDrop(ctx context.Context, h *fileHandle, r *fuse.WriteR
 		defer s.mappedWrites.Add(-1)
 		s.pages.Overlay(h.inode, r.Offset, r.Data)
 		_, err := s.write(ctx, h, r)
+		if err != nil {
+			h.loseStores(err)
+		}
 		return err
 	}
 	if r.FileFlags&syscall.O_APPEND == 0 { // The kernel writes no page back beyond its old length.
@@ -159,6 +162,7 @@ func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest)
 			return 0, err
 		}
 	}
+	s.noteWriter(h, r, true)
 	w := s.rulesFor(h, r)
 	s.pages.Writing(s.describeWrite(h, r, r.Offset))
 	if w.append && w.direct {

@@ -143,6 +143,9 @@ type Config struct {
 	// HedgeAfter is how long to wait before a second replica is asked; 0: adaptive; negative:
 	// never.
 	HedgeAfter time.Duration
+	// PowerFailedAt, if set, gets the latest power failure that a chunkserver's reply names, before
+	// the reply is used. It must not block.
+	PowerFailedAt func(index uint64)
 }
 
 // WindowBytes bounds the payload that one Writer has outstanding, except on a wide stream.
@@ -198,6 +201,9 @@ func New(cfg Config) *IO {
 	}
 	if cfg.Near == nil {
 		cfg.Near = func() (dfs.ServerID, string) { return 0, "" }
+	}
+	if cfg.PowerFailedAt == nil {
+		cfg.PowerFailedAt = func(uint64) {}
 	}
 	x := &IO{
 		cfg: cfg, pool: cfg.Pool, src: cfg.Source, log: cfg.Logger, seed: rand.Uint64(),

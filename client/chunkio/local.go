@@ -250,6 +250,7 @@ func (x *IO) plan(ctx context.Context, l *Location, r Replica, s *server, off, n
 		x.readFailed(ctx, l, r, s, err)
 		return nil, err
 	}
+	x.cfg.PowerFailedAt(reply.GetPowerFailedAt())
 	p := planOf(reply, off)
 	s.socket.learn(reply)
 	if !p.valid(n) {

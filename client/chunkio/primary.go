@@ -22,12 +22,20 @@ func (x *IO) Sync(ctx context.Context, l Location) error {
 	return err
 }
 
-// sync implements IO.Sync and Writer.Sync. req may name the last acknowledged mutation.
+// SyncAcked is Sync that returns ErrUnsyncedLost if the replicas have lost a mutation. A coded
+// chunk is decoded for that.
+func (x *IO) SyncAcked(ctx context.Context, l Location, a Ack) error {
+	_, err := x.sync(ctx, l, &dfsv1.SyncRequest{AckedWriter: a.Writer, AckedRequest: a.Request, AckedSeq: uint64(a.Seq)})
+	return err
+}
+
+// sync implements the syncs of IO and Writer. req may name the last acknowledged mutation.
 func (x *IO) sync(ctx context.Context, l Location, req *dfsv1.SyncRequest) (last bool, err error) {
 	_, err = x.askPrimary(ctx, l, req.GetAckedSeq() != 0, func(ctx context.Context, c dfsv1.ChunkClient, l *Location) (int64, dfs.ServerID, error) {
 		req.Chunk, req.Version, req.Permit = uint64(l.Chunk), uint64(l.Version), []byte(l.Replicas[0].Permit)
 		reply, err := c.Sync(ctx, req)
 		last = reply.GetTail()
+		x.cfg.PowerFailedAt(reply.GetPowerFailedAt())
 		return reply.GetChunkLength(), dfs.ServerID(reply.GetFailedServer()), err
 	})
 	return last && err == nil, err

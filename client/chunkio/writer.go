@@ -60,6 +60,14 @@ type Result struct {
 	Counted     bool  // Holes is valid; false for the acknowledgement of a duplicate
 	Holes       int64 // hole bytes below ChunkLength, after the mutation
 	Synced      bool  // it is on stable storage on every replica, with everything before it
+	Ack         Ack
+}
+
+// Ack identifies an acknowledged mutation, so that a primary can tell whether its log still has it.
+type Ack struct {
+	Writer, Request uint64
+	Version         dfs.Version
+	Seq             dfs.Seq
 }
 
 // Writer sends mutations of one chunk. Safe for concurrent use. A Writer holds no resources while
@@ -387,11 +395,12 @@ func (w *Writer) acked(s *sending, ack *dfsv1.WriteAck, from *server) {
 		return
 	}
 	w.measureLocked(s.p, from)
+	w.x.cfg.PowerFailedAt(ack.GetPowerFailedAt())
 	w.unsynced.record(acked{s.p.request, dfs.Seq(ack.GetSeq()), s.version, ack.GetActivation(), dfs.Seq(ack.GetBeganSeq())}, ack.GetOffset())
 	w.finishLocked(s.p, Result{
 		Off: ack.GetOffset(), ChunkLength: ack.GetChunkLength(), Version: s.version,
 		Seq: dfs.Seq(ack.GetSeq()), Counted: ack.GetCounted(), Holes: ack.GetHoles(),
-		Synced: ack.GetSynced(),
+		Synced: ack.GetSynced(), Ack: Ack{w.id, s.p.request, s.version, dfs.Seq(ack.GetSeq())},
 	}, nil)
 }
 

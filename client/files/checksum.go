@@ -64,7 +64,7 @@ func (f *File) Checksum(ctx context.Context) (uint32, error) {
 
 // sumChunk sums up to n bytes of a chunk. It may omit trailing zeros.
 func (f *File) sumChunk(ctx context.Context, s *sum, l chunkio.Location, n int64) error {
-	search, begin := dataSearch{pool: f.t.pool, unresponsive: &sync.Map{}, checksums: true}, l.Index*f.chunkSize
+	search, begin := dataSearch{t: f.t, unresponsive: &sync.Map{}, checksums: true}, l.Index*f.chunkSize
 	for off := int64(0); off < n; {
 		p := search.plan(ctx, l, off, n-off)
 		if p == nil {

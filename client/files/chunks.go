@@ -69,11 +69,6 @@ func (in *inode) ackedLocked(index int64, w *chunkio.Writer, res chunkio.Result)
 	k.written, k.unsynced = true, k.unsynced || !res.Synced
 	if res.Synced && k.writer == w {
 		k.syncedSeq = max(k.syncedSeq, res.Seq)
-	} else if !res.Synced {
-		in.t.atRisk.add(in.id, max(in.t.Masters.Seen(), uint64(res.Version)))
-	}
-	if !res.Synced && in.t.Caches {
-		in.markUnflushedLocked()
 	}
 	if c := (holeCount{res.Version, res.Seq, res.ChunkLength, res.Holes, false}); res.Counted && k.writer == w && k.count.before(c) {
 		k.count = c

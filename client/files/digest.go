@@ -111,6 +111,7 @@ func (d *digester) ask(ctx context.Context, l chunkio.Location, in dfs.Range, si
 			PieceSize: size % digest.PieceSize, // 0 for the default
 		})
 		cancel()
+		d.f.t.Masters.HeardOfPowerFailure(reply.GetPowerFailedAt())
 		if err == nil && cmp.Or(reply.GetPieceSize(), digest.PieceSize) != size {
 			continue // an earlier release, which still serves for the default size
 		}

@@ -29,7 +29,11 @@ type File struct {
 	deferred       *deferredOpen // nil unless it was opened for writing without the leader
 	wantsWriteBack atomic.Bool   // it has been used for write-back
 	err            error         // guarded by mu: sticky error of a failed write
+	lost           bool          // guarded by mu: writes are lost, so reads fail with err too
 	refusal        error         // guarded by mu: the first write that a quota has refused
+
+	program       atomic.Pointer[Program] // nil if the client itself writes
+	powerFailedAt uint64                  // guarded by mu: the latest power failure before the open
 
 	closeTime time.Time // guarded by mu: the modification time that Close records; zero means now
 
@@ -129,6 +133,7 @@ func (t *Table) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRe
 	o := t.Begin(true)
 	r.Open, r.Handle, r.NearServer = true, o.Handle, uint64(t.Masters.NearForPlacing())
 	f := &File{handle: o.Handle, writes: true}
+	truncated := t.BeginTruncation()
 	p, a, reply, err := t.Pending.Create(ctx, who, r, func(id dfs.InodeID, p *pending.File) pending.User {
 		in := t.newInode(f, id, dfs.DefaultChunkSize, p)
 		in.made = true
@@ -147,6 +152,7 @@ func (t *Table) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRe
 	} else if r.GetTruncate() {
 		t.Forget(f.id)
 		t.Contents.Drop(f.id)
+		truncated(f.id, 0)
 	}
 	return f, a, nil
 }
@@ -190,6 +196,7 @@ func (f *File) attach(p *pending.File, a *metacache.Attr) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.handles[f] = struct{}{}
+	f.powerFailedAt = f.t.Masters.PowerFailedAt()
 	f.learnLayoutLocked(a)
 }
 
@@ -253,8 +260,13 @@ func (f *File) Await(ctx context.Context, p masters.Barrier) error {
 	return f.Failure()
 }
 
-// change runs a change of the file's bytes, guarded by any locks that the client holds on it.
+// change runs a change of the file's bytes, unless earlier ones are lost.
 func (f *File) change(ctx context.Context, do func(context.Context) error) error {
+	return f.Confirmed(ctx, func() error { return f.underLocks(ctx, do) })
+}
+
+// underLocks runs a change of the file's bytes, guarded by any locks that the client holds on it.
+func (f *File) underLocks(ctx context.Context, do func(context.Context) error) error {
 	if err := f.completeOpen(ctx); err != nil {
 		return err
 	}
@@ -276,9 +288,6 @@ func (f *File) Close(ctx context.Context, ok bool, r *dfsv1.RenameRequest) (rena
 		f.saved = statefile.Record{}
 		if delete(f.handles, f); len(f.handles) == 0 {
 			f.t.quotas.learn(&f.share, f.id, nil, 0)
-			if !f.t.Caches { // no flush would ever take its entry
-				f.t.atRisk.take(f.id)
-			}
 		}
 		f.mu.Unlock()
 		f.pending.Close()

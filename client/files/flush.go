@@ -1,109 +1,119 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"maps"
-	"sync"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
 	"dfs/client/masters"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// unflushed is the set of files, open or closed, whose chunks the client has written since its last
-// Flush. Their permits are pinned.
-type unflushed struct {
-	running chan struct{} // held by the flush in progress
-	round   atomic.Uint64 // grows when a flush takes files; written under mu
-
-	mu    sync.Mutex
-	files map[dfs.InodeID]struct{} // guarded by mu
+// flushing is the state of the flushes, which sync all files in atRisk.
+type flushing struct {
+	running async.Slots  // held by the flush in progress
+	left    atomic.Int64 // the writes that the last automatic flush has left in the record
+	due     atomic.Bool  // an automatic flush is waiting or running
 }
 
-// flushAfter bounds the set: after this many more files, the client flushes in the background.
+// flushAfter bounds atRisk: after this many more written chunks, the client flushes in the
+// background.
 const flushAfter = 1 << 16
 
-// markUnflushedLocked records that a chunk write was acknowledged but not synced.
-func (in *inode) markUnflushedLocked() {
-	t, u := in.t, &in.t.unflushed
-	if in.flushRound == u.round.Load() {
+// boundRisk starts an automatic flush if the record has grown too much. It never blocks.
+//
+// A client without caches never gets a Flush, so it leaves its old files to the leader, which has
+// synced them long ago. That costs no call.
+func (t *Table) boundRisk(writes int) {
+	if int64(writes) < t.flushing.left.Load()+flushAfter || !t.flushing.due.CompareAndSwap(false, true) {
 		return
 	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	in.flushRound = u.round.Load()
-	if _, ok := u.files[in.id]; ok {
-		return
-	}
-	u.files[in.id] = struct{}{}
-	t.Masters.Permits.Keep(in.id)
-	if len(u.files)%flushAfter == 0 {
-		t.Tasks.Go(func() { _ = t.flush(t.Tasks.Life, false) }) // failed files stay for the next flush
-	}
+	t.Tasks.Go(func() {
+		defer t.flushing.due.Store(false)
+		files := t.filesAtRisk
+		if !t.Caches {
+			files = t.atRisk.forgetAged
+		}
+		_ = t.flush(t.Tasks.Life, files, 1) // failed files stay for the next flush
+		_, left := t.atRisk.all()
+		t.flushing.left.Store(int64(left))
+	})
 }
 
-// Flush returns when all that this client has written is on stable storage.
+func (t *Table) filesAtRisk() []dfs.InodeID {
+	ids, _ := t.atRisk.all()
+	return ids
+}
+
+// Flush returns when all that this client has written is on stable storage, or lost. It returns
+// ErrUnsyncedLost once for the client's own writes, and leaves those of programs to TakeLosses.
 func (t *Table) Flush(ctx context.Context) error {
 	if err := t.Pending.Await(ctx, masters.Flushed); err != nil {
 		return err
 	}
-	return t.flush(ctx, true)
+	var g errgroup.Group
+	g.SetLimit(syncsAtOnce)
+	for _, user := range t.Pending.Users() {
+		if in := user.(*inode); len(in.unsyncedChunks()) > 0 {
+			g.Go(func() error { return unlessLost(in.awaitRound(ctx, false)) })
+		}
+	}
+	err := cmp.Or(g.Wait(), t.flush(ctx, t.filesAtRisk, syncsAtOnce))
+	t.TakeLosses(ctx, func(p Program) bool { return p.ID == 0 }, func(id dfs.InodeID, _ Program) { err = errLostWrites(id) })
+	return err
 }
 
-// flush syncs the unflushed files. awaited means that a caller waits for it, and gets its error.
-func (t *Table) flush(ctx context.Context, awaited bool) error {
-	u := &t.unflushed
-	select {
-	case u.running <- struct{}{}:
-		defer func() { <-u.running }()
-	case <-ctx.Done():
-		return ctx.Err()
+// flush syncs some of the files at risk, a number of them at a time. It records any loss.
+func (t *Table) flush(ctx context.Context, files func() []dfs.InodeID, atOnce int) error {
+	if err := t.flushing.running.Take(ctx); err != nil {
+		return err
 	}
-	u.mu.Lock()
-	files := u.files
-	u.files = map[dfs.InodeID]struct{}{}
-	u.round.Add(1)
-	u.mu.Unlock()
+	defer t.flushing.running.Release()
 	var g errgroup.Group
-	var refused error // guarded by u.mu
-	if g.SetLimit(1); awaited {
-		g.SetLimit(syncsAtOnce)
-	}
-	for id := range maps.Keys(files) {
+	g.SetLimit(atOnce)
+	var refused atomic.Pointer[error]
+	for _, id := range files() {
 		g.Go(func() error {
-			since := t.atRisk.take(id)
-			err := t.syncChunks(ctx, id, since)
-			lost := errors.Is(err, dfserr.ErrUnsyncedLost) && awaited
-			if in, open := t.Pending.UserOf(id).(*inode); open && lost {
-				in.lostUnsynced(err)
-			} else if lost { // The caller may not be the writer.
-				t.flushedLosses.add(id, since)
-			}
-			u.mu.Lock()
-			defer u.mu.Unlock()
-			if noLongerPermitted(err) || lost { // Another attempt would fail too.
-				refused, err = err, nil
-			}
-			if err != nil {
-				t.atRisk.add(id, since)
-			}
-			if _, listed := u.files[id]; err == nil || listed {
-				t.Masters.Permits.Drop(id)
-			} else {
-				u.files[id] = struct{}{}
+			r := t.atRisk.of(id)
+			err := t.flushFile(ctx, r)
+			if noLongerPermitted(err) { // Another attempt would fail too.
+				t.atRisk.truncated(id, 0, r.serial)
+				refused.Store(&err)
+				return nil
 			}
 			return err
 		})
 	}
-	if err := g.Wait(); err != nil {
+	if err := g.Wait(); err != nil || refused.Load() == nil {
 		return err
 	}
-	return refused
+	return *refused.Load()
+}
+
+func (t *Table) flushFile(ctx context.Context, r risk) error {
+	if r.file != nil && !r.inDoubt() {
+		err := t.syncRisk(ctx, r)
+		if errors.Is(err, dfserr.ErrUnsyncedLost) {
+			t.lose(r)
+		} else if err != nil {
+			return err
+		}
+	}
+	return t.verify(ctx, r.id)
+}
+
+// unlessLost returns err, or nil if err is a loss, which the client has recorded.
+func unlessLost(err error) error {
+	if errors.Is(err, dfserr.ErrUnsyncedLost) {
+		return nil
+	}
+	return err
 }
 
 // noLongerPermitted reports whether a sync has failed because the file has changed its owner or

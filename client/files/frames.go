@@ -22,7 +22,8 @@ import (
 // start sends a chunk mutation, and takes over a reference to its data. It first waits for
 // overlapping write-back writes. own is the mutation's Write, or nil without write-back.
 func (f *File) start(ctx context.Context, w *chunkio.Writer, m chunkio.Mutation, own *pending.Write) (*chunkio.Pending, error) {
-	base, tree := w.Location().Index*f.chunkSize, f.t.Tree
+	l := w.Location()
+	base, tree := l.Index*f.chunkSize, f.t.Tree
 	from, to := int64(0), int64(dfs.MaxFileLength)
 	if m.Kind == dfsv1.MutationKind_WRITE || m.Kind == dfsv1.MutationKind_ZERO {
 		from, to = base+m.Off, base+m.Off+m.Len
@@ -36,7 +37,12 @@ func (f *File) start(ctx context.Context, w *chunkio.Writer, m chunkio.Mutation,
 	}
 	f.inFlight.Add(1)
 	tree.BeginWrite(f.id, reached(base, &m, f.chunkSize-m.Len))
+	risky, by := riskyWrite{index: l.Index, chunk: l.Chunk, checked: f.t.Masters.PowerFailedAt()}, f.writingFor()
 	m.Done = func(res chunkio.Result, err error) {
+		if err == nil && !res.Synced {
+			risky.last, risky.from = res.Ack, base+res.Off
+			f.t.risked(f.id, risky, by)
+		}
 		how := outcomeOf(err)
 		if how == metacache.Unknown {
 			f.abandoned.Write()

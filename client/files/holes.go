@@ -9,7 +9,6 @@ import (
 	"dfs/client/chunkio"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -22,7 +21,7 @@ const planTimeout = 3 * time.Second
 // EachData calls each, in order, for the ranges of [off, end) that may hold data. It stops at the
 // first error.
 func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to int64) error) error {
-	s := dataSearch{pool: f.t.pool, each: each, unresponsive: &sync.Map{}}
+	s := dataSearch{t: f.t, each: each, unresponsive: &sync.Map{}}
 	for first := off / f.chunkSize; first*f.chunkSize < end; first += searchPage {
 		reply, err := f.t.Locate(ctx, f.id, first, searchPage, false)
 		if err != nil {
@@ -58,7 +57,7 @@ func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to 
 
 // dataSearch collects the ranges of a file that hold data.
 type dataSearch struct {
-	pool         *rpc.Pool
+	t            *Table
 	each         func(from, to int64) error
 	found        ranges    // not passed to each yet
 	unresponsive *sync.Map // has the servers that do not return read plans
@@ -106,7 +105,7 @@ func (s *dataSearch) plan(ctx context.Context, l chunkio.Location, off, n int64)
 		if _, failed := s.unresponsive.Load(r.Server); failed || !r.Alive || r.Addr == "" {
 			continue
 		}
-		cc, err := s.pool.GetDedicated(r.Addr, r.Server)
+		cc, err := s.t.pool.GetDedicated(r.Addr, r.Server)
 		if err != nil {
 			continue
 		}
@@ -116,6 +115,7 @@ func (s *dataSearch) plan(ctx context.Context, l chunkio.Location, off, n int64)
 			AsOf: uint64(l.AsOf), OnlyHoles: !s.checksums,
 		})
 		cancel()
+		s.t.Masters.HeardOfPowerFailure(reply.GetPowerFailedAt())
 		if err == nil && valid(reply, off, min(n, dfs.MaxPlan)) {
 			return reply
 		}

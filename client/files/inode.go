@@ -2,6 +2,7 @@ package files
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 
@@ -10,6 +11,7 @@ import (
 	"dfs/client/pending"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -47,13 +49,13 @@ type inode struct {
 	rewrites    bool                 // guarded by mu: the file was written after such a finalization
 
 	// Sync state (sync.go), in addition to that in chunks.
-	predictor  syncPredictor // guarded by mu
-	synced     uint64        // guarded by mu: lease under which other clients' writes were last synced, or 0
-	made       bool          // guarded by mu: this client created the file, and has had it open since
-	round      *syncRound    // guarded by mu: the next round; nil without waiters
-	flushRound uint64        // guarded by mu: the round in which it was last marked unflushed
-	announced  atomic.Bool   // the leader may have a result of appendedTo that no sync has withdrawn
-	syncing    bool          // guarded by mu: syncRounds is running
+	predictor syncPredictor // guarded by mu
+	synced    uint64        // guarded by mu: lease under which other clients' writes were last synced, or 0
+	made      bool          // guarded by mu: this client created the file, and has had it open since
+	round     *syncRound    // guarded by mu: the next round; nil without waiters
+	losses    uint64        // guarded by mu: the number of calls of forgetWrites
+	announced atomic.Bool   // the leader may have a result of appendedTo that no sync has withdrawn
+	syncing   bool          // guarded by mu: syncRounds is running
 }
 
 // written is how far a file has been written by this client.
@@ -64,10 +66,25 @@ type written struct {
 	version dfs.Version
 }
 
-// Lost implements pending.User: every handle reports the error from now on.
+// Lost implements pending.User. A program has been told that a write succeeded, so the loss counts
+// like that of unsynced writes (confirm.go). A flush learns of it from the handles or the
+// directory.
 func (in *inode) Lost(err error) {
 	in.Changed()
-	in.fail(err)
+	if errors.Is(err, dfserr.ErrNoSpace) { // As on a full local disk, programs can still read.
+		in.fail(err)
+		return
+	}
+	var writers []Program
+	in.mu.Lock()
+	for f := range in.handles {
+		if f.writes {
+			writers = append(writers, f.writingFor())
+		}
+	}
+	in.mu.Unlock()
+	in.t.losses.add(in.id, writers, bySync)
+	in.loseHandles(err, everyHandle)
 }
 
 // Gone implements pending.User.

@@ -105,13 +105,14 @@ func (f *File) BeforeRecord(fn func()) {
 // recordWriteBack records a private file's length by write-back, during a pause, so that the next
 // write locates its chunk again. It returns false if the caller must ask the leader.
 func (f *File) recordWriteBack(ctx context.Context, at time.Time) bool {
-	if !f.t.Caches || f.t.Tree.InDoubt().Has(f.id) || f.inFlight.Load() > 0 {
+	if !f.t.Caches || f.t.Tree.InDoubt().Has(f.id) || f.inFlight.Load() > 0 || f.t.atRisk.inDoubt(f.id) {
 		return false
 	}
 	r := f.denseCommit(at)
 	if r == nil || !f.pending.Record(ctx, f.Caller, r, func(closed bool) { f.recordFallback(at, r.GetCounts(), closed) }) {
 		return false
 	}
+	f.t.atRisk.setRecorded(f.id, r.GetCounts(), true)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.tailOpen = false
@@ -149,6 +150,7 @@ func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
 func (f *File) recordFallback(at time.Time, counts []*dfsv1.HoleCount, closed bool) {
 	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
 	defer cancel()
+	f.t.atRisk.setRecorded(f.id, counts, false)
 	err := f.commitLength(ctx, lastCommit{modified: true, at: at, refused: counts})
 	if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
 		f.t.Logger.Warn("cannot commit a file's length; the master will get it from the chunkservers", "inode", f.id, "error", err)
@@ -229,8 +231,8 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 	renamed = r != nil && refusal == nil && err == nil
 	if !modified {
 		err = nil
-	} else if lost := f.Failure(); err == nil && errors.Is(lost, dfserr.ErrUnsyncedLost) {
-		err = lost
+	} else {
+		err = cmp.Or(err, f.Loss())
 	}
 	return renamed, refusal, err
 }
@@ -256,6 +258,10 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 	if last.finalizes && f.inFlight.Load() > 0 {
 		f.t.Tree.InDoubt().Add(f.id)
 	}
+	losses := f.lossCount()
+	if err := f.t.verify(ctx, f.id); err != nil {
+		return err
+	}
 	f.mu.Lock()
 	end, handle := f.maxWritten, f.handle // completeOpen may replace the handle
 	f.mu.Unlock()
@@ -266,19 +272,24 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 	}
 	counts = slices.Concat(last.refused[:min(len(last.refused), countsPerCall-len(counts))], counts)
 	if slices.ContainsFunc(counts, (*dfsv1.HoleCount).GetLost) {
-		f.lostUnsynced(errLostWrites(f.id))
+		f.t.lose(f.t.atRisk.of(f.id))
 	}
 	modifiedNS := int64(0)
 	if !last.at.IsZero() {
 		modifiedNS = last.at.UnixNano()
 	}
 	canVerify := last.rename == nil // a rename must not be repeated
-	verify := func() {
-		if canVerify = false; errors.Is(f.Sync(ctx, false), dfserr.ErrUnsyncedLost) {
-			counts = append(counts[:min(len(counts), countsPerCall-1)], &dfsv1.HoleCount{Lost: true})
-		}
+	verify := func() error {
+		canVerify = false
+		return unlessLost(f.awaitRound(ctx, false))
 	}
 	for attempt := 0; ; attempt++ {
+		if f.lossCount() != losses { // The acknowledgements no longer describe the file.
+			if last.rename != nil {
+				return errLostWrites(f.id)
+			}
+			end, counts, closing = written{}, nil, false
+		}
 		_, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, true,
 			func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
 				reply, err := m.CommitLength(ctx, &dfsv1.CommitLengthRequest{
@@ -294,8 +305,13 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 				return reply, err
 			})
 		if errors.Is(err, dfserr.ErrUnsyncedLost) && canVerify {
-			verify()
+			if err := verify(); err != nil {
+				return err
+			}
 			continue
+		}
+		if err == nil {
+			f.t.atRisk.setRecorded(f.id, counts, true)
 		}
 		if err == nil || !errors.Is(err, dfserr.ErrStaleVersion) || attempt >= commitAttempts {
 			return err
@@ -305,7 +321,9 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 			return err
 		}
 		if end.off < wrote { // the cause may have been no truncation
-			verify()
+			if err := verify(); err != nil {
+				return err
+			}
 		}
 		if end.off == 0 {
 			// Writes since the truncation may end anywhere below the old end. Only the leader can
@@ -314,6 +332,12 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 			closing = false
 		}
 	}
+}
+
+func (in *inode) lossCount() uint64 {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.losses
 }
 
 // remaining returns what is left of a write after its chunk got a newer configuration. That is all

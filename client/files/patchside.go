@@ -192,7 +192,7 @@ func (s *Side) awaitChunk(ctx context.Context, off int64) (end int64, err error)
 func (s *Side) data(ctx context.Context, r dfs.Range) (found ranges, err error) {
 	const tries = 3
 	for range tries {
-		search, exact := dataSearch{pool: s.f.t.pool, unresponsive: &s.failed}, false
+		search, exact := dataSearch{t: s.f.t, unresponsive: &s.failed}, false
 		err := s.query(ctx, r.Off, 0, func(l chunkio.Location) error {
 			exact = search.chunk(ctx, l, r.Off%s.f.chunkSize, r.Off%s.f.chunkSize+r.Len)
 			return nil

@@ -60,7 +60,18 @@ func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 
 // Borrow is ReadAt, but may leave the bytes in the buffers in which they arrived, and describe them
 // in loan instead of filling p. With a nil loan it always fills p.
-func (f *File) Borrow(ctx context.Context, p []byte, off int64, loan *Loan) (int, error) {
+func (f *File) Borrow(ctx context.Context, p []byte, off int64, loan *Loan) (n int, err error) {
+	err = f.Confirmed(ctx, func() (err error) {
+		n, err = f.read(ctx, p, off, loan)
+		return err
+	})
+	if err != nil && err != io.EOF {
+		n = 0
+	}
+	return n, err
+}
+
+func (f *File) read(ctx context.Context, p []byte, off int64, loan *Loan) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}

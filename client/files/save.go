@@ -58,7 +58,7 @@ type Restored struct {
 	File   *File
 	Key    uint64
 	Writes bool
-	Broken bool // its writes may have died with a process, so it must not even read
+	Broken bool // writes are lost, or may have died with a process, so it must not even read
 }
 
 func flagIf(set bool, flag uint64) uint64 {
@@ -75,7 +75,7 @@ func (f *File) Save(key uint64, d Description) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if _, open := f.handles[f]; open && f.saved.IsZero() {
-		f.saved = f.t.saved.Add(key, uint64(f.id), flags, layout, uint64(d.GID)<<32|uint64(d.UID), d.Owner, f.Locks.Begun(),
+		f.saved = f.t.saved.Add(key, uint64(f.id), flags|flagIf(f.lost, flagBroken), layout, uint64(d.GID)<<32|uint64(d.UID), d.Owner, f.Locks.Begun(),
 			uint64(d.Length), saved.Code(f.err), saved.Code(f.refusal))
 	}
 }
@@ -83,6 +83,7 @@ func (f *File) Save(key uint64, d Description) {
 func (f *File) saveErrorsLocked() {
 	f.saved.Set(savedFailure, saved.Code(f.err))
 	f.saved.Set(savedRefusal, saved.Code(f.refusal))
+	f.saved.Or(savedFlags, flagIf(f.lost, flagBroken))
 }
 
 // SavedInodes returns the inode of each handle in a state file.
@@ -97,6 +98,8 @@ func SavedInodes(state *statefile.File) (inodes []dfs.InodeID) {
 // write-back has died with an earlier process fail. No file may be open yet.
 func (t *Table) Restore(state *statefile.File) (handles []Restored) {
 	t.saved = state.Table(statefile.ClientHandles)
+	t.atRisk.restore(state)
+	t.losses.restore(state)
 	unsent := state.Table(statefile.Unsent)
 	losses, lost := unsent.Records(), map[dfs.InodeID]bool{}
 	for _, r := range losses {
@@ -138,6 +141,11 @@ func (t *Table) restore(r statefile.Record) Restored {
 	defer f.mu.Unlock()
 	f.saved, f.unnamed = r, flags&flagUnnamed != 0
 	f.err, f.refusal = saved.Error(r.Get(savedFailure), id), saved.Error(r.Get(savedRefusal), id)
+	f.powerFailedAt = 0 // The handle may be older than any.
+	f.lost = h.Broken
+	if f.lost {
+		t.hasLostHandles.Store(true)
+	}
 	if h.Writes {
 		f.writes, f.deferred = true, &deferredOpen{who: &dfsv1.Caller{Uid: h.UID, Gid: h.GID}, running: make(chan struct{}, 1), inherited: true}
 	}
@@ -174,7 +182,10 @@ func (t *Table) CreatedUnnamed() (inodes []dfs.InodeID) {
 // power failure has lost any of their writes. A failure that a handle will report is no error. It
 // records no modification times, because only the mount knows them.
 func (t *Table) Settle(ctx context.Context) error {
-	if err := t.Flush(ctx); err != nil && !noLongerPermitted(err) { // first, because its failure is not sticky
+	if err := t.Pending.Await(ctx, masters.Flushed); err != nil {
+		return err
+	}
+	if err := t.flush(ctx, t.filesAtRisk, syncsAtOnce); err != nil && !noLongerPermitted(err) { // first, because its failure is not sticky
 		return err
 	}
 	var g errgroup.Group

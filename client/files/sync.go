@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -24,20 +25,26 @@ type syncRound struct {
 	err  error // valid once done is closed
 }
 
-// Sync waits for a round that starts after the call. all includes other clients' writes.
+// Sync makes the file's acknowledged writes durable. all includes those of other clients. A
+// program's sync ends with ReportLoss.
 func (f *File) Sync(ctx context.Context, all bool) error {
-	f.mu.Lock()
-	r := f.round
+	return cmp.Or(f.awaitRound(ctx, all), f.Loss())
+}
+
+// awaitRound waits for a round that starts after the call.
+func (in *inode) awaitRound(ctx context.Context, all bool) error {
+	in.mu.Lock()
+	r := in.round
 	if r == nil {
 		r = &syncRound{done: make(chan struct{})}
-		f.round = r
+		in.round = r
 	}
 	r.all = r.all || all
-	if !f.syncing {
-		f.syncing = true
-		f.t.Tasks.Go(f.syncRounds)
+	if !in.syncing {
+		in.syncing = true
+		in.t.Tasks.Go(in.syncRounds)
 	}
-	f.mu.Unlock()
+	in.mu.Unlock()
 	select {
 	case <-r.done:
 		return r.err
@@ -47,45 +54,58 @@ func (f *File) Sync(ctx context.Context, all bool) error {
 }
 
 // syncRounds runs rounds until no call waits for one.
-func (f *File) syncRounds() {
+func (in *inode) syncRounds() {
 	for {
-		f.mu.Lock()
-		r := f.round
-		f.round = nil
+		in.mu.Lock()
+		r := in.round
+		in.round = nil
 		if r == nil {
-			f.syncing = false
-			f.mu.Unlock()
+			in.syncing = false
+			in.mu.Unlock()
 			return
 		}
 		all := r.all
-		f.mu.Unlock()
-		f.t.atRisk.add(f.id, f.t.flushedLosses.take(f.id))
-		since := f.t.atRisk.take(f.id)
-		switch r.err = f.sync(f.t.Tasks.Life, all, since); {
-		case errors.Is(r.err, dfserr.ErrUnsyncedLost):
-			f.lostUnsynced(r.err)
-		case r.err != nil:
-			f.t.atRisk.add(f.id, since)
-			f.fail(r.err)
+		in.mu.Unlock()
+		r.err = in.syncVerified(in.t.Tasks.Life, all)
+		if r.err != nil && !errors.Is(r.err, dfserr.ErrUnsyncedLost) {
+			in.fail(r.err)
 		}
 		close(r.done)
 	}
+}
+
+// syncVerified runs one round. A power failure before or during it may have taken writes that the
+// sync does not miss, because a close has handed them over to the leader.
+func (in *inode) syncVerified(ctx context.Context, all bool) error {
+	if err := in.t.verify(ctx, in.id); err != nil {
+		return err
+	}
+	r := in.t.atRisk.of(in.id)
+	err := in.sync(ctx, all, r)
+	if errors.Is(err, dfserr.ErrUnsyncedLost) {
+		in.t.lose(r)
+	}
+	if err != nil {
+		return err
+	}
+	return in.t.verify(ctx, in.id)
 }
 
 // syncsAtOnce is how many chunks of one file are synced at a time.
 const syncsAtOnce = 32
 
 // sync makes the chunks durable that this client has written, concurrently. With all, it also syncs
-// those that other clients have written. since is the file's entry in atRisk.
-func (f *File) sync(ctx context.Context, all bool, since uint64) error {
-	lease, private := f.t.Tree.Serial(f.id), f.t.Pending.Private(f.id) // before any RPC
-	f.mu.Lock()
-	f.predictor.synced()
+// those that other clients have written.
+func (in *inode) sync(ctx context.Context, all bool, r risk) error {
+	since := r.since
+	lease, private := in.t.Tree.Serial(in.id), in.t.Pending.Private(in.id) // before any RPC
+	in.mu.Lock()
+	in.predictor.synced()
 	// No other client has written if the lease is unchanged since the last sync, or the file is
 	// private.
-	all = all && (lease == 0 || lease != f.synced) && !(f.made && private)
+	all = all && (lease == 0 || lease != in.synced) && !(in.made && private)
 	written, writers := map[int64]openChunk{}, []*chunkio.Writer(nil)
-	for i, k := range f.chunks {
+	for i, k := range in.chunks {
 		if !k.written {
 			continue
 		}
@@ -99,13 +119,13 @@ func (f *File) sync(ctx context.Context, all bool, since uint64) error {
 	}
 	// If the file's only chunk has been appended to, its primary knows that no other chunk exists.
 	first, own := written[0]
-	only := all && since == 0 && own && !first.unsynced && len(written) == 1 && f.tail == 0
-	f.mu.Unlock()
+	only := all && since == 0 && own && !first.unsynced && len(written) == 1 && in.tail == 0
+	in.mu.Unlock()
 	var err error
 	if only {
 		last, serr := writers[0].Sync(ctx)
 		if serr == nil && last {
-			f.othersSynced(lease)
+			in.othersSynced(lease)
 			return nil
 		}
 		if errors.Is(serr, dfserr.ErrUnsyncedLost) { // the Writer reports this only once
@@ -118,7 +138,7 @@ func (f *File) sync(ctx context.Context, all bool, since uint64) error {
 		g.Go(func() error {
 			err := sync()
 			if errors.Is(err, dfserr.ErrNotExist) {
-				return f.t.checkLoss(ctx, f.id, since, false) // a truncation or a loss has removed it
+				return in.t.checkLoss(ctx, in.id, since, false) // a truncation or a loss has removed it
 			}
 			return err
 		})
@@ -127,32 +147,36 @@ func (f *File) sync(ctx context.Context, all bool, since uint64) error {
 		one(func() error { _, err := w.Sync(ctx); return err })
 	}
 	if all && err == nil {
-		err = f.t.eachUnsynced(ctx, f.id, since, func(k *dfsv1.ChunkConfig) {
+		err = in.t.eachUnsynced(ctx, in.id, since, func(k *dfsv1.ChunkConfig) {
 			if _, own := written[k.GetIndex()]; !own {
-				one(func() error { return f.t.Chunks.Sync(ctx, locationOf(k)) })
+				one(func() error { return in.t.Chunks.Sync(ctx, locationOf(k)) })
 			}
 		})
 	}
 	if werr := g.Wait(); err == nil {
 		err = werr
 	}
-	if err == nil && f.announced.Swap(false) { // From now on, no loss may cut off the later chunks.
-		if err = f.t.checkLoss(ctx, f.id, since, true); err != nil {
-			f.announced.Store(true)
+	if err == nil && in.announced.Swap(false) { // From now on, no loss may cut off the later chunks.
+		if err = in.t.checkLoss(ctx, in.id, since, true); err != nil {
+			in.announced.Store(true)
 		}
 	}
-	if f.endRound(written, err); err == nil && all {
-		f.othersSynced(lease)
+	in.endRound(written, err)
+	if err == nil && all {
+		in.othersSynced(lease)
+	}
+	if err == nil && !r.inDoubt() {
+		in.t.atRisk.synced(r, func(index int64) bool { return all || written[index].unsynced })
 	}
 	return err
 }
 
 // endRound records the outcome of a round that has found these chunks written.
-func (f *File) endRound(written map[int64]openChunk, err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (in *inode) endRound(written map[int64]openChunk, err error) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
 	for i, was := range written {
-		k := f.chunks[i]
+		k := in.chunks[i]
 		if err == nil {
 			if k != nil && k.writer == was.writer && !was.count.doubted {
 				k.syncedSeq = max(k.syncedSeq, was.count.seq)
@@ -161,7 +185,7 @@ func (f *File) endRound(written map[int64]openChunk, err error) {
 		}
 		if k == nil { // it may have been evicted meanwhile
 			k = &openChunk{writer: was.writer}
-			f.chunks[i] = k
+			in.chunks[i] = k
 		}
 		k.written, k.unsynced = true, k.unsynced || was.unsynced
 		k.count.doubted = k.count.seq != 0
@@ -169,10 +193,10 @@ func (f *File) endRound(written map[int64]openChunk, err error) {
 }
 
 // othersSynced records that all writes of other clients that precede the given lease are synced.
-func (f *File) othersSynced(lease uint64) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.synced = lease
+func (in *inode) othersSynced(lease uint64) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.synced = lease
 }
 
 // eachUnsynced calls fn for each chunk that, according to the leader, may hold unsynced data. It
@@ -195,11 +219,13 @@ func (t *Table) eachUnsynced(ctx context.Context, id dfs.InodeID, since uint64, 
 }
 
 // Unsynced returns the chunks, by index, that this client has written and not synced since.
-func (f *File) Unsynced() []int64 {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	indexes := make([]int64, 0, len(f.chunks))
-	for i, k := range f.chunks {
+func (f *File) Unsynced() []int64 { return f.unsyncedChunks() }
+
+func (in *inode) unsyncedChunks() []int64 {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	indexes := make([]int64, 0, len(in.chunks))
+	for i, k := range in.chunks {
 		if k.unsynced {
 			indexes = append(indexes, i)
 		}

@@ -7,16 +7,18 @@
 //
 // # Concurrency
 //
-// All types but Stream are safe for concurrent use. The lock order is inode.grow, inode.mu,
-// chunkio.Writer.mu, pending.Log.mu. inode.grow is held across RPCs to the leader. Background
-// goroutines belong to Config.Tasks: one per write-back frame, one per file that is being synced or
-// is leaving its inode, one per asynchronous close, and one for an automatic flush.
+// All types but Stream are safe for concurrent use. The lock order is inode.grow, Table.verifying,
+// inode.mu, chunkio.Writer.mu, and then pending.Log.mu, or atRisk.mu and losses.mu. The first two
+// are held across RPCs. Background goroutines belong to Config.Tasks: one per write-back frame, one
+// per file that is being synced or is leaving its inode, one per asynchronous close, and one for an
+// automatic flush.
 package files
 
 import (
 	"cmp"
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -49,6 +51,7 @@ type Config struct {
 	Caller   *dfsv1.Caller
 
 	Caches      bool
+	Proxy       bool          // the client's own writes are those of callers that end with their requests
 	LocationTTL time.Duration // how long a cached chunk location is used
 }
 
@@ -66,14 +69,19 @@ type Table struct {
 	Config
 	Chunks *chunkio.IO // the client closes it
 
-	pool          *rpc.Pool
-	buffers       *rpc.Buffers
-	located       *metacache.Cache[chunkio.Location]
-	unflushed     unflushed
-	atRisk        atRisk
-	flushedLosses atRisk // the entries of closed files whose loss a flush has reported, and no sync yet
-	quotas        quotas
-	saved         *statefile.Table // nil without a state file; set before any file is open
+	pool    *rpc.Pool
+	buffers *rpc.Buffers
+	located *metacache.Cache[chunkio.Location]
+	quotas  quotas
+	saved   *statefile.Table // nil without a state file; set before any file is open
+
+	// Unsynced writes, and their loss.
+	atRisk         atRisk
+	flushing       flushing
+	verifying      async.KeyedLocks[dfs.InodeID]
+	losses         losses
+	programRuns    atomic.Pointer[func(uint64) bool]
+	hasLostHandles atomic.Bool // some handle has ever failed for a loss
 }
 
 // New returns a Table. It builds a chunkio.IO from chunks, with itself as the Source.
@@ -82,10 +90,11 @@ func New(cfg Config, chunks chunkio.Config) *Table {
 		Config: cfg, pool: chunks.Pool, buffers: chunks.Pool.Buffers(),
 		located: metacache.New[chunkio.Location](cfg.Boot, locationsMax, cfg.LocationTTL, MaxLocationTTL),
 	}
-	t.unflushed.running, t.unflushed.files = make(chan struct{}, 1), map[dfs.InodeID]struct{}{}
-	t.unflushed.round.Store(1)
+	t.atRisk.masters, t.atRisk.files, t.atRisk.byChecked = cfg.Masters, map[dfs.InodeID]*riskyFile{}, map[uint64]int{}
+	t.flushing.running = make(async.Slots, 1)
+	t.losses.files = map[dfs.InodeID][]*loss{}
 	t.quotas.byDir = map[dfs.InodeID]*quota{}
-	chunks.Source = source{t}
+	chunks.Source, chunks.PowerFailedAt = source{t}, cfg.Masters.HeardOfPowerFailure
 	t.Chunks = chunkio.New(chunks)
 	return t
 }

@@ -33,12 +33,17 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 	if err := f.Await(ctx, masters.Logged); err != nil {
 		return err
 	}
+	if size > 0 { // A file that is emptied has nothing to lose.
+		if err := f.confirmKnown(); err != nil {
+			return err
+		}
+	}
 	release, err := f.lockGrow(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
-	err = f.change(ctx, func(ctx context.Context) error {
+	err = f.underLocks(ctx, func(ctx context.Context) error {
 		f.Changed()
 		defer f.Changed()
 		done := f.beginTruncate(size)
@@ -57,6 +62,7 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 // TruncatePath waits for barrier p on all inodes, and then truncates the file that r names.
 func (t *Table) TruncatePath(ctx context.Context, who *dfsv1.Caller, p masters.Barrier, r *dfsv1.TruncateRequest) error {
 	var reply *dfsv1.AttrReply
+	truncated := t.BeginTruncation()
 	err := t.Pending.ByPath(ctx, who, p, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 		r.Header = h
 		reply, err = m.Truncate(ctx, r)
@@ -64,6 +70,7 @@ func (t *Table) TruncatePath(ctx context.Context, who *dfsv1.Caller, p masters.B
 	})
 	if a := reply.GetAttr(); err == nil {
 		t.located.InvalidateFrom(dfs.InodeID(a.GetInode()), r.GetLength()/cmp.Or(a.GetChunkSize(), math.MaxInt64))
+		truncated(dfs.InodeID(a.GetInode()), r.GetLength())
 	}
 	return err
 }
@@ -74,8 +81,10 @@ func (t *Table) TruncateInode(ctx context.Context, who *dfsv1.Caller, r *dfsv1.T
 	if err := t.Pending.Await(ctx, masters.Replicated, id); err != nil {
 		return metacache.Attr{}, err
 	}
+	truncated := t.BeginTruncation()
 	if r.GetHandleInode() != 0 && !r.GetGrow() {
 		if a, ok := t.Pending.KeepLength(ctx, who, id, r.GetLength()); ok {
+			truncated(id, r.GetLength())
 			return a, nil
 		}
 	}
@@ -90,8 +99,9 @@ func (t *Table) TruncateInode(ctx context.Context, who *dfsv1.Caller, r *dfsv1.T
 			return m.Truncate(ctx, r)
 		})
 	t.Forget(id)
-	if err == nil {
+	if err == nil && !r.GetGrow() {
 		done(nil)
+		truncated(id, r.GetLength())
 	}
 	return a, err
 }

@@ -222,6 +222,9 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	if !f.Locks.None() || f.pending.TimeSet() { // a write under locks must be bound to the session
 		return false, nil
 	}
+	if f.t.MayHaveLost(f.id) {
+		return false, nil
+	}
 	f.wantsWriteBack.Store(true)
 	f.outdated()
 	defer f.outdated()
@@ -234,7 +237,7 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	}
 	if awaited != nil {
 		f.t.Contents.Drop(f.id)
-		return true, func(ctx context.Context) error { return f.Failed(ctx, awaited.Outcome(ctx)) }
+		return true, func(ctx context.Context) error { return f.Failed(ctx, cmp.Or(awaited.Outcome(ctx), f.Confirm(ctx))) }
 	}
 	if taken {
 		f.t.Contents.Wrote(f.id, f, off, p)

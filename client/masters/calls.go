@@ -44,8 +44,11 @@ func (m *Conn) Recall(cluster dfs.ClusterID, addrs []string) {
 	}
 }
 
-// learn passes the list of masters in a reply, if it has one, to the resolver.
+// learn takes the list of masters and the latest power failure from a reply, if it has them.
 func (m *Conn) learn(reply any) {
+	if r, ok := reply.(interface{ GetPowerFailedAt() uint64 }); ok {
+		m.HeardOfPowerFailure(r.GetPowerFailedAt())
+	}
 	if r, ok := reply.(interface{ GetMasters() []string }); ok {
 		m.leader.Learn(r.GetMasters())
 	}
@@ -200,7 +203,7 @@ func (c callConn) Invoke(ctx context.Context, method string, req, reply any, opt
 	}
 	t.answered(reply)
 	if r, ok := reply.(interface{ GetIndex() uint64 }); ok {
-		c.m.observe(r.GetIndex())
+		c.m.seen.Raise(r.GetIndex())
 	}
 	if r, ok := reply.(interface{ GetClusterId() uint64 }); ok {
 		c.m.cluster.CompareAndSwap(0, r.GetClusterId())
@@ -212,22 +215,19 @@ func (c callConn) Invoke(ctx context.Context, method string, req, reply any, opt
 	return nil
 }
 
-// observe records the Raft index of a reply.
-func (m *Conn) observe(index uint64) {
-	for {
-		old := m.seen.Load()
-		if index <= old || m.seen.CompareAndSwap(old, index) {
-			return
-		}
-	}
-}
-
 // ClusterID returns the id that the masters have reported, or 0 before their first reply.
 func (m *Conn) ClusterID() dfs.ClusterID { return dfs.ClusterID(m.cluster.Load()) }
 
 // Seen returns the highest Raft index in any reply. Reads must reflect it, so that the client never
 // sees the state go back in time.
 func (m *Conn) Seen() uint64 { return m.seen.Load() }
+
+// PowerFailedAt returns the index of the latest return of a chunkserver from a power failure that
+// any reply has named, or 0.
+func (m *Conn) PowerFailedAt() uint64 { return m.powerFailedAt.Load() }
+
+// HeardOfPowerFailure takes that index from a reply, before the client uses the reply.
+func (m *Conn) HeardOfPowerFailure(index uint64) { m.powerFailedAt.Raise(index) }
 
 // answered records that a master answered an attempt.
 func (m *Conn) answered(c *resolver.Choice) {

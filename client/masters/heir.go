@@ -30,6 +30,9 @@ func (m *Conn) Restore(state *statefile.File) (predecessors bool) {
 	if s := m.Session(); s != nil {
 		s.record = m.sessions.Add(s.ID, s.ID)
 	}
+	if len(m.predecessors) > 0 {
+		m.first.Store(m.predecessors[0].Get(0))
+	}
 	return len(m.predecessors) > 0
 }
 

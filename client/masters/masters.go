@@ -35,6 +35,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"dfs/internal/async"
 	"dfs/internal/auth"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
@@ -141,16 +142,18 @@ type Conn struct {
 	mirror  atomic.Uint64 // the directory from BindToMirror, or 0
 
 	// RPC state (calls.go).
-	login     login
-	leader    *resolver.Resolver
-	recalled  dfs.ServerID          // the cluster of the addresses from Recall
-	cluster   atomic.Uint64         // cluster id from the first master that reported one
-	seen      atomic.Uint64         // highest Raft index in any reply; later reads must reflect it
-	failed    atomic.Pointer[error] // why the latest attempt got no answer; nil if it got one
-	reporting atomic.Bool           // reportUnreachable is running
-	near      atomic.Pointer[near]  // nil before the first session
+	login         login
+	leader        *resolver.Resolver
+	recalled      dfs.ServerID          // the cluster of the addresses from Recall
+	cluster       atomic.Uint64         // cluster id from the first master that reported one
+	seen          async.Highest         // highest Raft index in any reply; later reads must reflect it
+	powerFailedAt async.Highest         // the latest power failure in any reply
+	failed        atomic.Pointer[error] // why the latest attempt got no answer; nil if it got one
+	reporting     atomic.Bool           // reportUnreachable is running
+	near          atomic.Pointer[near]  // nil before the first session
 
 	// Session and stream state (session.go, stream.go).
+	first       atomic.Uint64                    // written under mu: see FirstSession
 	opening     chan struct{}                    // held while a session is being opened
 	busy        chan struct{}                    // signals that the cache is about to be used
 	asksNames   atomic.Bool                      // the leader sends ForgetName before a directory loses its name

@@ -47,6 +47,10 @@ func (m *Conn) SessionID() uint64 {
 	return 0
 }
 
+// FirstSession returns the id of the oldest session that the client has had or inherited, or 0. Ids
+// are Raft indexes, so it shows which writes are younger than the client.
+func (m *Conn) FirstSession() uint64 { return m.first.Load() }
+
 // OpenSession returns the current session, opening one if there is none.
 func (m *Conn) OpenSession(ctx context.Context) (*Session, error) {
 	if s := m.Session(); s != nil {
@@ -105,6 +109,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	s.confirmLocked()
 	s.lapse = time.AfterFunc(m.cfg.Boot.Until(until), s.lapsed)
 	s.record = m.sessions.Add(s.ID, s.ID)
+	m.first.CompareAndSwap(0, s.ID)
 	m.session.Store(s)
 	m.holder.Began(asked)
 	m.wg.Go(func() { m.keepAlive(ctx, s) })

@@ -27,7 +27,10 @@ const (
 
 // sentinels has the errors that keep their identity in the file, in the order of their codes from 2
 // on. The format fixes that order.
-var sentinels = []error{dfserr.ErrSpaceQuota, dfserr.ErrNameQuota, dfserr.ErrNoSpace, dfserr.ErrLocksLost, dfserr.ErrStaleInode, dfserr.ErrNotPermitted}
+var sentinels = []error{
+	dfserr.ErrSpaceQuota, dfserr.ErrNameQuota, dfserr.ErrNoSpace, dfserr.ErrLocksLost, dfserr.ErrStaleInode, dfserr.ErrNotPermitted,
+	dfserr.ErrUnsyncedLost,
+}
 
 // Code returns the number that stands for an error: 0 for nil, and 1 for any other error that has
 // no number of its own.

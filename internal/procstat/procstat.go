@@ -17,9 +17,11 @@ type Stat []string
 // These are the numbers of the fields in proc_pid_stat(5).
 const (
 	state    = 3
+	parent   = 4
 	flags    = 9
 	threads  = 20
 	start    = 22
+	stack    = 28
 	pending  = 31
 	exitCode = 52
 )
@@ -40,6 +42,19 @@ func ReadFile(path string) (Stat, error) {
 	}
 	return s, nil
 }
+
+// Parent returns the PID of the parent process, or 0 if that is in another namespace.
+func (s Stat) Parent() int { return int(s.number(parent)) }
+
+// Forked reports whether the process has not called exec since it was forked.
+func (s Stat) Forked() bool {
+	const forkedWithoutExec = 0x40
+	return s.number(flags)&forkedWithoutExec != 0
+}
+
+// Stack returns the address of the stack, which exec chooses at random and fork keeps. It is 0 if
+// the caller may not trace the process.
+func (s Stat) Stack() uint64 { return s.number(stack) }
 
 // Start returns when the process started, in clock ticks since the machine's boot.
 func (s Stat) Start() uint64 { return s.number(start) }

@@ -35,6 +35,10 @@ var (
 	LostChanges   = Kind{Number: 23, Values: 1} // directory: the code of its unreported loss
 	LostFiles     = Kind{Number: 24, Values: 1} // closed file: the code of its unreported loss
 
+	UnsyncedWrites  = Kind{Number: 25, Values: 10} // inode: see package files
+	UnsyncedWriters = Kind{Number: 26, Values: 2}  // inode in UnsyncedWrites: a program, its user
+	LostWrites      = Kind{Number: 27, Values: 3}  // inode: a program, its user, the reports that it awaits
+
 	Dialing     = Kind{Number: 30, Values: 510} // the masters and the login, as a string of bytes
 	DialingCopy = Kind{Number: 31, Values: 510} // the same, written afterwards
 )

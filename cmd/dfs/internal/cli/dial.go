@@ -19,7 +19,7 @@ const OpTimeout = 30 * time.Second
 func (t Target) Config(network rpc.Network) client.Config {
 	cfg := client.Config{
 		Masters: t.Masters, SameCluster: t.SameCluster, Network: network, LoginDir: t.LoginDir, MachineDir: t.RunDir,
-		OpTimeout: OpTimeout, Umask: uint32(t.Umask),
+		OpTimeout: OpTimeout, Umask: uint32(t.Umask), Proxy: true,
 	}
 	if t.logLevel != "" && t.logLevel != "off" {
 		cfg.Logger = hclog.New(&hclog.LoggerOptions{Name: "client", Level: hclog.LevelFromString(t.logLevel), Output: os.Stderr})

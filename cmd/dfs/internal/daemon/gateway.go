@@ -81,6 +81,7 @@ func NewGateway(ctx context.Context, env *cli.Env, s *config.Gateway, log hclog.
 	}
 	cluster, err := client.Dial(ctx, client.Config{
 		Masters: where.Masters, LoginDir: dir, MachineDir: env.RunDir, Name: "dfs gateway", OpTimeout: gateway.Patience, Logger: log.Named("client"),
+		Proxy: true,
 	})
 	if kept, _ := join.Kept(dir, where.Masters); errors.Is(err, client.ErrNoAccess) && len(kept) == 0 {
 		return nil, noLogin

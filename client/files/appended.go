@@ -1,76 +1,15 @@
 package files
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"sync"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// This file has the client's part in the recovery from a power failure of the chunkservers
-// (docs/design/power-failures.md).
-
-// atRisk has the files that the client has written and not synced. A mount keeps closed files too,
-// because a database may write a file in one process, and sync it later in another.
-type atRisk struct {
-	mu    sync.Mutex
-	since map[dfs.InodeID]uint64 // guarded by mu: an index before the first of those writes
-}
-
-// add records a write after an index, unless that is 0.
-func (a *atRisk) add(id dfs.InodeID, index uint64) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.since == nil {
-		a.since = map[dfs.InodeID]uint64{}
-	}
-	if index != 0 {
-		a.since[id] = min(cmp.Or(a.since[id], index), index)
-	}
-}
-
-// take removes a file, and returns its index or 0.
-func (a *atRisk) take(id dfs.InodeID) uint64 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	defer delete(a.since, id)
-	return a.since[id]
-}
-
-func errLostWrites(id dfs.InodeID) error {
-	return dfserr.Errorf(dfserr.ErrUnsyncedLost, "inode %d", id)
-}
-
-// lossSince returns ErrUnsyncedLost if a file has lost writes after an index that is not 0.
-func lossSince(reply *dfsv1.GetChunksReply, since uint64) error {
-	if since != 0 && reply.GetLostAt() > since {
-		return errLostWrites(dfs.InodeID(reply.GetAttr().GetInode()))
-	}
-	return nil
-}
-
-// checkLoss asks the leader for lossSince. With withdraw, it takes back what the leader was told of
-// appendedTo.
-func (t *Table) checkLoss(ctx context.Context, id dfs.InodeID, since uint64, withdraw bool) error {
-	reply, err := t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(id), Unsynced: true, EndsAppends: withdraw})
-	return cmp.Or(unlessGone(err), lossSince(reply, since))
-}
-
-// lostUnsynced makes every open handle report a loss, and drops the cached state, which reflects
-// bytes that the replicas have lost.
-func (in *inode) lostUnsynced(err error) {
-	in.mu.Lock()
-	for _, k := range in.chunks {
-		k.reach = reach{}
-	}
-	in.mu.Unlock()
-	in.t.Tree.Drop(in.id)
-	in.Lost(err)
-}
+// This file has the evidence on which the leader cuts a file at its first lost byte, instead of
+// leaving a gap (docs/design/power-failures.md).
 
 // reach has the ends of the client's highest writes in one version of a chunk.
 type reach struct {

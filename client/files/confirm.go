@@ -1,0 +1,207 @@
+package files
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// After a loss of writes that have returned, no program may go on with the older bytes. The handles
+// that were open fail for good. New handles fail too, until a sync has reported the loss or the
+// writers have ended. A failed read or write ends nothing, because a database's other processes
+// would go on.
+
+// Program identifies the program for which a handle writes. The zero value is the client itself.
+type Program struct {
+	ID  uint64
+	UID uint32
+}
+
+// SetProgram names the program that makes the handle's next writes.
+func (f *File) SetProgram(p Program) { f.program.Store(&p) }
+
+func (f *File) writingFor() Program {
+	if p := f.program.Load(); p != nil {
+		return *p
+	}
+	return Program{}
+}
+
+// WatchPrograms sets the function that tells whether a program of SetProgram is still running.
+func (t *Table) WatchPrograms(runs func(id uint64) bool) { t.programRuns.Store(&runs) }
+
+func (t *Table) runs(p Program) bool {
+	if runs := t.programRuns.Load(); runs != nil && p.ID != 0 {
+		return (*runs)(p.ID)
+	}
+	return !t.Proxy
+}
+
+// anyRuns reports whether any of the programs that have suffered some losses is still running.
+func (t *Table) anyRuns(list []*loss) bool {
+	return slices.ContainsFunc(list, func(l *loss) bool {
+		if !l.ended.Load() && !t.runs(l.Program) {
+			l.ended.Store(true)
+		}
+		return !l.ended.Load()
+	})
+}
+
+// Confirm returns ErrUnsyncedLost if a new handle must not use a file. It may wait for the cluster
+// after a power failure. A caller that has asked a server about the file calls it afterwards.
+func (t *Table) Confirm(ctx context.Context, id dfs.InodeID) error {
+	if err := t.verify(ctx, id); err != nil {
+		return err
+	}
+	return t.knownLoss(id)
+}
+
+func (t *Table) knownLoss(id dfs.InodeID) error {
+	if t.anyRuns(t.losses.awaiting(id, bySync)) {
+		return errLostWrites(id)
+	}
+	return nil
+}
+
+// Confirm is Table.Confirm for an open handle. A loss is sticky.
+func (f *File) Confirm(ctx context.Context) error {
+	if err := f.Loss(); err != nil {
+		return err
+	}
+	if err := f.t.verify(ctx, f.id); err != nil {
+		return err
+	}
+	return f.confirmKnown()
+}
+
+// confirmKnown is the part of Confirm that needs no server.
+func (f *File) confirmKnown() error {
+	if f.t.knownLoss(f.id) != nil {
+		f.loseHandle()
+	}
+	return f.Loss()
+}
+
+// Confirmed runs a read or a write between two calls of Confirm. The second finds a power failure
+// of which only the replies have told.
+func (f *File) Confirmed(ctx context.Context, call func() error) error {
+	if err := f.Confirm(ctx); err != nil {
+		return err
+	}
+	err := call()
+	if ctx.Err() != nil && err != nil {
+		return err
+	}
+	return cmp.Or(f.Confirm(ctx), err)
+}
+
+// Loss returns the handle's sticky error if it has lost writes, so that it must not even read.
+func (f *File) Loss() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.lost {
+		return f.err
+	}
+	return nil
+}
+
+// MayHaveLost reports whether Confirm could wait or fail for any handle of a file. It never blocks.
+func (t *Table) MayHaveLost(id dfs.InodeID) bool {
+	if t.atRisk.inDoubt(id) || len(t.losses.awaiting(id, bySync)) > 0 {
+		return true
+	}
+	if !t.hasLostHandles.Load() {
+		return false
+	}
+	in, open := t.Pending.UserOf(id).(*inode)
+	if !open {
+		return false
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for f := range in.handles {
+		if f.lost {
+			return true
+		}
+	}
+	return false
+}
+
+// loseHandles makes the handles that match fail for good. They keep an earlier error.
+func (in *inode) loseHandles(err error, match func(*File) bool) {
+	in.t.hasLostHandles.Store(true)
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for f := range in.handles {
+		if match(f) {
+			f.err, f.lost = cmp.Or(f.err, err), true
+			f.saveErrorsLocked()
+		}
+	}
+}
+
+func everyHandle(*File) bool { return true }
+
+func (f *File) loseHandle() {
+	f.loseHandles(errLostWrites(f.id), func(other *File) bool { return other == f })
+}
+
+// ReportLoss ends a program's sync, whose result so far is synced. It returns the result with any
+// loss that no sync has reported, and new handles can use the file from then on.
+//
+// After the writers have ended, a write handle belongs to a program that was restarted. That takes
+// the file as it finds it, and gets no error. A read handle syncs only to confirm earlier writes.
+func (f *File) ReportLoss(ctx context.Context, synced error) error {
+	if synced == nil || f.Loss() != nil { // Otherwise the servers may be away.
+		synced = cmp.Or(synced, f.t.verify(ctx, f.id))
+	}
+	if synced != nil && ctx.Err() != nil { // No program may get the error.
+		return synced
+	}
+	unreported := f.t.losses.awaiting(f.id, bySync)
+	if f.t.anyRuns(unreported) {
+		f.loseHandles(errLostWrites(f.id), everyHandle)
+	} else if len(unreported) > 0 && !f.writes {
+		f.loseHandle()
+	}
+	f.t.losses.reported(f.id, unreported, bySync)
+	return cmp.Or(f.Loss(), synced)
+}
+
+// TakeLosses calls report with each loss that no flush has reported, if its program matches. It
+// leaves out the files that have been removed.
+func (t *Table) TakeLosses(ctx context.Context, match func(Program) bool, report func(dfs.InodeID, Program)) {
+	for _, id := range t.losses.all() {
+		list := slices.DeleteFunc(t.losses.awaiting(id, byFlush), func(l *loss) bool { return !match(l.Program) })
+		if len(list) > 0 && t.isRemoved(ctx, id) {
+			t.losses.forget(id)
+			continue
+		}
+		for _, l := range list {
+			report(id, l.Program)
+		}
+		t.losses.reported(id, list, byFlush)
+	}
+}
+
+// isRemoved reports whether a file is known to have neither a name nor a handle on this client.
+func (t *Table) isRemoved(ctx context.Context, id dfs.InodeID) bool {
+	reply, err := t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(id), Unsynced: true})
+	return (dfserr.IsGone(err) || err == nil && reply.GetAttr().GetNlink() == 0) && t.Pending.UserOf(id) == nil
+}
+
+// BeginTruncation precedes a request that may truncate a file. After its success, the caller passes
+// the file and its new size to done. The writes that it has removed cannot be lost any more.
+func (t *Table) BeginTruncation() (done func(id dfs.InodeID, size int64)) {
+	serial := t.atRisk.lastSerial()
+	return func(id dfs.InodeID, size int64) {
+		t.atRisk.truncated(id, size, serial)
+		if size == 0 {
+			t.losses.forget(id)
+		}
+	}
+}

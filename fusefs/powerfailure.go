@@ -1,0 +1,184 @@
+package fusefs
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"bazil.org/fuse"
+
+	"dfs/client"
+	"dfs/internal/async"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+// The client finds the unsynced writes that a power failure of the chunkservers has taken, and
+// fails the calls that depend on them (docs/design/power-failures.md). The mount tells it which
+// program writes, and keeps the kernel from answering such calls from its caches.
+
+// confirm fails a request through a handle whose file has lost writes. Reads and writes need no
+// such call, but the kernel can end a read by the file's length alone.
+func (s *Server) confirm(ctx context.Context, id fuse.HandleID) error {
+	if h, _ := s.file(id); h != nil {
+		if f, ok := h.file.(*sdkFile); ok {
+			return f.f.LowLevel().Confirm(ctx)
+		}
+	}
+	return nil
+}
+
+// mayHaveLost reports whether confirm could wait or fail for a file. It never blocks.
+func (s *Server) mayHaveLost(inode dfs.InodeID) bool {
+	b, ok := s.backend.(*sdk)
+	return ok && b.MayHaveLostWrites(inode)
+}
+
+// loseStores takes the error of a mapped page's write-back.
+func (h *fileHandle) loseStores(err error) {
+	if f, ok := h.file.(*sdkFile); ok {
+		f.f.LowLevel().Lost(err)
+	}
+}
+
+// programCache remembers the programs of threads, because /proc costs as much as a small write.
+type programCache struct {
+	mu      sync.Mutex
+	since   time.Time         // guarded by mu: when the oldest entry was added
+	threads map[uint32]uint64 // guarded by mu
+}
+
+// programValid is how long a thread's id is taken to mean the same program. The kernel reuses an id
+// only after all others.
+const programValid = time.Second
+
+func (c *programCache) get(thread uint32) (program uint64, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	program, ok = c.threads[thread]
+	return program, ok && time.Since(c.since) < programValid
+}
+
+func (c *programCache) put(thread uint32, program uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.since) >= programValid {
+		c.since, c.threads = time.Now(), map[uint32]uint64{}
+	}
+	c.threads[thread] = program
+}
+
+// programOf returns the program of a thread. It may block.
+func (s *Server) programOf(thread uint32) uint64 {
+	if program, ok := s.programs.get(thread); ok {
+		return program
+	}
+	program, forked := s.processes.Program(thread)
+	if !forked { // A shell's fork opens a redirection, and is another program a moment later.
+		s.programs.put(thread, program)
+	}
+	return program
+}
+
+// noteWriter tells the client which program makes a WRITE. Without mayBlock, it returns false if it
+// would have to read /proc for that.
+func (s *Server) noteWriter(h *fileHandle, r *fuse.WriteRequest, mayBlock bool) bool {
+	if r.Flags&fuse.WriteCache != 0 || r.Pid != 0 && h.writer.Load() == r.Pid { // A mapping's write-back names no thread.
+		return true
+	}
+	program, ok := s.programs.get(r.Pid)
+	if !ok && !mayBlock {
+		return false
+	}
+	if !ok {
+		program = s.programOf(r.Pid)
+	}
+	s.setProgram(h, program)
+	h.writer.Store(r.Pid)
+	return true
+}
+
+// setProgram names a handle's writer. Behind another Backend, the client writes for itself, and
+// reports its losses to Backend.Flush.
+func (s *Server) setProgram(h *fileHandle, program uint64) {
+	_, watched := s.backend.(*sdk)
+	if f, ok := h.file.(*sdkFile); ok && watched {
+		f.f.LowLevel().SetProgram(client.Program{ID: program, UID: h.opener})
+	}
+}
+
+// A database dies when its sync reports a loss, and then kills its other processes. One of those
+// could open the file in between, and go on with older bytes. So opens wait for a moment after the
+// report, and while the process that got it dumps its core.
+const (
+	reportPause  = time.Second
+	maxCorePause = time.Minute
+)
+
+// reportedLosses has the files whose loss a sync has just reported.
+type reportedLosses struct {
+	mu    sync.Mutex
+	files map[dfs.InodeID]reportedLoss // guarded by mu
+}
+
+type reportedLoss struct {
+	thread uint32
+	at     time.Time
+}
+
+// noteSync takes the result of a thread's sync.
+func (l *reportedLosses) noteSync(inode dfs.InodeID, thread uint32, err error) {
+	if err == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.files == nil {
+		l.files = map[dfs.InodeID]reportedLoss{}
+	}
+	maps.DeleteFunc(l.files, func(_ dfs.InodeID, old reportedLoss) bool { return time.Since(old.at) > maxCorePause })
+	l.files[inode] = reportedLoss{thread, time.Now()}
+}
+
+// admitOpen precedes the reply to an OPEN. A mapping may use the new handle without any request, so
+// the mount looks for a loss now, and then fetches the file's attributes again. The open succeeds
+// all the same, because a sync needs a descriptor to report the loss.
+func (s *Server) admitOpen(ctx context.Context, f File, a *Attr) (err error) {
+	if f, ok := f.(*sdkFile); ok && s.mayHaveLost(a.Inode) {
+		_ = f.f.LowLevel().Confirm(ctx) // The handle's calls get the same result.
+		s.attrs.Invalidate(a.Inode)
+		if *a, err = s.backend.GetAttr(ctx, a.Inode); err != nil {
+			return err
+		}
+	}
+	return s.awaitReport(ctx, a.Inode)
+}
+
+// awaitReport holds the open of a file whose loss has just been reported. The request has a slot.
+func (s *Server) awaitReport(ctx context.Context, inode dfs.InodeID) error {
+	s.reported.mu.Lock()
+	report, ok := s.reported.files[inode]
+	s.reported.mu.Unlock()
+	if !ok || time.Since(report.at) > maxCorePause {
+		return nil
+	}
+	defer s.lendSlot()()
+	err := async.Sleep(ctx, reportPause-time.Since(report.at))
+	for err == nil && time.Since(report.at) < maxCorePause && s.processes.DumpsCore(report.thread) {
+		err = async.Sleep(ctx, reportPause)
+	}
+	return err
+}
+
+// takeLostWrites returns an error if a power failure has taken writes of the caller of a flush. It
+// does so once for each file, which then waits for TakeLostFiles to name it.
+func (s *Server) takeLostWrites(ctx context.Context, uid uint32) (err error) {
+	if b, ok := s.backend.(*sdk); ok {
+		b.TakeLostWrites(ctx, uid, func(inode dfs.InodeID, p client.Program) {
+			s.losses.addForFlush(inode, p.UID)
+			err = dfserr.Errorf(dfserr.ErrUnsyncedLost, "inode %d", inode)
+		})
+	}
+	return err
+}
