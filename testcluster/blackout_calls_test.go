@@ -1,6 +1,7 @@
 package testcluster
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -48,7 +49,8 @@ func TestLaterWriteHidesNoLossFromFsync(t *testing.T) {
 		s.put("/f", pattern(20_000, 2), 0)
 		s.blackout()
 		time.Sleep(10 * time.Second)
-		s.put("/f", pattern(100, 3), 0)
+		f := s.open("/f", nil, 0)
+		wantEIO(s.t, "the write", errors.Join(second(f.WriteAt(pattern(100, 3), 0)), f.Close()))
 		wantEIO(s.t, "fsync", s.open("/f", nil, 0).Sync(s.ctx))
 	})
 }

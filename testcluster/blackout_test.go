@@ -195,7 +195,7 @@ func TestWhatABlackoutLeaves(t *testing.T) {
 			f := s.open("/f", data[:n], 0)
 			check(s.t, errors.Join(f.Sync(s.ctx), second(f.WriteAt(other, n))))
 			s.blackout()
-			check(s.t, second(f.WriteAt(data[dfs.MiB:dfs.MiB+n], dfs.MiB)))
+			wantEIO(s.t, "the write", second(f.WriteAt(data[dfs.MiB:dfs.MiB+n], dfs.MiB)))
 			wantEIO(s.t, "the first sync", f.Sync(s.ctx))
 			check(s.t, s.open("/f", data[dfs.MiB:dfs.MiB+n], dfs.MiB).Sync(s.ctx))
 		}, withHole},

@@ -28,7 +28,7 @@ type mortal struct {
 
 // spawn starts the process with a number on a host of its own. It does not call Inherit.
 func (cl *Cluster) spawn(ctx context.Context, number int, state *client.StateFile, change func(*client.Config)) (*mortal, error) {
-	m := &mortal{host: fmt.Sprintf("127.2.%d.%d", number/250, 1+number%250), state: state, dead: make(chan struct{}), buried: make(chan struct{})}
+	m := &mortal{host: mortalHost(number), state: state, dead: make(chan struct{}), buried: make(chan struct{})}
 	name := fmt.Sprint("mortal-", number)
 	cfg := client.Config{
 		Masters: cl.Masters(), Network: mortalNetwork{cl.network(m.host), m}, Logger: cl.cfg.Logger.Named(name), Name: name, Faults: cl.cfg.Faults,
@@ -47,6 +47,8 @@ func (cl *Cluster) spawn(ctx context.Context, number int, state *client.StateFil
 	m.Client, err = client.Dial(ctx, cfg)
 	return m, err
 }
+
+func mortalHost(number int) string { return fmt.Sprintf("127.2.%d.%d", number/250, 1+number%250) }
 
 // kill kills the process, and returns the state file as it leaves it.
 func (m *mortal) kill() *client.StateFile {

@@ -41,7 +41,9 @@ func TestSyncAfterPowerLoss(t *testing.T) {
 		told bool
 	}{
 		{"lost", false, nothing, true},
-		{"lost, and it writes more", false, func(ctx context.Context, t *testing.T, _ *Cluster, f *client.File) { writes(ctx, t, f, 200_000) }, true},
+		{"lost, and it writes more", false, func(ctx context.Context, t *testing.T, _ *Cluster, f *client.File) {
+			wantEIO(t, "the write", second(f.WithContext(ctx).WriteAt([]byte("more"), 200_000)))
+		}, true},
 		{"lost, and others write more", false, func(ctx context.Context, t *testing.T, cl *Cluster, _ *client.File) { others(ctx, t, cl) }, true},
 		{"lost, and cut off", false, func(ctx context.Context, t *testing.T, _ *Cluster, f *client.File) { check(t, f.Truncate(ctx, at)) }, false},
 		{"kept", true, nothing, false},

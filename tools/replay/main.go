@@ -23,7 +23,7 @@ import (
 
 func main() {
 	r := &runner{}
-	tests := flag.String("tests", "TestSimulation,TestLife", "which simulations: of random minutes, of random weeks")
+	tests := flag.String("tests", "TestSimulation,TestLife,TestSurvivors", "which simulations: of random minutes, of random weeks, of a mount that outlives its servers")
 	flag.StringVar(&r.repo, "repo", "..", "root of the repository")
 	flag.Uint64Var(&r.first, "first", 1, "first seed")
 	flag.Uint64Var(&r.seeds, "seeds", 200, "how many seeds")
