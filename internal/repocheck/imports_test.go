@@ -57,6 +57,8 @@ func mayImport() map[string][]string {
 		"internal/meter":       {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
 		"internal/join":        {"internal/async", "internal/platform", "proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc", "internal/fdpass", "internal/hosts", "internal/wording"},
 
+		"internal/suite/loopdisk": {"internal/suite"},
+
 		"master/kv":                 {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":            {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/chunks":             {"internal/dfs", "internal/dfserr"},
