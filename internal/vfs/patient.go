@@ -10,8 +10,8 @@ import (
 // descriptorWait is how long Patiently waits.
 const descriptorWait = time.Minute
 
-// Patiently repeats a call while no descriptor is free. It is for a master, which would have to
-// stop if the call failed.
+// Patiently repeats a call while no descriptor is free. It is for calls whose failure would stop a
+// master or fail a disk.
 func Patiently[T any](call func() (T, error)) (T, error) {
 	for began := time.Now(); ; <-time.After(100 * time.Millisecond) {
 		if result, err := call(); !dfserr.IsShortage(err) || time.Since(began) > descriptorWait {

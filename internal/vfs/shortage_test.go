@@ -24,26 +24,65 @@ func TestInodesCountAsSpace(t *testing.T) {
 	}
 }
 
-func tempDisk(t *testing.T) *Disk {
-	d, err := OS(t.TempDir())
+func must(t *testing.T, err error) {
+	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+func tempDisk(t *testing.T) *Disk { return diskAt(t, t.TempDir()) }
+
+func diskAt(t *testing.T, dir string) *Disk {
+	d, err := OS(dir)
+	must(t, err)
 	t.Cleanup(func() { d.Close() })
 	return d
 }
 
+// useUpDescriptors lets no file be opened until free is called or the test ends.
+func useUpDescriptors(t *testing.T) (free func()) {
+	var limit unix.Rlimit
+	must(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &limit))
+	must(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Max: limit.Max}))
+	free = func() { must(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &limit)) }
+	t.Cleanup(free)
+	return free
+}
+
 func TestSyncDirWithoutDescriptors(t *testing.T) {
 	d, synced := tempDisk(t), false
+	d.trustsSyncfs = true
 	d.all.syncfs = func(*os.File) error { synced = true; return nil }
-	var limit unix.Rlimit
-	err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)
-	if err := errors.Join(err, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Max: limit.Max})); err != nil {
-		t.Fatal(err)
-	}
-	defer unix.Setrlimit(unix.RLIMIT_NOFILE, &limit)
+	useUpDescriptors(t)
 	if err := d.SyncDir("."); err != nil || !synced {
 		t.Errorf("synced: %v, error: %v", synced, err)
+	}
+}
+
+// A syncfs stood in for the directory's fsync, also where it does nothing.
+func TestSyncDirWaitsForADescriptor(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		d := tempDisk(t)
+		d.trustsSyncfs = false
+		free := useUpDescriptors(t)
+		done := make(chan error, 1)
+		go func() { done <- d.SyncDir(".") }()
+		if synctest.Wait(); len(done) > 0 {
+			t.Error("SyncDir has returned without a descriptor")
+		}
+		free()
+		must(t, <-done)
+	})
+}
+
+// Any other error would fail the disk.
+func TestSyncAllWithoutDescriptors(t *testing.T) {
+	d := tempDisk(t)
+	d.trustsSyncfs = true
+	useUpDescriptors(t)
+	if err := d.SyncAll(); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("SyncAll returns %v", err)
 	}
 }
 

@@ -2,14 +2,85 @@ package vfs
 
 import (
 	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"sync"
 	"sync/atomic"
 
+	"dfs/internal/dfserr"
 	"dfs/internal/kernel"
 
 	"golang.org/x/sys/unix"
 )
+
+// TrustsSyncfs reports whether syncfs(2) is known to sync the file system of an open directory, and
+// to report lost writes. The caller must still follow it with an fsync, as Disk.SyncAll explains.
+// Elsewhere only the fsync of each file counts (docs/design/storage.md).
+func TrustsSyncfs(dir *os.File) bool { return trustsSyncfs(typeOf(dir), kernel.Running()) }
+
+func trustsSyncfs(fsType uint32, linux kernel.Version) bool {
+	if linux < kernel.Parse("5.8") { // its syncfs reports no writeback errors
+		return false
+	}
+	// ZFS is missing on purpose. Many of its releases skip a suspended pool without an error, and
+	// an fsync that waits for the pool covers only its own file.
+	return fsType == unix.EXT4_SUPER_MAGIC || fsType == unix.XFS_SUPER_MAGIC || fsType == unix.BTRFS_SUPER_MAGIC
+}
+
+// typeOf returns the magic number of a directory's file system, or 0 if it is in doubt.
+func typeOf(dir *os.File) uint32 {
+	var st unix.Statfs_t
+	err := control(dir, func(fd int) error {
+		// 9p passes on the number of its server's file system, but it has no inode flags.
+		if _, err := unix.IoctlGetUint32(fd, unix.FS_IOC_GETFLAGS); err != nil {
+			return err
+		}
+		return unix.Fstatfs(fd, &st)
+	})
+	if err != nil {
+		return 0
+	}
+	return uint32(st.Type)
+}
+
+// errUntrusted is the error of SyncAll where TrustsSyncfs is false.
+var errUntrusted = fmt.Errorf("%w: it counts only on ext4, XFS and Btrfs, from Linux 5.8 on", errors.ErrUnsupported)
+
+// SyncAll implements FS with syncfs, and then overwrites and syncs barrierFile. Alone, syncfs can
+// succeed too early:
+//
+//   - XFS flushes the disk's cache only if its journal has something to commit.
+//   - It skips a file system that an error has made read-only.
+//   - Before Linux 5.17, it hides the errors of the journal.
+func (d *Disk) SyncAll() error {
+	if !d.trustsSyncfs {
+		return &fs.PathError{Op: "syncfs", Path: d.Dir(), Err: errUntrusted}
+	}
+	if err := d.all.sync(); err != nil {
+		return &fs.PathError{Op: "syncfs", Path: d.Dir(), Err: err}
+	}
+	err := d.writeBarrier()
+	if IsNoSpace(err) || dfserr.IsShortage(err) { // nothing is lost, and the caller can sync its open files
+		return fmt.Errorf("%w: %v", errors.ErrUnsupported, err)
+	}
+	return err
+}
+
+// barrierFile is the file that SyncAll writes. Its contents are unused; it may be removed.
+const barrierFile = "flushed"
+
+func (d *Disk) writeBarrier() error {
+	f, err := d.OpenFile(barrierFile, os.O_WRONLY|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	// The kernel would have to read the rest of a partial page first.
+	if _, err = f.WriteAt(make([]byte, os.Getpagesize()), 0); err == nil {
+		err = f.Sync()
+	}
+	return errors.Join(err, f.Close())
+}
 
 // syncer makes a whole disk durable with syncfs.
 //
@@ -82,8 +153,3 @@ func (s *syncer) close() error {
 	}
 	return errors.Join(errs...)
 }
-
-// syncfsReports reports whether syncfs returns all errors on this kernel. Linux reports page
-// writeback errors since 5.8, and the file system's own, from its journal or the disk's cache,
-// since 5.17.
-var syncfsReports = sync.OnceValue(func() bool { return kernel.Running() >= kernel.Parse("5.17") })

@@ -5,7 +5,35 @@ import (
 	"os"
 	"sync"
 	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"dfs/internal/kernel"
 )
+
+func TestWhereSyncfsIsTrusted(t *testing.T) {
+	const zfsMagic = 0x2fc12fc1
+	for _, c := range []struct {
+		fsType uint32
+		linux  string
+		want   bool
+	}{
+		{unix.EXT4_SUPER_MAGIC, "5.15", true},
+		{unix.XFS_SUPER_MAGIC, "5.8", true},
+		{unix.BTRFS_SUPER_MAGIC, "6.1", true},
+		{unix.EXT4_SUPER_MAGIC, "5.7", false},
+		{unix.EXT4_SUPER_MAGIC, "unknown", false},
+		{zfsMagic, "6.12", false},
+		{unix.FUSE_SUPER_MAGIC, "7.4", false},
+		{unix.OVERLAYFS_SUPER_MAGIC, "6.12", false},
+		{unix.NFS_SUPER_MAGIC, "6.12", false},
+		{0, "6.12", false},
+	} {
+		if got := trustsSyncfs(c.fsType, kernel.Parse(c.linux)); got != c.want {
+			t.Errorf("file system %#x on Linux %s: %v", c.fsType, c.linux, got)
+		}
+	}
+}
 
 // TestErrorOfSyncAll: the kernel reports a writeback error once per open file, but both of two
 // concurrent calls return it, and so does every later call.

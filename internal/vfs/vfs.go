@@ -43,12 +43,13 @@ type FS interface {
 	ReadDir(name string) ([]fs.DirEntry, error)
 	// Stat describes name.
 	Stat(name string) (fs.FileInfo, error)
-	// SyncDir makes the entries of directory name durable. It works without a free descriptor.
+	// SyncDir makes the entries of directory name durable. Without a free descriptor, it syncs the
+	// whole disk if SyncAll is supported, and otherwise waits for one as Patiently does.
 	SyncDir(name string) error
 	// SyncAll makes all earlier writes durable: data, lengths and directory entries. It may also
-	// flush other programs' data on the disk. On a system that would not report a failure, it does
-	// nothing and wraps errors.ErrUnsupported. After any other error the state of earlier writes is
-	// unknown.
+	// flush other programs' data on the disk, and create a file of its own in the root. If it
+	// cannot vouch for the result, it wraps errors.ErrUnsupported, and the caller must sync each
+	// file. After any other error the state of earlier writes is unknown.
 	SyncAll() error
 	// Usage returns the capacity and the free space of the disk, in bytes; free is what an
 	// unprivileged process may use. Inodes count as in Space.

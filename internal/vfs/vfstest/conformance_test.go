@@ -241,7 +241,9 @@ func TestDirectories(t *testing.T) {
 		must(t, fsys.SyncDir("a"))
 		must(t, fsys.SyncDir("."))
 		wantErr(t, fsys.SyncDir("nowhere"), fs.ErrNotExist)
-		must(t, fsys.SyncAll())
+		if err := fsys.SyncAll(); !errors.Is(err, errors.ErrUnsupported) { // TMPDIR may be on any file system
+			must(t, err)
+		}
 		if _, err := fsys.ReadDir("a/2"); err == nil {
 			t.Error("listed a file")
 		}
