@@ -132,7 +132,11 @@ func (s *Server) openStore(ctx context.Context) error {
 		}
 	})
 	s.start(func() {
-		if err := st.SyncDisks(); err != nil {
+		err := st.SyncDisks(s.ctx)
+		if s.ctx.Err() != nil {
+			return
+		}
+		if err != nil { // the leader hears that the disk has failed
 			s.log.Warn("cannot sync disks at startup; data written by the previous process may not be on stable storage", "error", err)
 		}
 		s.disksSynced.Store(true)

@@ -7,6 +7,7 @@ import (
 	"os"
 	"runtime/debug"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -260,4 +261,31 @@ func TestEmptyChunkSurvivesPowerLoss(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Without syncfs, a restarted server told the leader that it had no unsynced data, and synced none.
+func TestRestartSyncsWithoutSyncfs(t *testing.T) {
+	p := powered{}
+	withoutSyncfs := func(cfg *Config) {
+		p.tune(cfg)
+		disk := vfstest.NewInject(cfg.Disks[0].FS)
+		disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpSyncAll {
+				return &vfstest.Fault{Err: errors.ErrUnsupported}
+			}
+			return nil
+		})
+		cfg.Disks[0].FS = disk
+	}
+	inBubble(t, 1, withoutSyncfs, func(w *world) {
+		v, nd, want := w.master.configure(testChunk, nil, w.nodes...).GetVersion(), w.nodes[0], text(1, 5000)
+		w.retry(0, want, 1, 1)
+		w.kill(nd)
+		w.boot(nd)
+		if synctest.Wait(); !nd.srv().disksSynced.Load() {
+			t.Fatal("the server is still syncing")
+		}
+		p.losePower(w, nd)
+		w.mustRead(nd, v, 0, want)
+	})
 }

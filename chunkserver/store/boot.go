@@ -62,11 +62,15 @@ func (d *disk) endCleanStop() {
 
 // recordCleanStop syncs the disks, and records that a reboot loses nothing, unless any disk may
 // lack data or cannot sync. All logs are closed.
+//
+// Syncing each log would not do for a disk without SyncAll. Its file system may also ignore the
+// sync of a directory, as mergerfs does. A power failure could then undo endCleanStop, and the
+// record would hide the loss.
 func (s *Store) recordCleanStop() {
 	if slices.ContainsFunc(s.disks, func(d *disk) bool { return !d.hasBootID.Load() || d.failed() != nil || d.hung() }) {
 		return
 	}
-	err := s.SyncDisks()
+	err := s.onAllDisks((*disk).syncAll)
 	for _, d := range s.disks {
 		if err == nil {
 			err = vfs.WriteFile(d.FS, bootFile, encodeMarker(bootLayout, cleanStop), 0o644)

@@ -478,15 +478,11 @@ func (p *packs) syncOwn() error {
 	ids := slices.Collect(maps.Keys(p.toWipe))
 	p.mu.Unlock()
 	for _, id := range ids {
-		f, err := d.FS.OpenFile(chunkFile(id), os.O_RDONLY, 0)
-		if errors.Is(err, fs.ErrNotExist) { // another pack has it
-			continue
+		if err := d.syncLogFile(id); err != nil {
+			return err
 		}
-		if err != nil {
-			return d.classify("open "+chunkFile(id), err)
-		}
-		if err = errors.Join(f.Sync(), f.Close(), d.FS.SyncDir(chunkDir(id))); err != nil {
-			return d.markFailed("sync "+chunkFile(id), err)
+		if err := d.syncChunkDir(id); err != nil {
+			return err
 		}
 	}
 	return nil

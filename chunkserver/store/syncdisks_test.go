@@ -1,12 +1,20 @@
 package store
 
 import (
+	"context"
+	"errors"
+	"strings"
 	"sync"
+	"syscall"
 	"testing"
+	"time"
 
+	"dfs/internal/bubble"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/internal/suite/loopdisk"
 	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
 )
 
 const writtenLogs = 40
@@ -68,5 +76,62 @@ func TestStopOnMergerfsIsNotClean(t *testing.T) {
 	must(t, s.Close())
 	if id := s.disks[0].readBootID(); id != fsys.Boot() {
 		t.Errorf("the disk has the boot id %q", id)
+	}
+}
+
+func TestSyncDisksOnMergerfs(t *testing.T) {
+	device := loopdisk.Mergerfs(t)
+	must(t, reopenAfterKill(t, formatted(t, diskAt(t, device.Dir))).SyncDisks(t.Context()))
+	wantLogs(t, diskAt(t, device.Crash()))
+}
+
+// reopenAfterKill opens a store whose previous process has left unsynced logs.
+func reopenAfterKill(t *testing.T, fsys vfs.FS) *Store {
+	s := openStore(t, fsys, testOptions())
+	writeLogs(t, s)
+	s.Kill()
+	return openStore(t, fsys, testOptions())
+}
+
+// Without syncfs, SyncDisks synced nothing. In each case, operations of one kind on the logs and
+// their directories fail during the first minute.
+func TestSyncDisksWithoutSyncfs(t *testing.T) {
+	for name, c := range map[string]struct {
+		kind      vfstest.OpKind
+		err, want error
+		timeout   time.Duration
+	}{
+		"no fault":                {timeout: time.Hour},
+		"no descriptor to open":   {vfstest.OpOpen, syscall.EMFILE, nil, time.Hour},
+		"no descriptor to list":   {vfstest.OpReadDir, syscall.EMFILE, nil, time.Hour},
+		"the server stops":        {vfstest.OpOpen, syscall.EMFILE, context.DeadlineExceeded, time.Second},
+		"a log cannot sync":       {vfstest.OpSync, vfstest.NoSpace, dfserr.ErrDiskFailed, time.Hour},
+		"a directory cannot sync": {vfstest.OpSyncDir, vfs.ErrIO, dfserr.ErrDiskFailed, time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				mem := formattedDisk(t)
+				disk := vfstest.NewInject(mem)
+				s, began := reopenAfterKill(t, disk), time.Now()
+				disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+					switch {
+					case op.Kind == vfstest.OpSyncAll:
+						return &vfstest.Fault{Err: errors.ErrUnsupported}
+					case op.Kind == c.kind && strings.HasPrefix(op.Name, chunksDir) && time.Since(began) < time.Minute:
+						return &vfstest.Fault{Err: c.err}
+					}
+					return nil
+				})
+				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
+				defer cancel()
+				wantErr(t, s.SyncDisks(ctx), c.want)
+				if s.HasFailedDisk() != errors.Is(c.want, dfserr.ErrDiskFailed) {
+					t.Errorf("the store has %+v", s.Usage())
+				}
+				if c.want == nil {
+					wantLogs(t, mem.CrashKeepNothing())
+				}
+			})
+		})
 	}
 }
