@@ -207,7 +207,10 @@ func (d localDest) Store(ctx context.Context, src Source) error {
 }
 
 func (d localDest) Update(ctx context.Context, src Source) error {
-	return d.job.preserveLocal(ctx, src, d.at, d.at.chmod)
+	if err := d.job.preserveLocal(ctx, src, d.at, d.at.chmod); err != nil || !d.info.Mode().IsRegular() {
+		return err
+	}
+	return d.at.syncUnlessFlushed()
 }
 
 func (d localDest) Chmod(_ context.Context, mode fs.FileMode) error { return d.at.chmod(mode) }
@@ -279,7 +282,7 @@ func (d localDestDir) Self() DestEntry { return localDest{d.dir.within("."), d.i
 func (d localDestDir) Within(name string) DestEntry {
 	return localDest{at: d.dir.within(name), job: d.job}
 }
-func (d localDestDir) Close() { _ = d.dir.done() } // without an end function, done cannot fail
+func (d localDestDir) Close() { d.job.sh.Fail(d.dir.done()) }
 
 func (d localDestDir) Mount() guard.MountID { return guard.MountOf(d.dir.file) }
 

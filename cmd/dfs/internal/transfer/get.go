@@ -39,7 +39,7 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 		if inside, err = entryForPath(dst).openDir(); err != nil {
 			return cli.WithPath(dst, err)
 		}
-		defer inside.done() // without an end function, done cannot fail
+		defer func() { sh.Fail(inside.done()) }()
 	}
 	keep := sh.Opts.On("p")
 	j, work, err := Start(ctx, sh, Preserved{Times: keep, Owner: keep, Mode: keep}, false)
@@ -64,9 +64,18 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 	err = cmp.Or(j.Wait(ctx), err)
 	switch {
 	case j.tree:
-		return cmp.Or(err, FlushTree(dst))
+		return cmp.Or(err, j.flushTrees(dst))
 	case j.Progress.Files.Load() > 0:
 		return cmp.Or(err, flushNames(dst))
+	}
+	return err
+}
+
+// flushTrees flushes the destination of a download, and the file systems that are mounted in it.
+func (j *Job) flushTrees(dst string) error {
+	err := FlushTree(dst)
+	for _, dir := range j.mountPoints {
+		err = cmp.Or(err, FlushTree(dir))
 	}
 	return err
 }
@@ -140,6 +149,9 @@ func (j *Job) downloadDir(ctx context.Context, src Source, to localEntry) error 
 	defer func() { j.sh.Fail(dir.done()) }()
 	if info, err := dir.file.Stat(); err == nil {
 		j.recordTargetDir(j.Guard.LocalID(info).Inode())
+		if to.dir != nil && !j.sharesFileSystem(to.dir, info) {
+			j.mountPoints = append(j.mountPoints, to.shown)
+		}
 	}
 	items, err := src.List(ctx, j.sh.Fail)
 	if err != nil {
@@ -159,6 +171,12 @@ func (j *Job) downloadDir(ctx context.Context, src Source, to localEntry) error 
 		return cli.WithPath(to.shown, j.preserveLocal(ctx, src, dir.within("."), dir.chmod))
 	}
 	return nil
+}
+
+// sharesFileSystem reports whether an entry is known to be on the file system of its directory.
+func (j *Job) sharesFileSystem(dir *localDir, entry fs.FileInfo) bool {
+	info, err := dir.file.Stat()
+	return err == nil && j.Guard.LocalID(info).SharesFileSystem(j.Guard.LocalID(entry))
 }
 
 func (j *Job) downloadLink(ctx context.Context, src Source, to localEntry) error {
@@ -293,8 +311,8 @@ type localTarget struct {
 	replace bool
 	tag     string                                  // for the temporary name
 	finish  func(temp localEntry, f *os.File) error // sets attributes before the file gets its name
-	// syncsLater means that the caller syncs many files at once afterwards. A file that replaces
-	// another is still synced immediately.
+	// syncsLater means that the caller calls FlushTree afterwards. A file is still synced
+	// immediately if it replaces another, or if FlushTree would not cover it.
 	syncsLater bool
 }
 
@@ -340,7 +358,7 @@ func storeLocal(ctx context.Context, sh *shell.Shell, to localEntry, t localTarg
 			return cli.WithPath(to.shown, err)
 		}
 	}
-	if info != nil || !t.syncsLater {
+	if info != nil || !t.syncsLater || !to.flushedLater() {
 		if err := f.Sync(); err != nil {
 			return cli.WithPath(to.shown, err)
 		}
@@ -351,7 +369,11 @@ func storeLocal(ctx context.Context, sh *shell.Shell, to localEntry, t localTarg
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return cli.WithPath(to.shown, temp.rename(to, t.replace))
+	if err := temp.rename(to, t.replace); err != nil {
+		return cli.WithPath(to.shown, err)
+	}
+	// mergerfs ignores the sync of a directory, but that of the file commits its rename.
+	return to.syncUnlessFlushed()
 }
 
 func fillDevice(path string, fill func(io.Writer) error) error {

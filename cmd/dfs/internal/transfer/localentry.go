@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -35,6 +36,8 @@ type localDir struct {
 	shown string
 	users atomic.Int64
 	end   func() error // runs when the directory is complete; may be nil
+
+	flushedLater bool // see flushesWhole; otherwise done syncs the directory
 }
 
 // within returns the entry for a name in the directory.
@@ -56,6 +59,9 @@ func (d *localDir) done() (err error) {
 	}
 	if d.end != nil {
 		err = d.end()
+	}
+	if d.file != nil { // a planned directory has none
+		err = cmp.Or(err, d.within(".").syncUnlessFlushed())
 	}
 	d.file.Close() //nolint:errcheck // nothing was written through it
 	return err
@@ -116,7 +122,9 @@ func (e localEntry) openDir() (*localDir, error) {
 		}
 		return nil, err
 	}
-	return &localDir{file: f, shown: e.shown}, nil
+	dir := &localDir{file: f, shown: e.shown}
+	dir.flushedLater = dir.flushesWhole()
+	return dir, nil
 }
 
 // makeDir creates a directory or opens the existing one. A symbolic link in its place, below the

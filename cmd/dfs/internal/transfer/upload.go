@@ -48,6 +48,7 @@ type Job struct {
 	Force         bool
 	Keep          Preserved
 	tree          bool          // a directory is being downloaded
+	mountPoints   []string      // the other file systems that this download has entered
 	large         chan struct{} // semaphore that limits concurrent uploads of large files
 	smallFiles    *commitGroups
 	Guard         *guard.Guard
