@@ -33,18 +33,32 @@ func newLoopDisk(t *testing.T, dir, options string) *loopDisk {
 	return d
 }
 
-func (d *loopDisk) run(name string, args ...string) {
+func (d *loopDisk) run(name string, args ...string) string {
 	d.t.Helper()
-	if _, err := output(name, exec.Command(name, args...)); err != nil {
+	out, err := output(name, exec.Command(name, args...))
+	if err != nil {
 		d.t.Fatal(err)
 	}
+	return strings.TrimSpace(out)
 }
 
+// mount avoids the option loop, with which mount(8) examines the files of all loop devices. One of
+// those may be on a client's mount, which waits for this disk.
 func (d *loopDisk) mount() {
-	d.run("mount", "-t", "ext4", "-o", "loop,noinit_itable,X-mount.mkdir,"+d.options, d.image, d.dir)
+	device := d.run("losetup", "--find", "--show", d.image)
+	defer d.run("losetup", "--detach", device) // takes effect when the disk is unmounted
+	d.run("mount", "-t", "ext4", "-o", "noinit_itable,X-mount.mkdir,"+d.options, device, d.dir)
 }
 
 func (d *loopDisk) sync() { d.run("sync", "--file-system", d.dir) }
+
+// remount replays the journal. A surviving program has a copy of the mount in its namespace, which
+// would keep the old file system alive. Removing the mount point detaches all such copies.
+func (d *loopDisk) remount() {
+	d.run("umount", d.dir)
+	d.run("rmdir", d.dir)
+	d.mount()
+}
 
 // cutPower stops all writes to the device, including those of the journal.
 func (d *loopDisk) cutPower() {
@@ -58,14 +72,15 @@ func (d *loopDisk) cutPower() {
 	}
 }
 
-// powerSite is a file system whose machines all lose power together: a cluster with a mount on its
-// first machine, or just one ext4 disk.
+// powerSite is a file system whose disks all lose power together: a cluster with a mount, or just
+// one ext4 disk. The mount is on the cluster's first machine, or on a client that keeps its power.
 type powerSite struct {
-	t     *testing.T
-	dir   string // where the programs work
-	disks []*loopDisk
-	hosts []*host    // none for ext4
-	mount *hostMount // nil for ext4
+	t      *testing.T
+	dir    string // where the programs work
+	disks  []*loopDisk
+	hosts  []*host    // none for ext4
+	mount  *hostMount // nil for ext4
+	client *host      // nil unless the mount keeps its power
 }
 
 // smallChunked are the programs' files that have chunks of 1 MiB, so that they have several.
@@ -78,9 +93,29 @@ func newExt4Site(t *testing.T) *powerSite {
 	return &powerSite{t: t, dir: d.dir, disks: []*loopDisk{d}}
 }
 
-// newClusterSite returns a cluster with TLS, whose machines each run a master and a chunkserver.
+// newClusterSite returns a cluster whose mount loses power with it.
 func newClusterSite(t *testing.T, machines int, mountOptions ...string) *powerSite {
-	s := &powerSite{t: t, hosts: newHosts(t, machines, ipv4)}
+	s := newPowerCluster(t, newHosts(t, machines, ipv4))
+	s.mount = s.hosts[0].mount(append(mountOptions, "-o", "bg")...) // as in fstab, because it boots beside the masters
+	s.dir = s.mount.dir
+	return s
+}
+
+// newClientSite returns a cluster of three machines, whose mount is on a fourth.
+func newClientSite(t *testing.T) *powerSite {
+	hosts := newHosts(t, 4, ipv4)
+	s := newPowerCluster(t, hosts[:3])
+	s.client = hosts[3]
+	s.client.must(lineOf(t, hosts[0].must("dfs admin token client --root "+s.client.ns), "dfs login"))
+	s.mount = s.client.mount()
+	s.dir = s.mount.dir
+	return s
+}
+
+// newPowerCluster returns a cluster with TLS, whose machines each run a master and a chunkserver.
+// It has no mount yet.
+func newPowerCluster(t *testing.T, hosts []*host) *powerSite {
+	s := &powerSite{t: t, hosts: hosts}
 	for _, h := range s.hosts {
 		h.bootID = h.file("boot_id", rand.Text())
 		s.disks = append(s.disks, newLoopDisk(t, h.path("var"), "defaults"))
@@ -92,14 +127,12 @@ func newClusterSite(t *testing.T, machines int, mountOptions ...string) *powerSi
 		h.joinAs("master", first)
 	}
 	first.awaitMasters(s.hosts...)
-	first.awaitChunkservers(machines)
-	if machines == 1 {
+	first.awaitChunkservers(len(hosts))
+	if len(hosts) == 1 {
 		first.must("dfs admin settings set min_replicas=1")
 	}
 	first.must("dfs mkdir /log /image")
 	first.must("dfs touchz -D dfs.blocksize=1m", smallChunked...)
-	s.mount = first.mount(append(mountOptions, "-o", "bg")...) // as in fstab, because it boots beside the masters
-	s.dir = s.mount.dir
 	return s
 }
 
@@ -109,7 +142,7 @@ func (s *powerSite) flush() {
 		s.disks[0].sync()
 		return
 	}
-	s.hosts[0].must("dfs flush " + s.dir)
+	s.mount.host.must("dfs flush " + s.dir)
 }
 
 // cutPower stops the machines' processes before their disks, so that none of them can react.
@@ -121,18 +154,40 @@ func (s *powerSite) cutPower(pids []int) {
 		}
 	}
 	signalAll(syscall.SIGSTOP)
+	for _, pid := range pids {
+		awaitStop(s.t, pid)
+	}
 	for _, d := range s.disks {
 		d.cutPower()
 	}
 	signalAll(syscall.SIGKILL)
 	powerOff(s.hosts...)
-	if s.mount != nil {
+	if s.client != nil {
+		s.client.unplug() // The switch loses power too.
+	} else if s.mount != nil {
 		s.abortMount()
 		_ = s.mount.end(syscall.SIGKILL) // the error only reports the kill
 	}
 }
 
-// processes returns the servers and the processes of the mount.
+// awaitStop waits until a process has taken its SIGSTOP. Until then, its other threads run on. It
+// does not wait for their system calls, so that the power can still fail in the middle of a sync.
+func awaitStop(t *testing.T, pid int) {
+	eventually(t, func() error {
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		if err != nil || strings.Contains(string(status), "(zombie)") {
+			return nil // it has ended
+		}
+		var pending uint64
+		_, err = fmt.Sscanf(lineOf(t, string(status), "ShdPnd:"), "ShdPnd: %x", &pending)
+		if err == nil && pending&(1<<(syscall.SIGSTOP-1)) != 0 {
+			err = fmt.Errorf("process %d has not stopped", pid)
+		}
+		return err
+	})
+}
+
+// processes returns those that lose power: the servers, and a mount on their machines.
 func (s *powerSite) processes() (pids []int) {
 	for _, h := range s.hosts {
 		out, err := output("ip netns pids", exec.Command("ip", "netns", "pids", h.ns))
@@ -155,18 +210,18 @@ func (s *powerSite) abortMount() {
 	}
 }
 
-// boot starts the machines, and waits only for the mount. The programs must have ended.
+// boot starts the machines, and waits only for a mount on them. The programs must have ended,
+// unless they run on the client, which stays unplugged.
 func (s *powerSite) boot() {
 	for _, d := range s.disks {
-		d.run("umount", d.dir)
-		d.mount()
+		d.remount()
 	}
 	for _, h := range s.hosts {
 		h.remove("run")
 		h.file("boot_id", rand.Text())
 	}
 	powerOn(s.hosts...)
-	if s.mount != nil {
+	if s.mount != nil && s.client == nil {
 		s.mount.start()
 		s.mount.await()
 	}

@@ -1,10 +1,8 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"fmt"
-	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -46,14 +44,19 @@ func TestRepeatedPowerFailures(t *testing.T) {
 func needPowerPrograms(t *testing.T) string {
 	suite.Long(t)
 	suite.NoRace(t)
-	suite.Need(t, suite.FUSE, "/dev/loop-control", "mkfs.ext4", "/usr/lib/postgresql/*/bin/initdb", "setpriv", "sqlite3", "git", "rsync", "make", "cc", "vi")
+	suite.Need(t, suite.FUSE, "/dev/loop-control", "losetup", "mkfs.ext4", "/usr/lib/postgresql/*/bin/initdb", "setpriv", "sqlite3", "git", "rsync", "make", "cc", "vi")
 	return openDir(t)
 }
 
 // powerProgram is a script of testdata/power. The file run there explains its phases and variables.
 type powerProgram struct {
 	name, dir, local string
-	flushed, done    int // steps
+	survives         bool // it keeps its power
+	flushed, done    int  // steps
+
+	// These are the results of the latest phase.
+	output, messages string
+	err              error
 }
 
 // command returns a phase of the program, and its messages. Its namespaces end with it, and take
@@ -64,6 +67,7 @@ func (p *powerProgram) command(ctx context.Context, phase string) (*exec.Cmd, *s
 	// waits for the mount.
 	cmd, messages := exec.CommandContext(ctx, "env", "-C", p.dir, script, phase, p.name), &strings.Builder{}
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LOCAL=" + p.local, "TMPDIR=" + p.local, fmt.Sprint("FLUSHED=", p.flushed), fmt.Sprint("DONE=", p.done)}
+	cmd.Env = append(cmd.Env, fmt.Sprint("SURVIVES=", p.survives))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWIPC, Unshareflags: syscall.CLONE_NEWNS}
 	cmd.Stderr, cmd.Err = messages, err
 	return cmd, messages
@@ -74,6 +78,7 @@ type powerTrial struct {
 	*powerSite
 	rand     *rand.Rand
 	programs []*powerProgram
+	watchdog *time.Timer
 
 	failedPrograms, unreadableChunks, lostSyncedBytes int
 }
@@ -81,138 +86,92 @@ type powerTrial struct {
 // powerHangTimeout ends a power failure whose programs hang.
 const powerHangTimeout = 10 * time.Minute
 
-// failPower cuts a site's power several times. Before each time, the slowest program does up to
-// maxSteps steps, on the files that it has recovered.
-func failPower(s *powerSite, local string, failures, maxSteps int) {
-	t := s.t
-	r := &powerTrial{powerSite: s, rand: suite.Rand(t)}
-	watchdog := time.AfterFunc(powerHangTimeout, func() {
-		t.Errorf("the programs still hang after %v", powerHangTimeout)
-		s.abortMount()
-	})
-	defer watchdog.Stop()
-	r.prepare(local)
-	for i := 0; i < failures && !t.Failed(); i++ {
-		watchdog.Reset(powerHangTimeout)
-		s.flush()
-		steps := r.workUntilFailure(1 + r.rand.IntN(maxSteps))
-		s.boot()
-		if i%2 == 0 { // The programs may delete unreadable files, so the audit must come first.
-			r.audit()
-			r.runAll("recover")
-		} else { // But the programs must also work while the cluster is still recovering.
-			r.runAll("recover")
-			r.audit()
-		}
-		t.Logf("power failure %d, after %d steps: %d failed programs, %d unreadable chunks, %d lost synced bytes",
-			i+1, steps, r.failedPrograms, r.unreadableChunks, r.lostSyncedBytes)
-		for _, p := range r.programs {
-			p.done++
-			p.flushed = p.done
-		}
+// powerScripts returns the names of the programs in a directory of testdata/power.
+func powerScripts(t *testing.T, dir string) []string {
+	names, err := fs.Glob(os.DirFS("testdata/power"), filepath.Join(dir, "*.sh"))
+	if len(names) == 0 {
+		t.Fatalf("found no programs (%v)", err)
 	}
+	for i, script := range names {
+		names[i] = strings.TrimSuffix(script, ".sh")
+	}
+	return names
 }
 
-func (r *powerTrial) prepare(local string) {
-	scripts, err := filepath.Glob("testdata/power/*.sh")
-	if len(scripts) == 0 {
-		r.t.Fatalf("found no programs (%v)", err)
-	}
-	for _, script := range scripts {
-		name := strings.TrimSuffix(filepath.Base(script), ".sh")
-		p := &powerProgram{name: name, dir: filepath.Join(r.dir, name), local: filepath.Join(local, name)}
+// newPowerTrial prepares the named programs, which keep their power if they survive.
+func newPowerTrial(s *powerSite, local string, names []string, survive bool) *powerTrial {
+	r := &powerTrial{powerSite: s, rand: suite.Rand(s.t)}
+	r.watchdog = time.AfterFunc(powerHangTimeout, func() {
+		s.t.Errorf("the programs still hang after %v", powerHangTimeout)
+		s.abortMount()
+	})
+	s.t.Cleanup(func() { r.watchdog.Stop() })
+	for _, name := range names {
+		p := &powerProgram{name: name, dir: filepath.Join(r.dir, name), local: filepath.Join(local, name), survives: survive}
 		for _, dir := range []string{p.dir, p.local} {
 			if err := os.MkdirAll(dir, 0o755); err != nil {
-				r.t.Fatal(err)
+				s.t.Fatal(err)
 			}
 		}
 		r.programs = append(r.programs, p)
 	}
 	r.runAll("prepare")
+	return r
+}
+
+// failPower cuts a site's power several times. Before each time, the slowest program does up to
+// maxSteps steps, on the files that it has recovered.
+func failPower(s *powerSite, local string, failures, maxSteps int) {
+	r := newPowerTrial(s, local, powerScripts(s.t, "."), false)
+	for i := 0; i < failures && !s.t.Failed(); i++ {
+		w := r.workUntilFailure(maxSteps)
+		w.kill()
+		s.boot()
+		r.recoverAndAudit(i%2 == 0)
+		s.t.Logf("power failure %d, after %d steps: %d failed programs, %d unreadable chunks, %d lost synced bytes",
+			i+1, w.steps, r.failedPrograms, r.unreadableChunks, r.lostSyncedBytes)
+	}
+}
+
+// run runs a phase other than the work.
+func (p *powerProgram) run(ctx context.Context, phase string) {
+	cmd, messages := p.command(ctx, phase)
+	out, err := cmd.Output()
+	p.output, p.messages, p.err = string(out), messages.String(), err
 }
 
 // runAll runs a phase of all programs at the same time.
 func (r *powerTrial) runAll(phase string) {
 	var wg sync.WaitGroup
-	var mu sync.Mutex // guards the counts
 	for _, p := range r.programs {
-		wg.Go(func() {
-			cmd, messages := p.command(r.t.Context(), phase)
-			if out, err := cmd.Output(); err != nil {
-				r.t.Errorf("%s cannot %s after step %d: %v\n%s", p.name, phase, p.done, err, messages)
-				lost, _ := strconv.Atoi(strings.TrimSpace(string(out))) // most failures print no number
-				mu.Lock()
-				defer mu.Unlock()
-				r.failedPrograms++
-				r.lostSyncedBytes += lost
-			}
-		})
+		wg.Go(func() { p.run(r.t.Context(), phase) })
 	}
 	wg.Wait()
-}
-
-// A stepEnd says that a program has completed a step and waits for the next, or that it has ended.
-type stepEnd struct {
-	program *powerProgram
-	next    io.Writer // takes the number of the next step
-	err     error
-}
-
-// work runs a program's steps until ctx ends.
-func (p *powerProgram) work(ctx context.Context, ends chan<- stepEnd) error {
-	cmd, messages := p.command(ctx, "work")
-	next, err := cmd.StdinPipe()
-	if err != nil {
-		return err
-	}
-	out, err := cmd.StdoutPipe()
-	if err == nil {
-		err = cmd.Start()
-	}
-	if err != nil {
-		return err
-	}
-	fmt.Fprintln(next, p.done+1)
-	for lines := bufio.NewScanner(out); lines.Scan(); {
-		ends <- stepEnd{program: p, next: next}
-	}
-	return fmt.Errorf("%s has stopped working: %v\n%s", p.name, cmd.Wait(), messages)
-}
-
-// workUntilFailure lets each program do at least minSteps steps, and cuts the power a random number
-// of steps later, while all are at work. It returns the sum of their steps.
-func (r *powerTrial) workUntilFailure(minSteps int) (steps int) {
-	pids := r.processes()
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, kill := context.WithCancel(r.t.Context())
-	defer kill()
-	ends := make(chan stepEnd, 2*len(r.programs)) // for the last step and the end of each
 	for _, p := range r.programs {
-		wg.Go(func() { ends <- stepEnd{err: p.work(ctx, ends)} })
-	}
-	step := func() {
-		end := <-ends
-		if end.err != nil {
-			r.t.Fatal(end.err)
-		}
-		steps++
-		end.program.done++
-		fmt.Fprintln(end.next, end.program.done+1)
-	}
-	for slices.ContainsFunc(r.programs, func(p *powerProgram) bool { return p.done < p.flushed+minSteps }) {
-		step()
-	}
-	for _, d := range r.disks {
-		if r.rand.IntN(4) == 0 { // A kernel may write back at any time, so the replicas differ.
-			d.sync()
-		}
-		for range 1 + r.rand.IntN(60/len(r.disks)) {
-			step()
+		if p.err != nil {
+			r.t.Errorf("%s cannot %s after step %d: %v\n%s", p.name, phase, p.done, p.err, p.messages)
+			lost, _ := strconv.Atoi(strings.TrimSpace(p.output)) // most failures print no number
+			r.failedPrograms++
+			r.lostSyncedBytes += lost
 		}
 	}
-	r.cutPower(pids)
-	return steps
+}
+
+// recoverAndAudit follows a power failure. The programs may delete unreadable files, so the audit
+// must come first. But they must also work while the cluster is still recovering, so the callers
+// alternate.
+func (r *powerTrial) recoverAndAudit(auditFirst bool) {
+	if auditFirst {
+		r.audit()
+		r.runAll("recover")
+	} else {
+		r.runAll("recover")
+		r.audit()
+	}
+	for _, p := range r.programs {
+		p.done++
+		p.flushed = p.done
+	}
 }
 
 // audit reads every chunk of every file, and then checks the cluster's health.

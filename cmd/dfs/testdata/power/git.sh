@@ -4,6 +4,7 @@ export GIT_CONFIG_NOSYSTEM=1
 
 commit() {
   for i in 0 1 2; do text $(($1 + i)) >file$i; done
+  ! $SURVIVES || sync file? # Their writers have ended, so only a sync keeps git from adding what a power failure has left.
   git add .
   git commit -qm "$1"
 }

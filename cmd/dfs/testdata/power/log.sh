@@ -1,5 +1,6 @@
 # A log may lose its end, but nothing that was synced. It has no gap, and takes further lines. One log is opened for each append,
-# one stays open, and one is new and never synced.
+# one stays open, and one is new and never synced. If the shell survives, only the open log is safe from gaps after the last sync,
+# because a new tee may append to what is left of the others.
 sync_every=7
 
 # 'lines FIRST LAST' prints what these steps append.
@@ -29,10 +30,10 @@ recover() {
   has_synced reopened.log "$LOCAL/synced"
   has_synced open.log "$LOCAL/synced"
   for log in *.log; do
-    is_prefix "$log" "$LOCAL/whole"
+    if ! $SURVIVES || [ "$log" = open.log ]; then is_prefix "$log" "$LOCAL/whole"; fi
     cat "$log" "$LOCAL/synced" >"$LOCAL/continued"
     cat "$LOCAL/synced" >>"$log"
-    sync "$log"
+    sync "$log" || { $SURVIVES && sync "$log"; } # A machine that has survived may report the loss once.
     cmp "$log" "$LOCAL/continued"
   done
   rotate $BEGUN

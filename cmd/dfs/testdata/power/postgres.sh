@@ -1,30 +1,9 @@
 # PostgreSQL must start by itself, and have every committed transaction. Each step is a session that creates a table, so one
 # process closes a file that another syncs later.
-versions=(/usr/lib/postgresql/*/bin)
-export PATH=${versions[-1]}:$PATH PGHOST=$LOCAL PGUSER=test PGDATABASE=postgres
+. "$SCRIPTS/postgres"
 rows=500 row_bytes=32
 
-as_owner() { setpriv --reuid=65534 --regid=65534 --clear-groups "$@"; }
-sql() { psql -XAtq -v ON_ERROR_STOP=1 -c "$1"; }
-start() { as_owner pg_ctl -s -D data -t 600 start; }
-stop() { as_owner pg_ctl -s -D data -t 600 stop; }
-
-prepare() {
-  if [ ! -d "$LOCAL/data" ]; then
-    chown 65534 "$LOCAL"
-    as_owner initdb -D "$LOCAL/data" -A trust -U test --no-locale --no-sync --data-checksums --wal-segsize=1 >/dev/null
-    printf '%s\n' "listen_addresses = ''" "unix_socket_directories = '$LOCAL'" 'shared_buffers = 1MB' 'max_wal_size = 8MB' \
-      'dynamic_shared_memory_type = sysv' 'restart_after_crash = off' >>"$LOCAL/data/postgresql.conf"
-    # The templates are two thirds of the files.
-    as_owner postgres --single -F -D "$LOCAL/data" postgres >/dev/null <<END
-UPDATE pg_database SET datistemplate = false
-DROP DATABASE template0
-DROP DATABASE template1
-CREATE TABLE steps (n int PRIMARY KEY)
-END
-  fi
-  cp -a "$LOCAL/data" .
-}
+prepare() { create_database 'max_wal_size = 8MB' 'restart_after_crash = off' <<<'CREATE TABLE steps (n int PRIMARY KEY)'; }
 
 step() {
   sql "CREATE TABLE t$1 AS SELECT i, md5((i + $1)::text) FROM generate_series(1, $rows) i;
@@ -33,7 +12,6 @@ step() {
 }
 
 recover() {
-  rm -f "$LOCAL"/.s.PGSQL.* # The socket is usually in /run.
   start
   last=$(sql 'SELECT count(*) FROM steps')
   [ "$last" -ge "$DONE" ] || lost $(((DONE - last) * rows * row_bytes)) "the database"

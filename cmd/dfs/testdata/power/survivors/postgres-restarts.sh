@@ -1,0 +1,2 @@
+restart=on
+. "$SCRIPTS/survivors/postgres-load"

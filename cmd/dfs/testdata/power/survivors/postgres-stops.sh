@@ -1,0 +1,2 @@
+restart=off
+. "$SCRIPTS/survivors/postgres-load"
