@@ -63,6 +63,10 @@ func (c *chunk) orderLocked(w *work) {
 		w.refuse(0, errOwnerless(c.id))
 		return
 	}
+	if from := h.GetUncheckedFrom(); from != 0 && from <= c.srv.powerFailedAt.Load() {
+		w.refuse(0, dfserr.Errorf(dfserr.ErrBusy, "write to chunk %s: the writer has not heard of a power failure", c.id))
+		return
+	}
 	if tooFew {
 		w.refuse(0, dfserr.Errorf(dfserr.ErrTooFewReplicas, "write to chunk %s version %d, which has %d replicas", c.id, cfg.version, len(cfg.replicas)))
 		return

@@ -43,6 +43,8 @@ type Mutation struct {
 	// Guard, if set, is consulted before every attempt, including the first. Pending.Guard sets a
 	// guard after the start.
 	Guard Guard
+	// Follows, if set, is consulted before Guard, and nothing replaces it.
+	Follows EarlierWrites
 	// Done, if set, is called once with the outcome of a started mutation, before any waiter is
 	// woken, and even if there is none. It must not block.
 	Done func(Result, error)
@@ -101,6 +103,28 @@ type Guard interface {
 	MaySend() (wake <-chan struct{}, err error)
 }
 
+// EarlierWrites keeps a mutation from following writes that a power failure has taken.
+type EarlierWrites interface {
+	// Intact is like Guard.MaySend. It also returns the latest power failure that the answer covers.
+	// The primary refuses the attempt if it knows of a later one.
+	Intact() (checkedAt uint64, wake <-chan struct{}, err error)
+}
+
+// maySend consults Follows, and then a guard, which may be nil.
+func (m *Mutation) maySend(g Guard) (uncheckedFrom uint64, wake <-chan struct{}, err error) {
+	if m.Follows != nil {
+		checkedAt, wake, err := m.Follows.Intact()
+		if err != nil {
+			return 0, wake, err
+		}
+		uncheckedFrom = checkedAt + 1
+	}
+	if g != nil {
+		wake, err = g.MaySend()
+	}
+	return uncheckedFrom, wake, err
+}
+
 // Pending is a mutation that has been started.
 type Pending struct {
 	w           *Writer
@@ -122,6 +146,7 @@ type Pending struct {
 	failure   error       // of the last attempt
 	culprit   dfs.ServerID
 	attempts  int
+	unchecked uint64  // the next attempt's WriteHeader.unchecked_from
 	guard     Guard   // may be nil
 	stream    *stream // of the last attempt, or nil
 }
@@ -180,17 +205,16 @@ func (w *Writer) Do(ctx context.Context, m Mutation) (Result, error) {
 // Data is freed at that point, or when Start fails.
 func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 	var heldAt time.Time // when the Guard first held the mutation back
+	var unchecked uint64
 	w.mu.Lock()
 	for {
 		changed, chunk := w.changed.Next(), w.loc.Chunk
 		var kept *stream // may be holding back the mutations that block this one
 		var poll <-chan time.Time
 		if w.canSendLocked(&m) {
-			if m.Guard == nil {
-				break
-			}
-			wake, err := m.Guard.MaySend()
+			from, wake, err := m.maySend(m.Guard)
 			if err == nil {
+				unchecked = from
 				break
 			}
 			if heldAt.IsZero() {
@@ -226,7 +250,7 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 	}
 	now := time.Now()
 	p := &Pending{
-		w: w, m: m, guard: m.Guard, request: w.next, done: make(chan struct{}),
+		w: w, m: m, guard: m.Guard, unchecked: unchecked, request: w.next, done: make(chan struct{}),
 		startedAt: now, ackedBefore: w.x.uplink.acked.Load(), deadline: now.Add(w.x.cfg.OpTimeout),
 	}
 	w.next++
@@ -364,7 +388,7 @@ func (w *Writer) sendLocked(p *Pending) *stream {
 	h := &dfsv1.WriteHeader{
 		Chunk: uint64(w.loc.Chunk), Version: uint64(p.version), Kind: p.m.Kind, Offset: p.m.Off, Length: p.m.Len,
 		Writer: w.id, Request: p.request, Crcs: p.m.CRCs, AppendCrc: p.m.CRC, MinOffset: p.m.MinOff,
-		Sync: p.m.Sync, Permit: []byte(r.Permit), FirstVersion: uint64(p.first),
+		Sync: p.m.Sync, Permit: []byte(r.Permit), FirstVersion: uint64(p.first), UncheckedFrom: p.unchecked,
 	}
 	if p.first == 0 && p.m.Kind == dfsv1.MutationKind_APPEND {
 		p.first = p.version
@@ -387,6 +411,7 @@ func (w *Writer) sendLocked(p *Pending) *stream {
 
 // acked handles the acknowledgement of an attempt.
 func (w *Writer) acked(s *sending, ack *dfsv1.WriteAck, from *server) {
+	w.x.cfg.PowerFailedAt(ack.GetPowerFailedAt())
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err := dfserr.FromReason(ack.GetErrorReason(), ack.GetErrorText()); err != nil {
@@ -395,7 +420,6 @@ func (w *Writer) acked(s *sending, ack *dfsv1.WriteAck, from *server) {
 		return
 	}
 	w.measureLocked(s.p, from)
-	w.x.cfg.PowerFailedAt(ack.GetPowerFailedAt())
 	w.unsynced.record(acked{s.p.request, dfs.Seq(ack.GetSeq()), s.version, ack.GetActivation(), dfs.Seq(ack.GetBeganSeq())}, ack.GetOffset())
 	w.finishLocked(s.p, Result{
 		Off: ack.GetOffset(), ChunkLength: ack.GetChunkLength(), Version: s.version,
@@ -483,8 +507,8 @@ func (w *Writer) recover() {
 		var wake <-chan struct{}
 		for _, q := range batch {
 			var refused error
-			if q.guard != nil && !q.finished && err == nil {
-				wake, refused = q.guard.MaySend()
+			if !q.finished && err == nil {
+				q.unchecked, wake, refused = q.m.maySend(q.guard)
 			}
 			switch {
 			case q.finished:

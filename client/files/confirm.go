@@ -101,12 +101,12 @@ func (f *File) Confirmed(ctx context.Context, call func() error) error {
 
 // Loss returns the handle's sticky error if it has lost writes, so that it must not even read.
 func (f *File) Loss() error {
+	if !f.lost.Load() {
+		return nil
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.lost {
-		return f.err
-	}
-	return nil
+	return f.err
 }
 
 // MayHaveLost reports whether Confirm could wait or fail for any handle of a file. It never blocks.
@@ -124,7 +124,7 @@ func (t *Table) MayHaveLost(id dfs.InodeID) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for f := range in.handles {
-		if f.lost {
+		if f.lost.Load() {
 			return true
 		}
 	}
@@ -138,7 +138,8 @@ func (in *inode) loseHandles(err error, match func(*File) bool) {
 	defer in.mu.Unlock()
 	for f := range in.handles {
 		if match(f) {
-			f.err, f.lost = cmp.Or(f.err, err), true
+			f.err = cmp.Or(f.err, err)
+			f.lost.Store(true)
 			f.saveErrorsLocked()
 		}
 	}

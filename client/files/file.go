@@ -29,7 +29,7 @@ type File struct {
 	deferred       *deferredOpen // nil unless it was opened for writing without the leader
 	wantsWriteBack atomic.Bool   // it has been used for write-back
 	err            error         // guarded by mu: sticky error of a failed write
-	lost           bool          // guarded by mu: writes are lost, so reads fail with err too
+	lost           atomic.Bool   // set under mu: writes are lost, so reads fail with err too
 	refusal        error         // guarded by mu: the first write that a quota has refused
 
 	program       atomic.Pointer[Program] // nil if the client itself writes

@@ -35,6 +35,7 @@ func (f *File) start(ctx context.Context, w *chunkio.Writer, m chunkio.Mutation,
 	if m.Guard == nil {
 		m.Guard = locks.Guard(ctx)
 	}
+	m.Follows = earlierWrites{f}
 	f.inFlight.Add(1)
 	tree.BeginWrite(f.id, reached(base, &m, f.chunkSize-m.Len))
 	risky, by := riskyWrite{index: l.Index, chunk: l.Chunk, checked: f.t.Masters.PowerFailedAt()}, f.writingFor()

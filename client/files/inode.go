@@ -56,6 +56,8 @@ type inode struct {
 	losses    uint64        // guarded by mu: the number of calls of forgetWrites
 	announced atomic.Bool   // the leader may have a result of appendedTo that no sync has withdrawn
 	syncing   bool          // guarded by mu: syncRounds is running
+
+	verified atomic.Pointer[chan struct{}] // the result of verifySoon, while that is running
 }
 
 // written is how far a file has been written by this client.

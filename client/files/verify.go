@@ -52,6 +52,42 @@ func (t *Table) verify(ctx context.Context, id dfs.InodeID) error {
 	return nil
 }
 
+// earlierWrites holds a handle's mutations back while the file is in doubt, and fails them after a
+// loss. Otherwise a write that has waited for the servers would leave a gap in a log.
+type earlierWrites struct{ *File }
+
+// Intact implements chunkio.EarlierWrites.
+func (f earlierWrites) Intact() (checkedAt uint64, wake <-chan struct{}, err error) {
+	checkedAt = f.t.Masters.PowerFailedAt()
+	inDoubt := f.t.atRisk.inDoubt(f.id) // first, because a loss marks the handles before it ends the doubt
+	switch {
+	case f.lost.Load():
+		return 0, nil, errLostWrites(f.id)
+	case inDoubt:
+		return 0, f.verifySoon(), dfserr.Errorf(dfserr.ErrBusy, "inode %d: a power failure may have taken earlier writes", f.id)
+	}
+	return checkedAt, nil, nil
+}
+
+// verifySoon starts to verify the file, unless it has done so already. The channel is closed after
+// a success. After an error, the next call tries again.
+func (in *inode) verifySoon() <-chan struct{} {
+	done := make(chan struct{})
+	for !in.verified.CompareAndSwap(nil, &done) {
+		if running := in.verified.Load(); running != nil {
+			return *running
+		}
+	}
+	in.t.Tasks.Go(func() {
+		err := in.t.verify(in.t.Tasks.Life, in.id)
+		in.verified.Store(nil)
+		if err == nil {
+			close(done)
+		}
+	})
+	return done
+}
+
 // syncRisk syncs the writes of a risk, and removes them from the record. It returns ErrUnsyncedLost
 // if some are lost.
 func (t *Table) syncRisk(ctx context.Context, r risk) error {

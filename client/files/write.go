@@ -3,12 +3,14 @@ package files
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"dfs/client/chunkio"
 	"dfs/client/locks"
 	"dfs/client/masters"
 	"dfs/client/pending"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 )
 
 // WriteAt writes a range that the caller has validated, and returns when every replica has all of
@@ -193,6 +195,10 @@ func (f *File) finish(fr *frame, data []byte) {
 	defer cancel()
 	err := f.follow(ctx, fr, data)
 	f.outdated()
+	if errors.Is(err, dfserr.ErrUnsyncedLost) && f.Loss() != nil { // The write joins a known loss, which spares later handles.
+		f.t.losses.add(f.id, []Program{f.writingFor()}, bySync)
+		err = nil
+	}
 	fr.write.Finish(err)
 }
 

@@ -163,8 +163,11 @@ type WriteHeader struct {
 	Each []*WriteHeader `protobuf:"bytes,14,rep,name=each,proto3" json:"each,omitempty"`
 	// This frame has no data. The next frames of the stream have no header, and carry the `length` bytes in at most 32
 	// pieces. A client may use this only if the server has announced support in its response header.
-	InPieces      bool   `protobuf:"varint,15,opt,name=in_pieces,json=inPieces,proto3" json:"in_pieces,omitempty"`
-	FirstVersion  uint64 `protobuf:"varint,16,opt,name=first_version,json=firstVersion,proto3" json:"first_version,omitempty"` // of a repeated APPEND: the version with which it was first sent; 0 up to release 0.5.0
+	InPieces     bool   `protobuf:"varint,15,opt,name=in_pieces,json=inPieces,proto3" json:"in_pieces,omitempty"`
+	FirstVersion uint64 `protobuf:"varint,16,opt,name=first_version,json=firstVersion,proto3" json:"first_version,omitempty"` // of a repeated APPEND: the version with which it was first sent; 0 up to release 0.5.0
+	// If not 0, the writer has not checked its earlier writes for power failures from this index on. A primary that knows
+	// of one refuses the mutation, because it might follow a lost one.
+	UncheckedFrom uint64 `protobuf:"varint,17,opt,name=unchecked_from,json=uncheckedFrom,proto3" json:"unchecked_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -307,6 +310,13 @@ func (x *WriteHeader) GetInPieces() bool {
 func (x *WriteHeader) GetFirstVersion() uint64 {
 	if x != nil {
 		return x.FirstVersion
+	}
+	return 0
+}
+
+func (x *WriteHeader) GetUncheckedFrom() uint64 {
+	if x != nil {
+		return x.UncheckedFrom
 	}
 	return 0
 }
@@ -4367,7 +4377,7 @@ var File_dfs_v1_chunk_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\n" +
-	"\x12dfs/v1/chunk.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xc8\x03\n" +
+	"\x12dfs/v1/chunk.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xef\x03\n" +
 	"\vWriteHeader\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -4387,7 +4397,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x06permit\x18\r \x01(\fR\x06permit\x12'\n" +
 	"\x04each\x18\x0e \x03(\v2\x13.dfs.v1.WriteHeaderR\x04each\x12\x1b\n" +
 	"\tin_pieces\x18\x0f \x01(\bR\binPieces\x12#\n" +
-	"\rfirst_version\x18\x10 \x01(\x04R\ffirstVersion\"M\n" +
+	"\rfirst_version\x18\x10 \x01(\x04R\ffirstVersion\x12%\n" +
+	"\x0eunchecked_from\x18\x11 \x01(\x04R\runcheckedFrom\"M\n" +
 	"\n" +
 	"WriteFrame\x12+\n" +
 	"\x06header\x18\x01 \x01(\v2\x13.dfs.v1.WriteHeaderR\x06header\x12\x12\n" +
