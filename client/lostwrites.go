@@ -14,12 +14,13 @@ import (
 
 // Program is a program for which a file server writes.
 type Program struct {
-	ID  uint64 // not 0; the server chooses it, and a successor must understand it
+	ID  uint64 // the server chooses it, and a successor must understand it; 0 only for a reader
 	UID uint32
 }
 
 // SetProgram names the program that makes the File's next writes. If a power failure takes them,
 // new Files fail only while that program runs. Without SetProgram, the writer is the client itself.
+// A Sync ends only the losses of the File's program or user, unless that is root.
 func (l LowLevelFile) SetProgram(p Program) { l.f.open.SetProgram(files.Program(p)) }
 
 // WatchPrograms sets the function that tells whether a Program is still running. The client calls

@@ -81,6 +81,16 @@ func (s *Server) programOf(thread uint32) uint64 {
 	return program
 }
 
+// noteOpener tells the client who has opened a handle. Mapped pages and fallocate count as writes of
+// that program. For a reader only the user matters, which spares a look into /proc.
+func (s *Server) noteOpener(h *fileHandle, thread uint32) {
+	if h.writes {
+		s.setProgram(h, s.programOf(thread))
+	} else if h.opener != 0 {
+		s.setProgram(h, 0)
+	}
+}
+
 // noteWriter tells the client which program makes a WRITE. Without mayBlock, it returns false if it
 // would have to read /proc for that.
 func (s *Server) noteWriter(h *fileHandle, r *fuse.WriteRequest, mayBlock bool) bool {

@@ -187,6 +187,14 @@ func TestLossEndsWithItsProgram(t *testing.T) {
 			b.must(fusefs.Flush(b.file))
 			b.wantTaken(0, b.file)
 		},
+		"its first process has left a fork behind": func(b *blackout) {
+			// The fork reads its pauses from descriptor 4, and waits for the end of its parent.
+			end := b.shell(`exec 3<>f 4<&0; ` + write + `; exec 3>&-; exec 5> >(cat; exec <&4; pause; pause)`)
+			b.failPower()
+			b.want("while the fork runs", b.readsAnew(), unix.EIO)
+			end()
+			b.want("while it still runs", b.readsAnew(), unix.EIO)
+		},
 		"another program has written through its descriptor": func(b *blackout) {
 			b.shell(`exec 3<>f; ` + strings.Replace(write, "printf", "env printf", 1) + `; pause`)
 			b.failPower()
@@ -216,6 +224,21 @@ func TestFlushOfAnotherUserSucceedsAfterALoss(t *testing.T) {
 			if errors.Is(err, unix.EIO) != (uid == alice) {
 				b.Errorf("the flush of user %d returns %v", uid, err)
 			}
+			if uid == alice { // Her descriptor is still open.
+				b.wantTaken(alice, b.file)
+			}
 		}
+	}})
+}
+
+func TestSyncOfAnotherUserEndsNoLoss(t *testing.T) {
+	runBlackouts(t, map[string]func(*blackout){"": func(b *blackout) {
+		b.must(b.as(alice, func() error { b.overwrites(b.file); return nil }))
+		b.failPower()
+		syncs := func() error { return b.opens(b.file, os.O_RDONLY).Sync() }
+		b.want("the other user's sync", b.as(bob, syncs), unix.EIO)
+		b.want("a new descriptor", b.readsAnew(), unix.EIO)
+		b.want("the writer's sync", b.as(alice, syncs), unix.EIO)
+		b.wantText(b.file, syncedText)
 	}})
 }

@@ -168,9 +168,7 @@ func (v *savedState) orphaned() bool {
 func (s *Server) saveHandle(id fuse.HandleID, f File, a *Attr, flags uint32, opener client.Caller, thread uint32) *fileHandle {
 	h := s.newHandle(f, a, flags)
 	h.opener = opener.UID
-	if h.writes { // for mapped pages and fallocate
-		s.setProgram(h, s.programOf(thread))
-	}
+	s.noteOpener(h, thread)
 	if f, ok := f.(*sdkFile); ok && s.saved.file != nil {
 		f.f.LowLevel().Save(uint64(id), opener)
 		h.saved = s.saved.handles.Add(uint64(id), uint64(a.Inode), uint64(thread)<<handleThread|uint64(flags))

@@ -21,6 +21,12 @@ type Program struct {
 	UID uint32
 }
 
+// answersFor reports whether a program's sync counts as the report of another one's loss. Any user
+// who may read a file can sync it, and must not take the error from its writer.
+func (p Program) answersFor(writer Program) bool {
+	return p.UID == 0 || p.UID == writer.UID || p.ID != 0 && p.ID == writer.ID
+}
+
 // SetProgram names the program that makes the handle's next writes.
 func (f *File) SetProgram(p Program) { f.program.Store(&p) }
 
@@ -152,7 +158,8 @@ func (f *File) loseHandle() {
 }
 
 // ReportLoss ends a program's sync, whose result so far is synced. It returns the result with any
-// loss that no sync has reported, and new handles can use the file from then on.
+// loss that no sync has reported. If the caller answers for the writers, new handles can use the
+// file from then on.
 //
 // After the writers have ended, a write handle belongs to a program that was restarted. That takes
 // the file as it finds it, and gets no error. A read handle syncs only to confirm earlier writes.
@@ -163,13 +170,14 @@ func (f *File) ReportLoss(ctx context.Context, synced error) error {
 	if synced != nil && ctx.Err() != nil { // No program may get the error.
 		return synced
 	}
-	unreported := f.t.losses.awaiting(f.id, bySync)
-	if f.t.anyRuns(unreported) {
+	unreported, caller := f.t.losses.awaiting(f.id, bySync), f.writingFor()
+	own := slices.DeleteFunc(slices.Clone(unreported), func(l *loss) bool { return !caller.answersFor(l.Program) })
+	if f.t.anyRuns(own) {
 		f.loseHandles(errLostWrites(f.id), everyHandle)
-	} else if len(unreported) > 0 && !f.writes {
+	} else if f.t.anyRuns(unreported) || len(own) > 0 && !f.writes {
 		f.loseHandle()
 	}
-	f.t.losses.reported(f.id, unreported, bySync)
+	f.t.losses.reported(f.id, own, bySync)
 	return cmp.Or(f.Loss(), synced)
 }
 

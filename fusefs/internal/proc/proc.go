@@ -28,14 +28,15 @@ import (
 
 // Processes inspects the processes that use the mount.
 type Processes struct {
-	hidden bool // /proc belongs to another pid namespace than the PIDs in requests
+	hidden bool    // /proc belongs to another pid namespace than the PIDs in requests
+	census *census // may be nil if hidden
 }
 
 // New checks whether /proc belongs to this process's pid namespace, to which the PIDs in
 // requests refer.
 func New() Processes {
 	self, err := os.Readlink("/proc/self")
-	return Processes{hidden: err != nil || self != strconv.Itoa(os.Getpid())}
+	return Processes{hidden: err != nil || self != strconv.Itoa(os.Getpid()), census: new(census)}
 }
 
 // Elsewhere returns the Processes of a mount that was made in another pid namespace. The PIDs in

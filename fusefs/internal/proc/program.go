@@ -3,20 +3,42 @@ package proc
 import (
 	"errors"
 	"io/fs"
+	"math"
+	"os"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"syscall"
 
 	"dfs/internal/procstat"
 )
 
 // A program is a process that has called exec, together with its forks, such as a database with its
-// workers. Its id has the start time of that process above its PID, so that no other gets the same.
+// workers. They all have the stack at the address that exec has chosen at random. A program's id has
+// the start time of its first process above a mark of that address.
 const (
-	pidBits = 22 // PID_MAX_LIMIT in linux/threads.h
+	markBits = 28
 
 	// UnknownProgram is the id for invisible processes. It counts as running.
-	UnknownProgram = 1 << pidBits
+	UnknownProgram = math.MaxUint64
 )
+
+// markOf returns the bits of a stack's address that vary most. It is 0 for an unknown address.
+func markOf(stat procstat.Stat) uint64 {
+	const alignment = 16
+	return stat.Stack() / alignment % (1 << markBits)
+}
+
+// forkedFrom returns the parent of a process if both belong to one program. Otherwise the process
+// has called exec, its parent has, or another parent has adopted it.
+func forkedFrom(stat procstat.Stat) (parent procstat.Stat, ok bool) {
+	if !stat.Forked() {
+		return nil, false
+	}
+	parent, err := procstat.Read(stat.Parent())
+	return parent, err == nil && parent.Stack() == stat.Stack() && (stat.Stack() != 0 || stat.Parent() > 1)
+}
 
 // Program returns the id of a thread's program. forked says that the thread belongs to a fork,
 // which becomes another program if it calls exec.
@@ -31,14 +53,45 @@ func (p Processes) Program(thread uint32) (id uint64, forked bool) {
 		return UnknownProgram, false
 	}
 	forked = stat.Forked()
-	for stat.Forked() && stat.Parent() > 1 {
-		parent, err := procstat.Read(stat.Parent())
-		if err != nil || parent.Stack() != stat.Stack() { // The parent has adopted a daemon, or called exec.
-			break
-		}
-		pid, stat = stat.Parent(), parent
+	for parent, ok := forkedFrom(stat); ok; parent, ok = forkedFrom(stat) {
+		stat = parent
 	}
-	return stat.Start()<<pidBits | uint64(pid), forked
+	return stat.Start()<<markBits | markOf(stat), forked
+}
+
+// A head is a process whose parent does not belong to its program.
+type head struct {
+	pid         int
+	start, mark uint64
+	orphan      bool // It is a fork, such as a daemon, that has outlived its parent.
+}
+
+// readHead returns false if a process is no head, or has ended. An error means that it cannot tell.
+func readHead(pid int) (h head, ok bool, err error) {
+	stat, err := procstat.Read(pid)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ESRCH) || errors.Is(err, fs.ErrPermission) {
+		return head{}, false, nil
+	}
+	if err != nil || stat.Ended() || stat.Kernel() {
+		return head{}, false, err
+	}
+	_, follows := forkedFrom(stat)
+	return head{pid, stat.Start(), markOf(stat), stat.Forked()}, !follows, nil
+}
+
+func (h head) belongsTo(program uint64) bool {
+	start, mark := program>>markBits, program%(1<<markBits)
+	if h.start == start && (h.mark == 0 || mark == 0) { // The mount could not see the stack, then or now.
+		return true
+	}
+	return h.mark == mark && mark != 0 && (h.start == start || h.orphan)
+}
+
+// census is the latest list of all heads. It spares most calls of Runs a walk through /proc.
+type census struct {
+	mu     sync.Mutex
+	heads  []head // guarded by mu
+	newest uint64 // guarded by mu: the latest start among them
 }
 
 // Runs reports whether a program may still be running.
@@ -46,11 +99,43 @@ func (p Processes) Runs(program uint64) bool {
 	if program == UnknownProgram || p.hidden {
 		return true
 	}
-	stat, err := procstat.Read(int(program & (1<<pidBits - 1)))
-	if err != nil { // A process that ends during the read gives another error, and the next call knows.
-		return !errors.Is(err, fs.ErrNotExist)
+	c := p.census
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	belongs := func(h head) bool { return h.belongsTo(program) }
+	if i := slices.IndexFunc(c.heads, belongs); i >= 0 {
+		if h, ok, _ := readHead(c.heads[i].pid); ok && belongs(h) { // After an error, the walk decides.
+			return true
+		}
+	} else if program>>markBits < c.newest { // It had ended before the walk.
+		return false
 	}
-	return stat.Start() == program>>pidBits && !stat.Ended()
+	return c.take() != nil || slices.ContainsFunc(c.heads, belongs)
+}
+
+// take walks through /proc. The caller holds mu.
+func (c *census) take() error {
+	entries, err := os.ReadDir("/proc")
+	if err != nil {
+		return err
+	}
+	var heads []head
+	for _, e := range entries {
+		pid, err := strconv.Atoi(e.Name())
+		if err != nil {
+			continue
+		}
+		if h, ok, err := readHead(pid); err != nil {
+			return err
+		} else if ok {
+			heads = append(heads, h)
+		}
+	}
+	c.heads = heads
+	for _, h := range heads {
+		c.newest = max(c.newest, h.start)
+	}
+	return nil
 }
 
 // DumpsCore reports whether a thread's process is writing its core dump.
