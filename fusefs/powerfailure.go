@@ -81,8 +81,8 @@ func (s *Server) programOf(thread uint32) uint64 {
 	return program
 }
 
-// noteOpener tells the client who has opened a handle. Mapped pages and fallocate count as writes of
-// that program. For a reader only the user matters, which spares a look into /proc.
+// noteOpener tells the client who has opened a handle. Mapped pages and fallocate count as writes
+// of that program. For a reader only the user matters, which spares a look into /proc.
 func (s *Server) noteOpener(h *fileHandle, thread uint32) {
 	if h.writes {
 		s.setProgram(h, s.programOf(thread))

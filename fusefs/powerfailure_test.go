@@ -61,8 +61,8 @@ func (b *blackout) opens(path string, flags int) *os.File {
 	return f
 }
 
-// overwrites writes lostText, and waits until the replicas have it. The file stays open, because the
-// leader would soon sync a closed one.
+// overwrites writes lostText, and waits until the replicas have it. The file stays open, because
+// the leader would soon sync a closed one.
 func (b *blackout) overwrites(path string) *os.File {
 	b.Helper()
 	f := b.opens(path, os.O_RDWR|os.O_CREATE)

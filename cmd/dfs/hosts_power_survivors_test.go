@@ -85,8 +85,8 @@ func (r *powerTrial) outlive(i int, o outages) bool {
 	r.failedPrograms, r.unreadableChunks, r.lostSyncedBytes = 0, 0, 0
 	w := r.workUntilFailure(o.maxSteps)
 	if r.client == nil {
-		// ext4 works again only after a new mount. An fsync that races with its shutdown can succeed
-		// without effect, so these last steps promise nothing.
+		// ext4 works again only after a new mount. An fsync that races with its shutdown can
+		// succeed without effect, so these last steps promise nothing.
 		w.finish(stepsAfterOutage)
 		r.boot()
 	} else {

@@ -15,8 +15,8 @@ import (
 )
 
 // A program is a process that has called exec, together with its forks, such as a database with its
-// workers. They all have the stack at the address that exec has chosen at random. A program's id has
-// the start time of its first process above a mark of that address.
+// workers. They all have the stack at the address that exec has chosen at random. A program's id
+// has the start time of its first process above a mark of that address.
 const (
 	markBits = 28
 

@@ -54,8 +54,9 @@ func (ds *Defects) RecordReportedUnsynced(id dfs.ChunkID, server dfs.ServerID) {
 }
 
 // stopAwaitingUnsynced marks a chunk's absent replicas as unsynced if two of its other servers have
-// lost power, and one of them required writes too. Two power failures end the guarantee for unsynced
-// writes, but MayReduceTo would count only one, and the replica that is short may soon leave.
+// lost power, and one of them required writes too. Two power failures end the guarantee for
+// unsynced writes, but MayReduceTo would count only one, and the replica that is short may soon
+// leave.
 func (ds *Defects) stopAwaitingUnsynced(id dfs.ChunkID, r *chunks.Record) {
 	short := func(s dfs.ServerID) bool { return ds.Of(id, s)&(DefectStale|DefectMissing) != 0 }
 	if rebooted := ds.Fleet.Rebooted(r.Replicas); len(rebooted) < 2 || !slices.ContainsFunc(rebooted, short) {
