@@ -27,6 +27,10 @@ func (l LowLevelFile) SetProgram(p Program) { l.f.open.SetProgram(files.Program(
 // it without holding any lock.
 func (i Inodes) WatchPrograms(runs func(id uint64) bool) { i.c.files.WatchPrograms(runs) }
 
+// AssumeLocks says that the server keeps its programs' locks to itself. A Program with a failed
+// File for writing then always counts as holding one, which keeps new Files failing.
+func (i Inodes) AssumeLocks() { i.c.files.AssumeLocks() }
+
 // Confirm returns ErrUnsyncedLost if the File must fail because writes of this client are lost.
 // After a power failure it waits until it can tell, and otherwise it costs no call. Reads and
 // writes do this themselves. A file server calls it after it has fetched the length on which a read

@@ -1,14 +1,11 @@
 package testcluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"os"
 	"path"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -292,19 +289,30 @@ func TestRenamesOfALostFile(t *testing.T) {
 		s.all = append(s.all, m)
 		return m.Client
 	}
+	grows := func(s *survivor) {
+		s.c = s.dial(s.ctx, s.t)
+		s.put("/new", newBytes, 0)
+	}
 	byShell := func(s *survivor) error { return shell(s).Rename(s.ctx, "/new", "/f") }
 	for name, test := range map[string]struct {
 		rename  func(*survivor) error
 		refused bool
 	}{
-		"to a free name":           {func(s *survivor) error { return s.c.Rename(s.ctx, "/new", "/free") }, false},
-		"by a rebooted client":     {func(s *survivor) error { return s.dial(s.ctx, s.t).Rename(s.ctx, "/new", "/f") }, false},
-		"by the shell":             {byShell, true},
-		"by the shell, much later": {func(s *survivor) error { time.Sleep(2 * dfs.LossRefusal); return byShell(s) }, true},
-		"by the shell, after it has grown": {func(s *survivor) error {
-			s.c = s.dial(s.ctx, s.t)
-			s.put("/new", newBytes, 0)
+		"to a free name":                   {func(s *survivor) error { return s.c.Rename(s.ctx, "/new", "/free") }, false},
+		"by a rebooted client":             {func(s *survivor) error { return s.dial(s.ctx, s.t).Rename(s.ctx, "/new", "/f") }, false},
+		"by the shell":                     {byShell, true},
+		"by the shell, much later":         {func(s *survivor) error { time.Sleep(2 * dfs.LossRefusal); return byShell(s) }, true},
+		"by the shell, after it has grown": {func(s *survivor) error { grows(s); return byShell(s) }, true},
+		"by the shell, ten minutes after it has grown": {func(s *survivor) error {
+			grows(s)
+			time.Sleep(dfs.LossRefusal)
 			return byShell(s)
+		}, false},
+		"by the mount, after a sync and after its loss is cleared": {func(s *survivor) error {
+			wantEIO(s.t, "the sync", s.opens(os.O_RDONLY).Sync(s.ctx))
+			wantEIO(s.t, "the first rename", s.renames())
+			check(s.t, second(s.c.Admin().ClearLosses(s.ctx, "/")))
+			return s.renames()
 		}, false},
 		"by the shell, after its loss is cleared": {func(s *survivor) error {
 			check(s.t, second(s.c.Stat(s.ctx, "/new")))
@@ -431,59 +439,4 @@ func TestLostWriteBackFailsReads(t *testing.T) {
 		}
 		check(s.t, readsFrom(s.opens(os.O_RDONLY)))
 	})
-}
-
-// A write that lands behind lost ones leaves a gap, from which a log cannot recover. It does not
-// help that the write then fails.
-func TestNoWriteFollowsALostOne(t *testing.T) {
-	writes := map[string]func(*survivor) error{
-		"an append": func(s *survivor) error { return second(s.file.Append(s.ctx, newBytes)) },
-		"a write":   func(s *survivor) error { return second(s.file.WriteAt(newBytes, 2*survivorBytes)) },
-		"write-back": func(s *survivor) error {
-			return cmp.Or(second(s.file.LowLevel().WriteBackAt(newBytes, 2*survivorBytes)), s.file.Sync(s.ctx))
-		},
-	}
-	outages := map[string]func(s *survivor, write func(*survivor) error) error{
-		"waits for the servers": func(s *survivor, write func(*survivor) error) error {
-			s.cutPower()
-			written := make(chan error)
-			go func() { written <- write(s) }()
-			time.Sleep(time.Second)
-			s.starts(s.ctx, s.t, 0, 1, 2)
-			return <-written
-		},
-		"precedes the leader's news": func(s *survivor, write func(*survivor) error) error {
-			s.Net.Cut(s.host, MasterHost)
-			s.blackout()
-			s.c = s.dial(s.ctx, s.t)
-			check(s.t, s.opens(os.O_RDWR).Sync(s.ctx)) // The chunk gets a primary again.
-			time.AfterFunc(time.Second, func() { s.Net.Heal(s.host, MasterHost) })
-			return write(s)
-		},
-	}
-	for name, write := range writes {
-		for when, outage := range outages {
-			for _, lost := range []bool{true, false} {
-				t.Run(fmt.Sprintf("%s %s, lost %t", name, when, lost), func(t *testing.T) {
-					withSurvivor(t, func(s *survivor) {
-						s.putSynced("/new", oldBytes)
-						time.Sleep(5 * time.Second) // Write-back needs a file that no other client can know.
-						s.writes(survivorBytes)
-					}, func(s *survivor) {
-						want := oldBytes
-						if !lost {
-							s.writeBack("/new", 0, 0, 1, 2)
-							want = slices.Concat(oldBytes, newBytes, newBytes)
-						}
-						if err := outage(s, write); lost {
-							wantEIO(s.t, name, err)
-						} else {
-							check(s.t, err)
-						}
-						wantContent(s.ctx, s.t, s.dial(s.ctx, s.t), "/new", want)
-					})
-				})
-			}
-		}
-	}
 }

@@ -35,7 +35,8 @@ type riskyFile struct {
 	writes  []riskyWrite // by index, and then the oldest first; never empty
 	checked uint64       // the lowest among writes
 	writers []riskyWriter
-	aged    bool // it has not been written since the last call of forgetAged
+	latest  Program // the writer of the last write
+	aged    bool    // it has not been written since the last call of forgetAged
 }
 
 // riskyWrite stands for a series of writes to one chunk, with no power failure between them. If the
@@ -56,6 +57,7 @@ type riskyWrite struct {
 type riskyWriter struct {
 	Program
 	saved statefile.Record
+	upTo  []riskyWrite // the file's writes when another program took over; nil if unknown
 }
 
 // A risk is a copy of a file's record, for a sync that begins.
@@ -81,8 +83,11 @@ func (a *atRisk) add(id dfs.InodeID, w riskyWrite, by Program) (writes int, crow
 	defer a.mu.Unlock()
 	f := a.fileLocked(id, w.checked)
 	if !slices.ContainsFunc(f.writers, func(known riskyWriter) bool { return known.Program == by }) {
-		f.writers = append(f.writers, riskyWriter{by, a.savedWriters.Add(uint64(id), by.ID, uint64(by.UID))})
+		f.writers = append(f.writers, riskyWriter{Program: by, saved: a.savedWriters.Add(uint64(id), by.ID, uint64(by.UID))})
 		crowded = len(f.writers)%writersPruned == 0
+	}
+	if by != f.latest {
+		f.changeWriter(by)
 	}
 	a.serial++
 	w.serial, f.aged = a.serial, false
@@ -93,6 +98,22 @@ func (a *atRisk) add(id dfs.InodeID, w riskyWrite, by Program) (writes int, crow
 		a.insertLocked(f, w)
 	}
 	return a.writes, crowded
+}
+
+// maxUpTo bounds riskyWriter.upTo, because programs may take turns with each write.
+const maxUpTo = 16
+
+// changeWriter precedes a write of another program than the latest.
+func (f *riskyFile) changeWriter(to Program) {
+	for i := range f.writers {
+		switch w := &f.writers[i]; {
+		case w.Program == to:
+			w.upTo = nil
+		case w.Program == f.latest && len(f.writes) <= maxUpTo:
+			w.upTo = slices.Clone(f.writes)
+		}
+	}
+	f.latest = to
 }
 
 // fileLocked returns a file's record. The caller adds a write with the given value of checked.
@@ -300,6 +321,16 @@ func (a *atRisk) writersLocked(id dfs.InodeID) (programs []Program) {
 		}
 	}
 	return programs
+}
+
+// earlierWriters returns the writers of a file that have upTo.
+func (a *atRisk) earlierWriters(id dfs.InodeID) []riskyWriter {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if f := a.files[id]; f != nil {
+		return slices.DeleteFunc(slices.Clone(f.writers), func(w riskyWriter) bool { return len(w.upTo) == 0 })
+	}
+	return nil
 }
 
 // pruneWriters forgets the writers of a file that have ended, except for one of each user.

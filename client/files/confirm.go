@@ -15,48 +15,6 @@ import (
 // writers have ended. A failed read or write ends nothing, because a database's other processes
 // would go on.
 
-// Program identifies the program for which a handle writes. The zero value is the client itself.
-type Program struct {
-	ID  uint64
-	UID uint32
-}
-
-// answersFor reports whether a program's sync counts as the report of another one's loss. Any user
-// who may read a file can sync it, and must not take the error from its writer.
-func (p Program) answersFor(writer Program) bool {
-	return p.UID == 0 || p.UID == writer.UID || p.ID != 0 && p.ID == writer.ID
-}
-
-// SetProgram names the program that makes the handle's next writes.
-func (f *File) SetProgram(p Program) { f.program.Store(&p) }
-
-func (f *File) writingFor() Program {
-	if p := f.program.Load(); p != nil {
-		return *p
-	}
-	return Program{}
-}
-
-// WatchPrograms sets the function that tells whether a program of SetProgram is still running.
-func (t *Table) WatchPrograms(runs func(id uint64) bool) { t.programRuns.Store(&runs) }
-
-func (t *Table) runs(p Program) bool {
-	if runs := t.programRuns.Load(); runs != nil && p.ID != 0 {
-		return (*runs)(p.ID)
-	}
-	return !t.Proxy
-}
-
-// anyRuns reports whether any of the programs that have suffered some losses is still running.
-func (t *Table) anyRuns(list []*loss) bool {
-	return slices.ContainsFunc(list, func(l *loss) bool {
-		if !l.ended.Load() && !t.runs(l.Program) {
-			l.ended.Store(true)
-		}
-		return !l.ended.Load()
-	})
-}
-
 // Confirm returns ErrUnsyncedLost if a new handle must not use a file. It may wait for the cluster
 // after a power failure. A caller that has asked a server about the file calls it afterwards.
 func (t *Table) Confirm(ctx context.Context, id dfs.InodeID) error {
@@ -67,7 +25,7 @@ func (t *Table) Confirm(ctx context.Context, id dfs.InodeID) error {
 }
 
 func (t *Table) knownLoss(id dfs.InodeID) error {
-	if t.anyRuns(t.losses.awaiting(id, bySync)) {
+	if t.anyRuns(t.losses.awaiting(id, bySync)) || t.keptByLocks(id) {
 		return errLostWrites(id)
 	}
 	return nil
@@ -117,24 +75,30 @@ func (f *File) Loss() error {
 
 // MayHaveLost reports whether Confirm could wait or fail for any handle of a file. It never blocks.
 func (t *Table) MayHaveLost(id dfs.InodeID) bool {
-	if t.atRisk.inDoubt(id) || len(t.losses.awaiting(id, bySync)) > 0 {
-		return true
-	}
+	return t.atRisk.inDoubt(id) || len(t.losses.awaiting(id, bySync)) > 0 || len(t.lostHandles(id)) > 0
+}
+
+func (t *Table) lostHandles(id dfs.InodeID) []*File {
 	if !t.hasLostHandles.Load() {
-		return false
+		return nil
 	}
 	in, open := t.Pending.UserOf(id).(*inode)
 	if !open {
-		return false
+		return nil
 	}
+	return in.handlesWith(func(f *File) bool { return f.lost.Load() })
+}
+
+// handlesWith returns the handles that match. It calls match under mu.
+func (in *inode) handlesWith(match func(*File) bool) (list []*File) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for f := range in.handles {
-		if f.lost.Load() {
-			return true
+		if match(f) {
+			list = append(list, f)
 		}
 	}
-	return false
+	return list
 }
 
 // loseHandles makes the handles that match fail for good. They keep an earlier error.

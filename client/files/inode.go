@@ -78,13 +78,9 @@ func (in *inode) Lost(err error) {
 		return
 	}
 	var writers []Program
-	in.mu.Lock()
-	for f := range in.handles {
-		if f.writes {
-			writers = append(writers, f.writingFor())
-		}
+	for _, f := range in.handlesWith(func(f *File) bool { return f.writes }) {
+		writers = append(writers, f.writingFor())
 	}
-	in.mu.Unlock()
 	in.t.losses.add(in.id, writers, bySync)
 	in.loseHandles(err, everyHandle)
 }

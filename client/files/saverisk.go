@@ -78,7 +78,7 @@ func (a *atRisk) restore(state *statefile.File) {
 	}
 	for _, r := range a.savedWriters.Records() {
 		if f := a.files[dfs.InodeID(r.Key())]; f != nil {
-			f.writers = append(f.writers, riskyWriter{restoredProgram(r), r})
+			f.writers = append(f.writers, riskyWriter{Program: restoredProgram(r), saved: r})
 		} else {
 			a.savedWriters.Remove(r)
 		}

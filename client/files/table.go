@@ -81,7 +81,9 @@ type Table struct {
 	verifying      async.KeyedLocks[dfs.InodeID]
 	losses         losses
 	programRuns    atomic.Pointer[func(uint64) bool]
-	hasLostHandles atomic.Bool // some handle has ever failed for a loss
+	hasLostHandles atomic.Bool   // some handle has ever failed for a loss
+	hiddenLocks    atomic.Bool   // see AssumeLocks
+	sweptAt        atomic.Uint64 // the power failure for which verifyAll has last started
 }
 
 // New returns a Table. It builds a chunkio.IO from chunks, with itself as the Source.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -33,6 +34,9 @@ func (t *Table) risked(id dfs.InodeID, w riskyWrite, by Program) {
 // loss is recorded. An error means that the client cannot tell yet.
 func (t *Table) verify(ctx context.Context, id dfs.InodeID) error {
 	for t.atRisk.inDoubt(id) {
+		if known := t.Masters.PowerFailedAt(); t.sweptAt.Swap(known) != known {
+			t.Tasks.Go(t.verifyAll)
+		}
 		unlock, err := t.verifying.Lock(ctx, id)
 		if err != nil {
 			return err
@@ -50,6 +54,19 @@ func (t *Table) verify(ctx context.Context, id dfs.InodeID) error {
 		}
 	}
 	return nil
+}
+
+// sweepAtOnce is how many files verifyAll verifies at a time. The cluster is still recovering.
+const sweepAtOnce = 8
+
+// verifyAll verifies all files in the background, so that programs need not wait for each in turn.
+func (t *Table) verifyAll() {
+	var g errgroup.Group
+	g.SetLimit(sweepAtOnce)
+	for _, id := range t.filesAtRisk() {
+		g.Go(func() error { return t.verify(t.Tasks.Life, id) })
+	}
+	_ = g.Wait() // The next use of such a file tries again.
 }
 
 // earlierWrites holds a handle's mutations back while the file is in doubt, and fails them after a
@@ -185,7 +202,10 @@ func (t *Table) loseLocked(r risk) {
 	if t.Caches { // Other clients have no Flush.
 		awaited |= byFlush
 	}
-	t.atRisk.remove(r.id, func(writers []Program) { t.losses.add(r.id, writers, awaited) })
+	unharmed := t.unharmed(ctx, r.id)
+	t.atRisk.remove(r.id, func(writers []Program) {
+		t.losses.add(r.id, slices.DeleteFunc(writers, func(p Program) bool { return slices.Contains(unharmed, p) }), awaited)
+	})
 }
 
 // forgetWrites drops what the client knows of a file from its acknowledgements, so that no later

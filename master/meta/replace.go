@@ -121,13 +121,16 @@ func (s *Service) syncFile(ctx context.Context, cmd *dfsv1.Command, id dfs.Inode
 
 // mayTakeForWhole reports whether the caller of a rename may not know that a file has lost writes.
 // A program that has started after the loss knows the file only as it is, and must be able to
-// rotate its log. The age of a shell's caller is unknown, so that file must have grown again.
+// rotate its log. The age of a shell's caller is unknown, so that log must also have grown again.
 func (s *Service) mayTakeForWhole(h *dfsv1.MutationHeader, guard *dfsv1.ReplaceGuard, loss *dfsv1.LossRecord, length int64) bool {
-	if guard != nil && guard.GetFirstSession() == 0 {
-		return !loss.GetAcknowledged() && length <= loss.GetLength()
+	recent := s.Now().Sub(time.Unix(0, loss.GetTimeNs())) < dfs.LossRefusal
+	switch {
+	case loss.GetAcknowledged():
+		return false
+	case guard != nil && guard.GetFirstSession() == 0:
+		return recent || length <= loss.GetLength()
 	}
-	began := cmp.Or(guard.GetFirstSession(), h.GetSession())
-	return began < loss.GetWrittenAt() && s.Now().Sub(time.Unix(0, loss.GetTimeNs())) < dfs.LossRefusal
+	return recent && cmp.Or(guard.GetFirstSession(), h.GetSession()) < loss.GetWrittenAt()
 }
 
 // syncChunks is the part of syncFile for a marked file. closing is the request that closes it, or

@@ -9,26 +9,31 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 
 	"dfs/internal/procstat"
 )
 
 // A program is a process that has called exec, together with its forks, such as a database with its
-// workers. They all have the stack at the address that exec has chosen at random. A program's id
-// has the start time of its first process above a mark of that address.
+// workers. They all have the stack at the address that exec has chosen at random. From the top, a
+// program's id has the start time of its first process, the end of its PID, and a mark of that address.
 const (
-	markBits = 28
+	pidBits  = 7 // enough to tell the processes of one clock tick apart
+	markBits = 21
 
 	// UnknownProgram is the id for invisible processes. It counts as running.
 	UnknownProgram = math.MaxUint64
 )
 
-// markOf returns the bits of a stack's address that vary most. It is 0 for an unknown address.
-func markOf(stat procstat.Stat) uint64 {
+// idOf returns the id of the program whose first process this is. The mark is 0 if the mount may not
+// see the stack.
+func idOf(pid int, stat procstat.Stat) uint64 {
 	const alignment = 16
-	return stat.Stack() / alignment % (1 << markBits)
+	return (stat.Start()<<pidBits|uint64(pid)%(1<<pidBits))<<markBits | markOf(stat.Stack()/alignment)
 }
+
+func startOf(id uint64) uint64   { return id >> (pidBits + markBits) }
+func processOf(id uint64) uint64 { return id >> markBits }
+func markOf(id uint64) uint64    { return id % (1 << markBits) }
 
 // forkedFrom returns the parent of a process if both belong to one program. Otherwise the process
 // has called exec, its parent has, or another parent has adopted it.
@@ -54,37 +59,37 @@ func (p Processes) Program(thread uint32) (id uint64, forked bool) {
 	}
 	forked = stat.Forked()
 	for parent, ok := forkedFrom(stat); ok; parent, ok = forkedFrom(stat) {
-		stat = parent
+		pid, stat = stat.Parent(), parent
 	}
-	return stat.Start()<<markBits | markOf(stat), forked
+	return idOf(pid, stat), forked
 }
 
 // A head is a process whose parent does not belong to its program.
 type head struct {
-	pid         int
-	start, mark uint64
-	orphan      bool // It is a fork, such as a daemon, that has outlived its parent.
+	pid    int
+	id     uint64
+	orphan bool // It is a fork, such as a daemon, that has outlived its parent.
 }
 
 // readHead returns false if a process is no head, or has ended. An error means that it cannot tell.
 func readHead(pid int) (h head, ok bool, err error) {
 	stat, err := procstat.Read(pid)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ESRCH) || errors.Is(err, fs.ErrPermission) {
+	if err != nil { // A process that ends during the read gives another error than afterwards.
+		stat, err = procstat.Read(pid)
+	}
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return head{}, false, nil
 	}
-	if err != nil || stat.Ended() || stat.Kernel() {
+	if err != nil || stat.Ended() {
 		return head{}, false, err
 	}
 	_, follows := forkedFrom(stat)
-	return head{pid, stat.Start(), markOf(stat), stat.Forked()}, !follows, nil
+	return head{pid, idOf(pid, stat), stat.Forked()}, !follows, nil
 }
 
+// belongsTo also holds for a first process that has called exec again, because it keeps its files.
 func (h head) belongsTo(program uint64) bool {
-	start, mark := program>>markBits, program%(1<<markBits)
-	if h.start == start && (h.mark == 0 || mark == 0) { // The mount could not see the stack, then or now.
-		return true
-	}
-	return h.mark == mark && mark != 0 && (h.start == start || h.orphan)
+	return processOf(h.id) == processOf(program) || h.orphan && markOf(h.id) == markOf(program) && markOf(program) != 0
 }
 
 // census is the latest list of all heads. It spares most calls of Runs a walk through /proc.
@@ -107,7 +112,7 @@ func (p Processes) Runs(program uint64) bool {
 		if h, ok, _ := readHead(c.heads[i].pid); ok && belongs(h) { // After an error, the walk decides.
 			return true
 		}
-	} else if program>>markBits < c.newest { // It had ended before the walk.
+	} else if startOf(program) < c.newest { // It had ended before the walk.
 		return false
 	}
 	return c.take() != nil || slices.ContainsFunc(c.heads, belongs)
@@ -133,7 +138,7 @@ func (c *census) take() error {
 	}
 	c.heads = heads
 	for _, h := range heads {
-		c.newest = max(c.newest, h.start)
+		c.newest = max(c.newest, startOf(h.id))
 	}
 	return nil
 }
