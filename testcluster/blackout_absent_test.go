@@ -62,6 +62,7 @@ func TestSnapshotWithoutAnAbsentMachine(t *testing.T) {
 	}
 	withEachAbsent(t, work, func(s *blackoutSite) {
 		time.Sleep(2 * time.Minute)
+		s.c = s.dial(s.ctx, s.t) // The writer's own reads would fail even after the revert.
 		wantUnreadable := func(path string) {
 			if got, err := s.c.ReadFile(s.ctx, path); err == nil {
 				s.t.Errorf("a read of %s returns %d bytes", path, len(got))
