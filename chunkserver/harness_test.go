@@ -67,6 +67,8 @@ type fakeMaster struct {
 
 	slowLinks []uint64 // the servers with a verdict
 
+	powerFailedAt uint64 // the latest power failure that it names
+
 	beforeRelease func() error // runs before a heartbeat with releases takes effect; an error ends the stream
 
 	holdLookup chan struct{} // delays the reply to the next lookup until it is closed
@@ -163,7 +165,7 @@ func (m *fakeMaster) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 		reply := &dfsv1.HeartbeatReply{
 			ClusterId: m.cluster, Number: req.GetNumber(), ServingLeaseMs: testLease.Milliseconds(), WriteLeaseMs: 30_000,
 			IntervalMs: testInterval.Milliseconds(), ReportChunks: req.GetNumber() == 1 || m.askAlways,
-			Index: m.index, MinReplicas: m.minimum, SupportedLevel: m.level, SlowLinks: m.slowLinks,
+			Index: m.index, MinReplicas: m.minimum, SupportedLevel: m.level, SlowLinks: m.slowLinks, PowerFailedAt: m.powerFailedAt,
 		}
 		for id, s := range m.servers {
 			reply.Members = append(reply.Members, &dfsv1.ServerAddr{Server: id, Addr: s.addr})

@@ -289,3 +289,30 @@ func TestRestartSyncsWithoutSyncfs(t *testing.T) {
 		w.mustRead(nd, v, 0, want)
 	})
 }
+
+// A client may hear of a power failure only from the reply that shows what is left of its writes.
+func TestRepliesNameThePowerFailure(t *testing.T) {
+	const failedAt = 77
+	inBubble(t, 1, nil, func(w *world) {
+		v, nd := w.master.configure(testChunk, nil, w.nodes...).GetVersion(), w.nodes[0]
+		w.master.mu.Lock()
+		w.master.powerFailedAt = failedAt
+		w.master.mu.Unlock()
+		time.Sleep(2 * testInterval)
+		ack, c := w.retry(0, text(1, 5000), 1, 1), w.client(nd)
+		_, header, readErr := w.read(nd, v, 0, 5000)
+		plan, planErr := c.ReadPlan(w.ctx, &dfsv1.ReadPlanRequest{Chunk: testChunk, Version: v, Length: 5000, WithoutLog: true})
+		digest, digestErr := c.Digest(w.ctx, &dfsv1.DigestRequest{Chunk: testChunk, Version: v, Length: 5000})
+		synced, syncErr := c.Sync(w.ctx, &dfsv1.SyncRequest{Chunk: testChunk, Version: v})
+		if err := errors.Join(readErr, planErr, digestErr, syncErr); err != nil {
+			w.t.Fatal(err)
+		}
+		for call, reply := range map[string]interface{ GetPowerFailedAt() uint64 }{
+			"Write": ack, "Read": header, "ReadPlan": plan, "Digest": digest, "Sync": synced,
+		} {
+			if got := reply.GetPowerFailedAt(); got != failedAt {
+				w.t.Errorf("the reply to %s names the power failure %d, want %d", call, got, failedAt)
+			}
+		}
+	})
+}
