@@ -36,6 +36,22 @@ func TestRecordReportedUnsynced(t *testing.T) {
 	})
 }
 
+// An absent replica may be the only one with the unsynced writes, so one power failure is no reason
+// to go on without it.
+func TestWhenAnAbsentReplicaIsNotAwaited(t *testing.T) {
+	table(t, map[string]Defect{
+		"away+leaving rebooted+stale rebooted+unsynced":   DefectUnsynced,
+		"away+leaving rebooted+missing rebooted+unsynced": DefectUnsynced,
+		"away+leaving rebooted+stale unsynced":            0,
+		"away+leaving rebooted rebooted":                  0,
+		"away+leaving rebooted rebooted stale":            0,
+		"leaving rebooted+stale rebooted+unsynced":        0,
+	}, func(f *fixture) Defect {
+		f.mayReduceAsking()
+		return f.defectsOf(1)
+	})
+}
+
 func TestPowerLossBeforeTheTerm(t *testing.T) {
 	with(t, "!Activate: rebooted whole", func(f *fixture) {
 		witnessed := f.AddChunk(1, 3)
