@@ -1,0 +1,49 @@
+package fusefs
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"bazil.org/fuse"
+
+	"dfs/internal/bubble"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+// unsyncableFile has lost writes.
+type unsyncableFile struct{ File }
+
+func (unsyncableFile) Sync(context.Context) error { return dfserr.ErrUnsyncedLost }
+
+// The process whose sync has failed needs a moment to stop the others of its database.
+func TestOpenWaitsAfterAReportedLoss(t *testing.T) {
+	for name, c := range map[string]struct {
+		inode       dfs.InodeID
+		after, want time.Duration
+	}{
+		"at once":      {lossFile, 0, reportPause},
+		"a bit later":  {lossFile, reportPause / 4, reportPause * 3 / 4},
+		"much later":   {lossFile, 2 * reportPause, 0},
+		"another file": {lossOtherFile, 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				r := newLossRig(t)
+				r.files[writeHandle].file = unsyncableFile{}
+				r.slots = make(chan struct{}, 1)
+				r.slots <- struct{}{} // The open has it.
+				if err := r.fsync(t.Context(), &fuse.FsyncRequest{Handle: writeHandle}); !errors.Is(err, dfserr.ErrUnsyncedLost) {
+					t.Fatalf("fsync returns %v", err)
+				}
+				time.Sleep(c.after)
+				begun := time.Now()
+				if err := r.admitOpen(t.Context(), unsyncableFile{}, &Attr{Inode: c.inode}); err != nil || time.Since(begun) != c.want {
+					t.Errorf("the open returns %v after %v, want nil after %v", err, time.Since(begun), c.want)
+				}
+			})
+		})
+	}
+}
