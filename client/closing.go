@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -77,14 +79,15 @@ func (i Inodes) SyncFS(ctx context.Context) error {
 	if !i.c.cfg.CacheNames {
 		return dfserr.Errorf(dfserr.ErrUnsupported, "syncing all files requires Config.CacheNames")
 	}
-	if err := i.c.files.Flush(ctx); err != nil {
+	err := i.c.files.Flush(ctx)
+	if err != nil && !errors.Is(err, dfserr.ErrUnsyncedLost) {
 		return err
 	}
 	for dir := range i.c.pending.Status().Lost {
-		err := i.c.pending.SyncDir(ctx, dir) // so that the loss is reported only once
-		return dfserr.Errorf(dfserr.ErrBehindLost, "write-back operations in directory %d failed: %v", dir, err)
+		lost := i.c.pending.SyncDir(ctx, dir) // so that one call reports all losses, and only once
+		err = cmp.Or(err, dfserr.Errorf(dfserr.ErrBehindLost, "write-back operations in directory %d failed: %v", dir, lost))
 	}
-	return nil
+	return err
 }
 
 // Close is Shutdown, bounded only by Config.OpTimeout.

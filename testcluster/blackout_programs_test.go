@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
 	"dfs/client"
+	"dfs/internal/dfs"
 )
 
 // Tests of what the programs on a surviving mount need for their recovery.
@@ -85,11 +87,11 @@ func TestIdleProcessOfADatabaseKeepsTheLoss(t *testing.T) {
 				log := s.opensFor(idle, "/new")
 				switch locks {
 				case "held":
-					check(s.t, second(s.opensFor(idle, "/index").Lock(s.ctx, client.LockShared)))
+					check(s.t, second(s.opensFor(idle, "/index").Lock(s.ctx, client.SharedLock)))
 				case "hidden":
 					s.c.Inodes().AssumeLocks()
 				case "another program's":
-					check(s.t, second(s.opensFor(idle+1, "/index").Lock(s.ctx, client.LockShared)))
+					check(s.t, second(s.opensFor(idle+1, "/index").Lock(s.ctx, client.SharedLock)))
 				}
 				s.blackout()
 				wantEIO(s.t, "the sync", s.opens(os.O_RDONLY).Sync(s.ctx))
@@ -155,4 +157,52 @@ func TestOneFileInDoubtVerifiesAll(t *testing.T) {
 			s.t.Error("the other file is still in doubt")
 		}
 	})
+}
+
+// The session has expired with changes in two directories. Each used to fail a flush of its own.
+func TestOneFlushReportsAllLostChanges(t *testing.T) {
+	withSurvivor(t, func(*survivor) {}, func(s *survivor) {
+		inodes := s.c.Inodes()
+		mkdir := func(parent client.InodeID, name string) client.InodeID {
+			a, err := inodes.Make(s.ctx, client.Caller{}, parent, []byte(name), client.NewNode{Mode: syscall.S_IFDIR | 0o755})
+			check(s.t, err)
+			return a.Inode
+		}
+		dirs := []client.InodeID{mkdir(dfs.RootInode, "a"), mkdir(dfs.RootInode, "b")}
+		for i := range 20 { // The mount gets their delegations.
+			mkdir(dirs[i%2], fmt.Sprint(i))
+		}
+		check(s.t, inodes.SyncFS(s.ctx))
+		s.Net.Cut(s.host, MasterHost)
+		for _, dir := range dirs {
+			mkdir(dir, "lost")
+		}
+		s.lateBlackout()
+		wantErr(s.t, "the first flush", inodes.SyncFS(s.ctx), client.ErrBehindLost)
+		check(s.t, inodes.SyncFS(s.ctx))
+	})
+}
+
+// The job does not sync, and does not use a file again after its close.
+func TestConfirmWrites(t *testing.T) {
+	for name, test := range map[string]struct {
+		then func(*blackoutSite)
+		want error
+	}{
+		"no power failure":   {func(*blackoutSite) {}, nil},
+		"a loss":             {(*blackoutSite).blackout, client.ErrUnsyncedLost},
+		"a harmless failure": {func(s *blackoutSite) { time.Sleep(time.Minute); s.blackout() }, nil},
+		"a removed file":     {func(s *blackoutSite) { s.blackout(); check(s.t, s.c.Remove(s.ctx, "/new")) }, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBlackoutSite(t, func(s *blackoutSite) {
+				s.put("/new", newBytes, 0)
+				test.then(s)
+				s.put("/next", newBytes, 0)
+				if err := s.c.ConfirmWrites(s.ctx); !errors.Is(err, test.want) {
+					s.t.Errorf("ConfirmWrites returns %v, want %v", err, test.want)
+				}
+			})
+		})
+	}
 }

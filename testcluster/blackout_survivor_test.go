@@ -305,7 +305,7 @@ func TestRenamesOfALostFile(t *testing.T) {
 		"by the shell, after it has grown": {func(s *survivor) error { grows(s); return byShell(s) }, true},
 		"by the shell, ten minutes after it has grown": {func(s *survivor) error {
 			grows(s)
-			time.Sleep(dfs.LossRefusal)
+			time.Sleep(dfs.LossRefusal + time.Minute)
 			return byShell(s)
 		}, false},
 		"by the mount, after a sync and after its loss is cleared": {func(s *survivor) error {

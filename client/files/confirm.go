@@ -161,6 +161,20 @@ func (t *Table) TakeLosses(ctx context.Context, match func(Program) bool, report
 	}
 }
 
+// ConfirmAll verifies all files. It returns the number of those that still exist, and have a loss
+// that no sync has reported.
+func (t *Table) ConfirmAll(ctx context.Context) (lost int, _ error) {
+	if err := t.verifyAll(ctx); err != nil {
+		return 0, err
+	}
+	for _, id := range t.losses.all() {
+		if len(t.losses.awaiting(id, bySync)) > 0 && !t.isRemoved(ctx, id) {
+			lost++
+		}
+	}
+	return lost, nil
+}
+
 // isRemoved reports whether a file is known to have neither a name nor a handle on this client.
 func (t *Table) isRemoved(ctx context.Context, id dfs.InodeID) bool {
 	reply, err := t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(id), Unsynced: true})

@@ -273,6 +273,7 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 	counts = slices.Concat(last.refused[:min(len(last.refused), countsPerCall-len(counts))], counts)
 	if slices.ContainsFunc(counts, (*dfsv1.HoleCount).GetLost) {
 		f.t.lose(f.t.atRisk.of(f.id))
+		losses = f.lossCount() // No known power failure explains this loss, so the record must require the writes.
 	}
 	modifiedNS := int64(0)
 	if !last.at.IsZero() {

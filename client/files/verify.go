@@ -35,7 +35,8 @@ func (t *Table) risked(id dfs.InodeID, w riskyWrite, by Program) {
 func (t *Table) verify(ctx context.Context, id dfs.InodeID) error {
 	for t.atRisk.inDoubt(id) {
 		if known := t.Masters.PowerFailedAt(); t.sweptAt.Swap(known) != known {
-			t.Tasks.Go(t.verifyAll)
+			// Programs then need not wait for each file in turn. After an error, a file's next use tries again.
+			t.Tasks.Go(func() { _ = t.verifyAll(t.Tasks.Life) })
 		}
 		unlock, err := t.verifying.Lock(ctx, id)
 		if err != nil {
@@ -59,14 +60,17 @@ func (t *Table) verify(ctx context.Context, id dfs.InodeID) error {
 // sweepAtOnce is how many files verifyAll verifies at a time. The cluster is still recovering.
 const sweepAtOnce = 8
 
-// verifyAll verifies all files in the background, so that programs need not wait for each in turn.
-func (t *Table) verifyAll() {
+// verifyAll is verify for all files.
+func (t *Table) verifyAll(ctx context.Context) error {
+	if !t.atRisk.anyInDoubt() {
+		return nil
+	}
 	var g errgroup.Group
 	g.SetLimit(sweepAtOnce)
 	for _, id := range t.filesAtRisk() {
-		g.Go(func() error { return t.verify(t.Tasks.Life, id) })
+		g.Go(func() error { return t.verify(ctx, id) })
 	}
-	_ = g.Wait() // The next use of such a file tries again.
+	return g.Wait()
 }
 
 // earlierWrites holds a handle's mutations back while the file is in doubt, and fails them after a

@@ -3,6 +3,7 @@ package pending
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -318,12 +319,23 @@ func (q *changeQueue) lose(ch *change, err error) {
 		return
 	}
 	if !awaited {
-		q.cfg.Logger.Warn("write-back directory operation failed and is lost", "change", ch.msg.String(), "error", err)
+		q.cfg.Logger.Warn("write-back directory operation failed and is lost", "change", describe(ch.msg), "error", err)
 	}
 	if ch.file != nil {
 		ch.file.User.Lost(err)
 		q.loseClosed(ch.file, err)
 	}
+}
+
+// describe returns a change for the log, which must not have the bytes of files.
+func describe(c *dfsv1.NameChange) string {
+	if w := c.GetWrite(); w != nil {
+		return fmt.Sprintf("write of %d bytes to inode %d", len(w.GetData()), w.GetInode())
+	}
+	if create := c.GetCreate(); create != nil {
+		return fmt.Sprintf("creation of %q in directory %d", create.GetName(), create.GetParent().GetInode())
+	}
+	return c.String()
 }
 
 // endBatch applies the reply to a batch, and wakes the calls that wait for it.

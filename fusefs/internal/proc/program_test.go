@@ -72,7 +72,7 @@ func TestRunsUntilItsProcessEnds(t *testing.T) {
 	if !New().Runs(program) {
 		t.Error("a running program counts as ended")
 	}
-	if New().Runs(program - 1<<pidBits) {
+	if New().Runs(program - 1<<(pidBits+markBits)) {
 		t.Error("an earlier program with the same PID counts as running")
 	}
 	s.in.Close()
@@ -94,7 +94,7 @@ func TestInvisibleProgramRuns(t *testing.T) {
 	if !New().Runs(programOf(0)) {
 		t.Error("a program outside the namespace counts as ended")
 	}
-	if !Elsewhere().Runs(programOf(uint32(os.Getpid())) + 1<<pidBits) {
+	if !Elsewhere().Runs(programOf(uint32(os.Getpid())) + 1<<(pidBits+markBits)) {
 		t.Error("a program counts as ended according to the /proc of another namespace")
 	}
 }

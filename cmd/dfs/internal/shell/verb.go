@@ -14,6 +14,7 @@ import (
 	"time"
 	"unicode"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 )
 
@@ -309,6 +310,9 @@ func Run(ctx context.Context, env *cli.Env, v *Verb, as string, args []string) i
 		if one.FS == nil {
 			continue
 		}
+		if err == nil {
+			err = confirmWrites(ctx, one.FS.Client)
+		}
 		if closeErr := one.FS.Close(); err == nil && closeErr != nil {
 			sh.Env.Debugf("closing the session: %v", closeErr)
 		}
@@ -529,4 +533,14 @@ func (sh *Shell) ExpandExisting(ctx context.Context, args []string, follow bool,
 		return nil, err
 	}
 	return all, nil
+}
+
+// confirmWrites fails a command that has waited through a power failure of the servers, if that has
+// damaged files which it had already closed.
+func confirmWrites(ctx context.Context, c *client.Client) error {
+	err := c.ConfirmWrites(ctx)
+	if errors.Is(err, client.ErrUnsyncedLost) {
+		return fmt.Errorf("%w; write them again ('dfs admin losses' lists them)", err)
+	}
+	return err
 }
