@@ -15,7 +15,8 @@ import (
 
 // ConfirmWrites returns ErrUnsyncedLost if a power failure has taken writes of this client, also to
 // closed files, and no Sync has reported that. It suits the end of a job that does not sync its
-// files. It costs no call unless the client has heard of a power failure, so it makes nothing durable.
+// files. It costs no call unless the client has heard of a power failure, so it makes nothing
+// durable.
 func (c *Client) ConfirmWrites(ctx context.Context) error {
 	lost, err := c.files.ConfirmAll(ctx)
 	if lost > 0 {

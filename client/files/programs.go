@@ -7,8 +7,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// A file server writes for many programs. This file tells which of them a loss concerns, and for how
-// long.
+// A file server writes for many programs. This file tells which of them a loss concerns, and for
+// how long.
 
 // Program identifies the program for which a handle writes. The zero value is the client itself.
 type Program struct {
@@ -55,9 +55,10 @@ func (t *Table) anyRuns(list []*loss) bool {
 // AssumeLocks says that programs may hold locks of which the client does not know.
 func (t *Table) AssumeLocks() { t.hiddenLocks.Store(true) }
 
-// keptByLocks reports whether a program has a failed write handle of a file, and holds a lock on any
-// file. The processes of a database share state for as long as one of them holds a lock. SQLite's
-// index of its log would lead a new process to the older bytes, and no recovery would take place.
+// keptByLocks reports whether a program has a failed write handle of a file, and holds a lock on
+// any file. The processes of a database share state for as long as one of them holds a lock.
+// SQLite's index of its log would lead a new process to the older bytes, and no recovery would take
+// place.
 func (t *Table) keptByLocks(id dfs.InodeID) bool {
 	var programs []uint64
 	for _, f := range t.lostHandles(id) {

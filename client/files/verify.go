@@ -35,7 +35,8 @@ func (t *Table) risked(id dfs.InodeID, w riskyWrite, by Program) {
 func (t *Table) verify(ctx context.Context, id dfs.InodeID) error {
 	for t.atRisk.inDoubt(id) {
 		if known := t.Masters.PowerFailedAt(); t.sweptAt.Swap(known) != known {
-			// Programs then need not wait for each file in turn. After an error, a file's next use tries again.
+			// Programs then need not wait for each file in turn. After an error, a file's next use
+			// tries again.
 			t.Tasks.Go(func() { _ = t.verifyAll(t.Tasks.Life) })
 		}
 		unlock, err := t.verifying.Lock(ctx, id)

@@ -15,7 +15,8 @@ import (
 
 // A program is a process that has called exec, together with its forks, such as a database with its
 // workers. They all have the stack at the address that exec has chosen at random. From the top, a
-// program's id has the start time of its first process, the end of its PID, and a mark of that address.
+// program's id has the start time of its first process, the end of its PID, and a mark of that
+// address.
 const (
 	pidBits  = 7 // enough to tell the processes of one clock tick apart
 	markBits = 21
@@ -24,8 +25,8 @@ const (
 	UnknownProgram = math.MaxUint64
 )
 
-// idOf returns the id of the program whose first process this is. The mark is 0 if the mount may not
-// see the stack.
+// idOf returns the id of the program whose first process this is. The mark is 0 if the mount may
+// not see the stack.
 func idOf(pid int, stat procstat.Stat) uint64 {
 	const alignment = 16
 	return (stat.Start()<<pidBits|uint64(pid)%(1<<pidBits))<<markBits | markOf(stat.Stack()/alignment)
