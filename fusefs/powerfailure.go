@@ -94,7 +94,9 @@ func (s *Server) noteOpener(h *fileHandle, thread uint32) {
 // noteWriter tells the client which program makes a WRITE. Without mayBlock, it returns false if it
 // would have to read /proc for that.
 func (s *Server) noteWriter(h *fileHandle, r *fuse.WriteRequest, mayBlock bool) bool {
-	if r.Flags&fuse.WriteCache != 0 || r.Pid != 0 && h.writer.Load() == r.Pid { // A mapping's write-back names no thread.
+	// The thread may have called exec, so the handle remembers it only for a moment.
+	writer := uint64(time.Now().UnixNano()/int64(programValid))<<32 | uint64(r.Pid)
+	if r.Flags&fuse.WriteCache != 0 || r.Pid != 0 && h.writer.Load() == writer { // A mapping's write-back names no thread.
 		return true
 	}
 	program, ok := s.programs.get(r.Pid)
@@ -105,7 +107,7 @@ func (s *Server) noteWriter(h *fileHandle, r *fuse.WriteRequest, mayBlock bool) 
 		program = s.programOf(r.Pid)
 	}
 	s.setProgram(h, program)
-	h.writer.Store(r.Pid)
+	h.writer.Store(writer)
 	return true
 }
 
@@ -162,11 +164,11 @@ func (s *Server) admitOpen(ctx context.Context, f File, a *Attr) (err error) {
 			return err
 		}
 	}
-	return s.awaitReport(ctx, a.Inode)
+	return s.awaitReport(ctx, a.Inode, s.processes.DumpsCore)
 }
 
 // awaitReport holds the open of a file whose loss has just been reported. The request has a slot.
-func (s *Server) awaitReport(ctx context.Context, inode dfs.InodeID) error {
+func (s *Server) awaitReport(ctx context.Context, inode dfs.InodeID, dumpsCore func(thread uint32) bool) error {
 	s.reported.mu.Lock()
 	report, ok := s.reported.files[inode]
 	s.reported.mu.Unlock()
@@ -175,7 +177,7 @@ func (s *Server) awaitReport(ctx context.Context, inode dfs.InodeID) error {
 	}
 	defer s.lendSlot()()
 	err := async.Sleep(ctx, reportPause-time.Since(report.at))
-	for err == nil && time.Since(report.at) < maxCorePause && s.processes.DumpsCore(report.thread) {
+	for err == nil && time.Since(report.at) < maxCorePause && dumpsCore(report.thread) {
 		err = async.Sleep(ctx, reportPause)
 	}
 	return err

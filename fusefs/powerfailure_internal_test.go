@@ -3,6 +3,7 @@ package fusefs
 import (
 	"context"
 	"errors"
+	"os"
 	"testing"
 	"time"
 
@@ -46,4 +47,35 @@ func TestOpenWaitsAfterAReportedLoss(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A database stops its other processes only when the one that has got the error is gone.
+func TestOpenWaitsForACoreDump(t *testing.T) {
+	for dump, want := range map[time.Duration]time.Duration{5 * reportPause: 5 * reportPause, time.Hour: maxCorePause} {
+		bubble.Test(t, func(t *testing.T) {
+			r, begun := newLossRig(t), time.Now()
+			r.slots = make(chan struct{}, 1)
+			r.slots <- struct{}{} // The open has it.
+			r.reported.noteSync(lossFile, 7, dfserr.ErrUnsyncedLost)
+			err := r.awaitReport(t.Context(), lossFile, func(thread uint32) bool { return thread == 7 && time.Since(begun) < dump })
+			if err != nil || time.Since(begun) != want {
+				t.Errorf("during a dump of %v, the open returns %v after %v, want nil after %v", dump, err, time.Since(begun), want)
+			}
+		})
+	}
+}
+
+// A subshell may write to a log, and then become a daemon that outlives its script.
+func TestWriterIsLookedUpAgain(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r, write := newLossRig(t), &fuse.WriteRequest{Header: fuse.Header{Pid: uint32(os.Getpid())}}
+		h := r.files[writeHandle]
+		if r.noteWriter(h, write, true); !r.noteWriter(h, write, false) {
+			t.Error("the next write looks its program up again")
+		}
+		time.Sleep(programValid)
+		if r.noteWriter(h, write, false) {
+			t.Error("a later write does not look its program up again")
+		}
+	})
 }
