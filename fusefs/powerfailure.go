@@ -9,6 +9,7 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/client"
+	"dfs/fusefs/internal/proc"
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -91,12 +92,13 @@ func (s *Server) noteOpener(h *fileHandle, thread uint32) {
 	}
 }
 
-// noteWriter tells the client which program makes a WRITE. Without mayBlock, it returns false if it
+// noteWriter tells the client which program makes a WRITE. The kernel's own writes, for a mapping or
+// a loop device, count for the program that the handle has. Without mayBlock, it returns false if it
 // would have to read /proc for that.
 func (s *Server) noteWriter(h *fileHandle, r *fuse.WriteRequest, mayBlock bool) bool {
 	// The thread may have called exec, so the handle remembers it only for a moment.
 	writer := uint64(time.Now().UnixNano()/int64(programValid))<<32 | uint64(r.Pid)
-	if r.Flags&fuse.WriteCache != 0 || r.Pid != 0 && h.writer.Load() == writer { // A mapping's write-back names no thread.
+	if r.Flags&fuse.WriteCache != 0 || r.Pid == 0 || h.writer.Load() == writer {
 		return true
 	}
 	program, ok := s.programs.get(r.Pid)
@@ -106,7 +108,9 @@ func (s *Server) noteWriter(h *fileHandle, r *fuse.WriteRequest, mayBlock bool) 
 	if !ok {
 		program = s.programOf(r.Pid)
 	}
-	s.setProgram(h, program)
+	if program != proc.Kernel {
+		s.setProgram(h, program)
+	}
 	h.writer.Store(writer)
 	return true
 }

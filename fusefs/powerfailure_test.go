@@ -201,6 +201,19 @@ func TestLossEndsWithItsProgram(t *testing.T) {
 			b.wantText(b.file, syncedText)
 			b.want("sync FILE", b.opens(b.file, os.O_RDONLY).Sync(), unix.EIO)
 		},
+		"the kernel has written for a loop device": func(b *blackout) {
+			suite.Need(b, "/dev/loop-control", "losetup")
+			out, err := exec.Command("losetup", "--find", "--show", b.file).Output()
+			b.must(err)
+			device := b.opens(strings.TrimSpace(string(out)), os.O_RDWR|unix.O_DIRECT)
+			b.Cleanup(func() { b.must(unix.IoctlSetInt(int(device.Fd()), unix.LOOP_CLR_FD, 0)) })
+			_, err = device.Write(alignedBuffer(b, 8192))
+			b.must(err)
+			b.awaitReplicas(b.file)
+			b.failPower()
+			b.wantText(b.file, syncedText)
+			b.want("sync FILE", b.opens(b.file, os.O_RDONLY).Sync(), unix.EIO)
+		},
 		"the mount has restarted": func(b *blackout) {
 			suite.Need(b, "Linux 6.9")
 			end := b.shell(`exec 3<>f; ` + write + `; pause`)

@@ -52,6 +52,12 @@ func (s Stat) Forked() bool {
 	return s.number(flags)&forkedWithoutExec != 0
 }
 
+// Kernel reports whether the process is a thread of the kernel.
+func (s Stat) Kernel() bool {
+	const kernelThread = 0x200000
+	return s.number(flags)&kernelThread != 0
+}
+
 // Stack returns the address of the stack, which exec chooses at random and fork keeps. It is 0 if
 // the caller may not trace the process.
 func (s Stat) Stack() uint64 { return s.number(stack) }

@@ -23,6 +23,8 @@ const (
 
 	// UnknownProgram is the id for invisible processes. It counts as running.
 	UnknownProgram = math.MaxUint64
+	// Kernel is the id for the kernel's own threads. It counts as running too.
+	Kernel = math.MaxUint64 - 1
 )
 
 // idOf returns the id of the program whose first process this is. The mark is 0 if the mount may
@@ -57,6 +59,9 @@ func (p Processes) Program(thread uint32) (id uint64, forked bool) {
 	stat, err := procstat.Read(pid)
 	if err != nil {
 		return UnknownProgram, false
+	}
+	if stat.Kernel() {
+		return Kernel, false
 	}
 	forked = stat.Forked()
 	for parent, ok := forkedFrom(stat); ok; parent, ok = forkedFrom(stat) {
@@ -102,7 +107,7 @@ type census struct {
 
 // Runs reports whether a program may still be running.
 func (p Processes) Runs(program uint64) bool {
-	if program == UnknownProgram || p.hidden {
+	if program == UnknownProgram || program == Kernel || p.hidden {
 		return true
 	}
 	c := p.census
