@@ -63,14 +63,12 @@ func (f *File) Confirmed(ctx context.Context, call func() error) error {
 	return cmp.Or(f.Confirm(ctx), err)
 }
 
-// Loss returns the handle's sticky error if it has lost writes, so that it must not even read.
+// Loss returns the handle's sticky error if it has lost writes, so that it must not even read. It takes no lock.
 func (f *File) Loss() error {
-	if !f.lost.Load() {
-		return nil
+	if err := f.lost.Load(); err != nil {
+		return *err
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.err
+	return nil
 }
 
 // MayHaveLost reports whether Confirm could wait or fail for any handle of a file. It never blocks.
@@ -86,7 +84,7 @@ func (t *Table) lostHandles(id dfs.InodeID) []*File {
 	if !open {
 		return nil
 	}
-	return in.handlesWith(func(f *File) bool { return f.lost.Load() })
+	return in.handlesWith(func(f *File) bool { return f.Loss() != nil })
 }
 
 // handlesWith returns the handles that match. It calls match under mu.
@@ -109,7 +107,7 @@ func (in *inode) loseHandles(err error, match func(*File) bool) {
 	for f := range in.handles {
 		if match(f) {
 			f.err = cmp.Or(f.err, err)
-			f.lost.Store(true)
+			f.lost.Store(new(f.err))
 			f.saveErrorsLocked()
 		}
 	}

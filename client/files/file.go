@@ -24,13 +24,13 @@ type File struct {
 	Locks  locks.Handle
 	Caller *dfsv1.Caller // the user that writes; set before first use
 
-	handle         uint64        // the leader's id for the handle; 0 if the leader does not count it
-	writes         bool          // open for writing
-	deferred       *deferredOpen // nil unless it was opened for writing without the leader
-	wantsWriteBack atomic.Bool   // it has been used for write-back
-	err            error         // guarded by mu: sticky error of a failed write
-	lost           atomic.Bool   // set under mu: writes are lost, so reads fail with err too
-	refusal        error         // guarded by mu: the first write that a quota has refused
+	handle         uint64                // the leader's id for the handle; 0 if the leader does not count it
+	writes         bool                  // open for writing
+	deferred       *deferredOpen         // nil unless it was opened for writing without the leader
+	wantsWriteBack atomic.Bool           // it has been used for write-back
+	err            error                 // guarded by mu: sticky error of a failed write
+	lost           atomic.Pointer[error] // set under mu: err, if writes are lost, so that reads fail too
+	refusal        error                 // guarded by mu: the first write that a quota has refused
 
 	program       atomic.Pointer[Program] // nil if the client itself writes
 	powerFailedAt uint64                  // guarded by mu: the latest power failure before the open

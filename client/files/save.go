@@ -75,7 +75,7 @@ func (f *File) Save(key uint64, d Description) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if _, open := f.handles[f]; open && f.saved.IsZero() {
-		f.saved = f.t.saved.Add(key, uint64(f.id), flags|flagIf(f.lost.Load(), flagBroken), layout, uint64(d.GID)<<32|uint64(d.UID), d.Owner, f.Locks.Begun(),
+		f.saved = f.t.saved.Add(key, uint64(f.id), flags|flagIf(f.Loss() != nil, flagBroken), layout, uint64(d.GID)<<32|uint64(d.UID), d.Owner, f.Locks.Begun(),
 			uint64(d.Length), saved.Code(f.err), saved.Code(f.refusal))
 	}
 }
@@ -83,7 +83,7 @@ func (f *File) Save(key uint64, d Description) {
 func (f *File) saveErrorsLocked() {
 	f.saved.Set(savedFailure, saved.Code(f.err))
 	f.saved.Set(savedRefusal, saved.Code(f.refusal))
-	f.saved.Or(savedFlags, flagIf(f.lost.Load(), flagBroken))
+	f.saved.Or(savedFlags, flagIf(f.Loss() != nil, flagBroken))
 }
 
 // SavedInodes returns the inode of each handle in a state file.
@@ -143,7 +143,7 @@ func (t *Table) restore(r statefile.Record) Restored {
 	f.err, f.refusal = saved.Error(r.Get(savedFailure), id), saved.Error(r.Get(savedRefusal), id)
 	f.powerFailedAt = 0 // The handle may be older than any.
 	if h.Broken {
-		f.lost.Store(true)
+		f.lost.Store(new(cmp.Or(f.err, errLostWrites(id))))
 		t.hasLostHandles.Store(true)
 	}
 	if h.Writes {

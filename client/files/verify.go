@@ -83,8 +83,8 @@ func (f earlierWrites) Intact() (checkedAt uint64, wake <-chan struct{}, err err
 	checkedAt = f.t.Masters.PowerFailedAt()
 	inDoubt := f.t.atRisk.inDoubt(f.id) // first, because a loss marks the handles before it ends the doubt
 	switch {
-	case f.lost.Load():
-		return 0, nil, errLostWrites(f.id)
+	case f.Loss() != nil:
+		return 0, nil, f.Loss()
 	case inDoubt:
 		return 0, f.verifySoon(), dfserr.Errorf(dfserr.ErrBusy, "inode %d: a power failure may have taken earlier writes", f.id)
 	}
