@@ -92,9 +92,9 @@ func (s *Server) noteOpener(h *fileHandle, thread uint32) {
 	}
 }
 
-// noteWriter tells the client which program makes a WRITE. The kernel's own writes, for a mapping or
-// a loop device, count for the program that the handle has. Without mayBlock, it returns false if it
-// would have to read /proc for that.
+// noteWriter tells the client which program makes a WRITE. The kernel's own writes, for a mapping
+// or a loop device, count for the program that the handle has. Without mayBlock, it returns false
+// if it would have to read /proc for that.
 func (s *Server) noteWriter(h *fileHandle, r *fuse.WriteRequest, mayBlock bool) bool {
 	// The thread may have called exec, so the handle remembers it only for a moment.
 	writer := uint64(time.Now().UnixNano()/int64(programValid))<<32 | uint64(r.Pid)

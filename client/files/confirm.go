@@ -63,7 +63,8 @@ func (f *File) Confirmed(ctx context.Context, call func() error) error {
 	return cmp.Or(f.Confirm(ctx), err)
 }
 
-// Loss returns the handle's sticky error if it has lost writes, so that it must not even read. It takes no lock.
+// Loss returns the handle's sticky error if it has lost writes, so that it must not even read. It
+// takes no lock.
 func (f *File) Loss() error {
 	if err := f.lost.Load(); err != nil {
 		return *err
