@@ -90,6 +90,11 @@ func (s *sim) writeCells(rng *rand.Rand, f *client.File, cells cellSet, value *u
 }
 
 func (s *sim) readCells(rng *rand.Rand, cells cellSet, readAt func(p []byte, off int64) (int, error)) {
+	s.must(s.tryReadCells(rng, cells, readAt))
+}
+
+// tryReadCells is readCells for a handle whose reads may fail.
+func (s *sim) tryReadCells(rng *rand.Rand, cells cellSet, readAt func(p []byte, off int64) (int, error)) error {
 	region, from := rng.IntN(len(regions)), rng.IntN(regionLen)
 	n := 1 + rng.IntN(regionLen-from)
 	data := make([]byte, n*cellBytes)
@@ -97,7 +102,7 @@ func (s *sim) readCells(rng *rand.Rand, cells cellSet, readAt func(p []byte, off
 	got, err := readAt(data, regions[region]+int64(from)*cellBytes)
 	returned := s.tick()
 	if err != nil && !errors.Is(err, io.EOF) {
-		s.must(err)
+		return err
 	}
 	s.trace.note("read %d bytes, CRC %08x, at %d of region %d, ticks %d to %d", got, dfs.CRC(data[:got]), from, region, invoked, returned)
 	clear(data[got:]) // past the end: as if zero
@@ -109,6 +114,7 @@ func (s *sim) readCells(rng *rand.Rand, cells cellSet, readAt func(p []byte, off
 		}
 		cells[region][from+i].Read(binary.BigEndian.Uint64(cell), invoked, returned)
 	}
+	return nil
 }
 
 // reader is one of the ways to read "/cut": through a handle that has been open all along, or as a

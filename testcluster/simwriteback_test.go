@@ -112,7 +112,9 @@ func (b *writeBackSim) write(ctx context.Context, s *sim, id int, stop <-chan st
 		}
 		for range 1 + rng.IntN(500) {
 			if rng.IntN(8) == 0 {
-				s.readCells(rng, b.cells, f.ReadAt)
+				if err = s.tryReadCells(rng, b.cells, f.ReadAt); err != nil { // A loss fails reads too.
+					break
+				}
 				continue
 			}
 			var p []pendingWrite
