@@ -100,3 +100,14 @@ func TestRenameWaitsForSlowDisks(t *testing.T) {
 		})
 	}
 }
+
+// The writer's process has died, so no close has recorded the overwrite, and the file has no mark.
+func TestRenameSyncsAnUnrecordedOverwrite(t *testing.T) {
+	withSurvivor(t, survivorWrites["an open overwrite"], func(s *survivor) {
+		s.adopt(s.lineage.crash())
+		time.Sleep(12 * time.Second)
+		check(s.t, s.renames())
+		s.blackout()
+		wantContent(s.ctx, s.t, s.dial(s.ctx, s.t), "/f", newBytes)
+	})
+}

@@ -33,7 +33,7 @@ func (s *Service) syncReplacement(ctx context.Context, cmd *dfsv1.Command, r *df
 	}
 	target, _ := s.peek(cmd, to)
 	if target == 0 {
-		cmd.NameWasFree = !r.GetExchange() && s.replicas.Unsynced.MarkOf(source).UnsyncedFile != nil
+		cmd.NameWasFree = !r.GetExchange() && s.mayBeUnsynced(source)
 		return nil
 	}
 	err := s.syncFile(ctx, cmd, source, r.GetGuard())
@@ -91,7 +91,7 @@ func (s *Service) peek(cmd *dfsv1.Command, ref *dfsv1.Ref) (dfs.InodeID, namespa
 // syncFile puts a file's data on stable storage. It returns ErrUnsyncedLost if some is lost, or may
 // be. guard is nil for clients up to release 0.7.0.
 func (s *Service) syncFile(ctx context.Context, cmd *dfsv1.Command, id dfs.InodeID, guard *dfsv1.ReplaceGuard) error {
-	if s.replicas.Unsynced.MarkOf(id).UnsyncedFile != nil {
+	if s.mayBeUnsynced(id) {
 		if err := s.syncChunks(ctx, id, cmd.GetCommitLength()); err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
 			return err
 		}
@@ -119,6 +119,16 @@ func (s *Service) syncFile(ctx context.Context, cmd *dfsv1.Command, id dfs.Inode
 	return err
 }
 
+// mayBeUnsynced reports whether an fsync of a file would have work to do. The mark does not tell it
+// all, because a writer that dies leaves overwrites of which only their lease knows.
+func (s *Service) mayBeUnsynced(id dfs.InodeID) bool {
+	if s.replicas.Unsynced.MarkOf(id).UnsyncedFile != nil {
+		return true
+	}
+	list, _ := s.unsyncedChunks(id) // the rename meets the same error
+	return len(list) > 0
+}
+
 // mayTakeForWhole reports whether the caller of a rename may not know that a file has lost writes.
 // A program that has started after the loss knows the file only as it is, and must be able to
 // rotate its log. The age of a shell's caller is unknown, so that log must also have grown again.
@@ -133,7 +143,7 @@ func (s *Service) mayTakeForWhole(h *dfsv1.MutationHeader, guard *dfsv1.ReplaceG
 	return recent && cmp.Or(guard.GetFirstSession(), h.GetSession()) < loss.GetWrittenAt()
 }
 
-// syncChunks is the part of syncFile for a marked file. closing is the request that closes it, or
+// syncChunks is the part of syncFile for an unsynced file. closing is the request that closes it, or
 // nil.
 func (s *Service) syncChunks(ctx context.Context, id dfs.InodeID, closing *dfsv1.CommitLengthRequest) error {
 	if err := s.replicas.Unsynced.Await(ctx, id); err != nil {
