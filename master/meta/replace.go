@@ -125,8 +125,8 @@ func (s *Service) mayBeUnsynced(id dfs.InodeID) bool {
 	if s.replicas.Unsynced.MarkOf(id).UnsyncedFile != nil {
 		return true
 	}
-	list, _ := s.unsyncedChunks(id) // the rename meets the same error
-	return len(list) > 0
+	list, err := s.unsyncedChunks(id)
+	return err != nil || len(list) > 0
 }
 
 // mayTakeForWhole reports whether the caller of a rename may not know that a file has lost writes.
@@ -143,8 +143,8 @@ func (s *Service) mayTakeForWhole(h *dfsv1.MutationHeader, guard *dfsv1.ReplaceG
 	return recent && cmp.Or(guard.GetFirstSession(), h.GetSession()) < loss.GetWrittenAt()
 }
 
-// syncChunks is the part of syncFile for an unsynced file. closing is the request that closes it, or
-// nil.
+// syncChunks is the part of syncFile for an unsynced file. closing is the request that closes it,
+// or nil.
 func (s *Service) syncChunks(ctx context.Context, id dfs.InodeID, closing *dfsv1.CommitLengthRequest) error {
 	if err := s.replicas.Unsynced.Await(ctx, id); err != nil {
 		return err
