@@ -31,13 +31,13 @@ func (s *Service) syncReplacement(ctx context.Context, cmd *dfsv1.Command, r *df
 	if !n.IsRegular() {
 		return nil
 	}
-	target, _ := s.peek(cmd, to)
+	target, other := s.peek(cmd, to)
 	if target == 0 {
 		cmd.NameWasFree = !r.GetExchange() && s.mayBeUnsynced(source)
 		return nil
 	}
 	err := s.syncFile(ctx, cmd, source, r.GetGuard())
-	if err == nil && r.GetExchange() {
+	if err == nil && r.GetExchange() && other.IsRegular() {
 		err = s.syncFile(ctx, cmd, target, r.GetGuard())
 	}
 	return err
