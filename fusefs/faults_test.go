@@ -112,6 +112,7 @@ func TestMountStopped(t *testing.T) {
 	must(err)
 	_, err = f.WriteAt(old[:3], 0)
 	must(err)
+	must(f.Sync()) // Otherwise the write may be lost, which is the subject of TestWriteBackStopped.
 
 	must(stopped.cmd.Process.Signal(unix.SIGSTOP))
 	eventually(t, "every thread has stopped", func() error { return threadsStopped(stopped.cmd.Process.Pid) })
