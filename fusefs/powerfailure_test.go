@@ -82,7 +82,7 @@ func reads(f *os.File) error {
 	return err
 }
 
-func (b *blackout) readsAnew() error {
+func (b *blackout) reopenAndRead() error {
 	_, err := os.ReadFile(b.file)
 	return err
 }
@@ -123,7 +123,7 @@ func TestCallsAfterALoss(t *testing.T) {
 		"an overwrite": func(b *blackout) {
 			reader, f := b.opens(b.file, os.O_RDONLY), b.overwrites(b.file)
 			b.failPower()
-			b.want("a new descriptor", b.readsAnew(), unix.EIO)
+			b.want("a new descriptor", b.reopenAndRead(), unix.EIO)
 			_, err := f.WriteAt(lostText[:1], 0)
 			b.want("write", err, unix.EIO)
 			b.want("ftruncate", f.Truncate(1), unix.EIO)
@@ -132,7 +132,7 @@ func TestCallsAfterALoss(t *testing.T) {
 			b.want("fallocate", unix.Fallocate(int(b.opens(b.file, os.O_RDWR).Fd()), 0, 0, 1<<20), unix.EIO)
 			b.want("flush", fusefs.Flush(b.file), unix.EIO)
 			b.want("close", f.Close(), unix.EIO)
-			b.want("a new descriptor after these errors", b.readsAnew(), unix.EIO)
+			b.want("a new descriptor after these errors", b.reopenAndRead(), unix.EIO)
 			b.want("fsync", b.opens(b.file, os.O_RDWR).Sync(), unix.EIO)
 			b.wantText(b.file, syncedText)
 			b.want("an old descriptor", reads(reader), unix.EIO)
@@ -161,7 +161,7 @@ func TestCallsAfterALoss(t *testing.T) {
 			copy(mapped, lostText)
 			b.awaitReplicas(b.file) // A direct read writes the pages back.
 			b.failPower()
-			b.want("a new descriptor", b.readsAnew(), unix.EIO)
+			b.want("a new descriptor", b.reopenAndRead(), unix.EIO)
 			if !faults(mapped) && mapped[0] != lostText[0] {
 				b.Error("the mapping has the older bytes")
 			}
@@ -176,9 +176,9 @@ func TestLossEndsWithItsProgram(t *testing.T) {
 		"a fork has written": func(b *blackout) {
 			end := b.shell(`exec 3<>f; (` + write + `); pause; exec 3>&-; pause`)
 			b.failPower()
-			b.want("while the file is open", b.readsAnew(), unix.EIO)
+			b.want("while the file is open", b.reopenAndRead(), unix.EIO)
 			end()
-			b.want("after its close", b.readsAnew(), unix.EIO)
+			b.want("after its close", b.reopenAndRead(), unix.EIO)
 			end()
 			b.wantText(b.file, syncedText)
 			b.must(b.overwrites(b.file).Sync())
@@ -191,9 +191,9 @@ func TestLossEndsWithItsProgram(t *testing.T) {
 			// The fork reads its pauses from descriptor 4, and waits for the end of its parent.
 			end := b.shell(`exec 3<>f 4<&0; ` + write + `; exec 3>&-; exec 5> >(cat; exec <&4; pause; pause)`)
 			b.failPower()
-			b.want("while the fork runs", b.readsAnew(), unix.EIO)
+			b.want("while the fork runs", b.reopenAndRead(), unix.EIO)
 			end()
-			b.want("while it still runs", b.readsAnew(), unix.EIO)
+			b.want("while it still runs", b.reopenAndRead(), unix.EIO)
 		},
 		"another program has written through its descriptor": func(b *blackout) {
 			b.shell(`exec 3<>f; ` + strings.Replace(write, "printf", "env printf", 1) + `; pause`)
@@ -219,9 +219,9 @@ func TestLossEndsWithItsProgram(t *testing.T) {
 			end := b.shell(`exec 3<>f; ` + write + `; pause`)
 			b.kill()
 			b.failPower()
-			b.want("while it runs", b.readsAnew(), unix.EIO)
+			b.want("while it runs", b.reopenAndRead(), unix.EIO)
 			b.kill()
-			b.want("after another crash", b.readsAnew(), unix.EIO)
+			b.want("after another crash", b.reopenAndRead(), unix.EIO)
 			end()
 			b.wantText(b.file, syncedText)
 		},
@@ -250,7 +250,7 @@ func TestSyncOfAnotherUserEndsNoLoss(t *testing.T) {
 		b.failPower()
 		syncs := func() error { return b.opens(b.file, os.O_RDONLY).Sync() }
 		b.want("the other user's sync", b.as(bob, syncs), unix.EIO)
-		b.want("a new descriptor", b.readsAnew(), unix.EIO)
+		b.want("a new descriptor", b.reopenAndRead(), unix.EIO)
 		b.want("the writer's sync", b.as(alice, syncs), unix.EIO)
 		b.wantText(b.file, syncedText)
 	}})

@@ -354,11 +354,17 @@ func (a *atRisk) pruneWriters(id dfs.InodeID, runs func(Program) bool) {
 	}
 }
 
-// all returns the files that have a record, and the number of their writes.
-func (a *atRisk) all() (ids []dfs.InodeID, writes int) {
+// all returns the files that have a record.
+func (a *atRisk) all() []dfs.InodeID {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.Sorted(maps.Keys(a.files)), a.writes
+	return slices.Sorted(maps.Keys(a.files))
+}
+
+func (a *atRisk) countWrites() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.writes
 }
 
 // forgetAged removes the files that were there at the previous call, if the leader has taken all

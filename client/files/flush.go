@@ -36,19 +36,13 @@ func (t *Table) boundRisk(writes int) {
 	}
 	t.Tasks.Go(func() {
 		defer t.flushing.due.Store(false)
-		files := t.filesAtRisk
+		files := t.atRisk.all
 		if !t.Caches {
 			files = t.atRisk.forgetAged
 		}
 		_ = t.flush(t.Tasks.Life, files, 1) // failed files stay for the next flush
-		_, left := t.atRisk.all()
-		t.flushing.left.Store(int64(left))
+		t.flushing.left.Store(int64(t.atRisk.countWrites()))
 	})
-}
-
-func (t *Table) filesAtRisk() []dfs.InodeID {
-	ids, _ := t.atRisk.all()
-	return ids
 }
 
 // Flush returns when all that this client has written is on stable storage, or lost. It returns
@@ -64,7 +58,7 @@ func (t *Table) Flush(ctx context.Context) error {
 			g.Go(func() error { return unlessLost(in.awaitRound(ctx, false)) })
 		}
 	}
-	err := cmp.Or(g.Wait(), t.flush(ctx, t.filesAtRisk, syncsAtOnce))
+	err := cmp.Or(g.Wait(), t.flush(ctx, t.atRisk.all, syncsAtOnce))
 	t.TakeLosses(ctx, func(p Program) bool { return p.ID == 0 }, func(id dfs.InodeID, _ Program) { err = errLostWrites(id) })
 	return err
 }

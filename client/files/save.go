@@ -185,7 +185,7 @@ func (t *Table) Settle(ctx context.Context) error {
 	if err := t.Pending.Await(ctx, masters.Flushed); err != nil {
 		return err
 	}
-	if err := t.flush(ctx, t.filesAtRisk, syncsAtOnce); err != nil && !noLongerPermitted(err) { // first, because its failure is not sticky
+	if err := t.flush(ctx, t.atRisk.all, syncsAtOnce); err != nil && !noLongerPermitted(err) { // first, because its failure is not sticky
 		return err
 	}
 	var g errgroup.Group

@@ -68,7 +68,7 @@ func (t *Table) verifyAll(ctx context.Context) error {
 	}
 	var g errgroup.Group
 	g.SetLimit(sweepAtOnce)
-	for _, id := range t.filesAtRisk() {
+	for _, id := range t.atRisk.all() {
 		g.Go(func() error { return t.verify(ctx, id) })
 	}
 	return g.Wait()

@@ -48,7 +48,7 @@ type FS interface {
 	SyncDir(name string) error
 	// SyncAll makes all earlier writes durable: data, lengths and directory entries. It may also
 	// flush other programs' data on the disk, and create a file of its own in the root. If it
-	// cannot vouch for the result, it wraps errors.ErrUnsupported, and the caller must sync each
+	// cannot guarantee the result, it wraps errors.ErrUnsupported, and the caller must sync each
 	// file. After any other error the state of earlier writes is unknown.
 	SyncAll() error
 	// Usage returns the capacity and the free space of the disk, in bytes; free is what an

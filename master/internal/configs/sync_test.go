@@ -7,7 +7,7 @@ import (
 )
 
 // A primary spares its slowest replica for the writes that the record requires. The record will
-// ignore the count of an earlier version, so nobody would notice that this replica is short.
+// ignore the count of an earlier version, so no one would notice that this replica is short.
 func TestSyncRequiresOnlyACountOfThePresentVersion(t *testing.T) {
 	const seq = 1000
 	type test struct {

@@ -50,7 +50,7 @@ func (e localEntry) syncUnlessFlushed() error {
 	return cli.WithPath(e.shown, unlessUnsyncable(err))
 }
 
-// unlessUnsyncable drops the errors for what nobody can sync: a file or directory that the user may
+// unlessUnsyncable drops the errors for what cannot be synced: a file or directory that the user may
 // not read, or a directory such as /dev/fd.
 func unlessUnsyncable(err error) error {
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, dfserr.Errno(dfserr.ErrInvalid)) || errors.Is(err, errors.ErrUnsupported) {

@@ -1,4 +1,4 @@
-# Each step appends to a file with a new program, and some steps sync it with another. A sync that succeeds vouches for all earlier
+# Each step appends to a file with a new program, and some steps sync it with another. A sync that succeeds confirms all earlier
 # appends, although their writers have ended.
 sync_every=4
 
