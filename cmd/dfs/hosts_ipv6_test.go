@@ -24,7 +24,7 @@ func TestOnlyIPv6(t *testing.T) {
 	if err := os.Chmod(getent, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	gw.env = append(gw.env, "GODEBUG=netdns=go", "PATH="+filepath.Dir(getent)+":"+os.Getenv("PATH"))
+	gw.env, gw.getent = append(gw.env, "GODEBUG=netdns=go"), getent
 	login := strings.Fields(c.h1.must("dfs admin token client gw --gateway --root"))
 	gw.must("dfs login m1.test " + login[len(login)-1])
 	url := "https://[" + gw.addr + "]:7443"

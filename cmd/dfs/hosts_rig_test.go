@@ -32,6 +32,7 @@ type host struct {
 	bridge   string // the bridge's namespace
 	port     string // of the bridge, where this host's cable is plugged in
 	names    string // the file that serves as its /etc/hosts; "" for the machine's
+	getent   string // the program that serves as its getent; "" for the machine's
 	bootID   string // the file that has the boot id of its chunkserver; "" for the machine's
 	program  string // the dfs binary; "" for the test binary itself
 	servers  []*hostDaemon
@@ -136,6 +137,9 @@ func (h *host) on(ctx context.Context, args ...string) *exec.Cmd {
 	}
 	if h.names != "" {
 		bind(h.names, "/etc/hosts")
+	}
+	if h.getent != "" {
+		bind(h.getent, "/usr/bin/getent")
 	}
 	if h.bootID != "" && args[0] == "chunkserver" {
 		bind(h.bootID, "/proc/sys/kernel/random/boot_id")

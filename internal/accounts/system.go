@@ -1,6 +1,7 @@
 package accounts
 
 import (
+	"cmp"
 	"io/fs"
 	"os"
 	"os/user"
@@ -83,7 +84,15 @@ func (s *system) runCached(program, what, key string) (string, error) {
 // entry returns an account's name, password, id and at least one more field. getent treats a
 // numeric name as an id, and may return other names in a different spelling.
 func (s *system) entry(database, key string, byName bool) ([]string, error) {
-	line, err := s.runCached("getent", database, key)
+	asked := key
+	if database == "passwd" && byName && !strings.ContainsFunc(key, unicode.IsLetter) { // Only id tries such a key as a name.
+		id, err := s.runCached("id", "-u", key)
+		if err != nil {
+			return nil, err
+		}
+		asked = cmp.Or(id, key)
+	}
+	line, err := s.runCached("getent", database, asked)
 	if err != nil {
 		return nil, err
 	}

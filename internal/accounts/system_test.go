@@ -35,6 +35,7 @@ func TestAccountsOnAServer(t *testing.T) {
 			"getent passwd -- 7100001": ann, "getent passwd -- ANN@corp": ann,
 			"getent group -- 7100600": crew, "getent group -- crew@corp": crew,
 			"id -G -- ann@corp": "7100513 7100600",
+			"id -u -- 7100001":  "7100001", "id -u -- 20231234": "7100003", "getent passwd -- 7100003": "20231234:*:7100003:7100513:",
 		}[command], nil
 	}})
 	for _, c := range []struct{ got, want string }{
@@ -45,6 +46,7 @@ func TestAccountsOnAServer(t *testing.T) {
 		{fmt.Sprint(n.Account("ANN@corp")), "7100001 true"},
 		{fmt.Sprint(n.Account("7100001")), "0 false"},
 		{fmt.Sprint(n.UID("7100001")), "7100001 true"},
+		{fmt.Sprint(n.UID("20231234")), "7100003 true"}, // a student's number as the name
 		{fmt.Sprint(n.GID("crew@corp")), "7100600 true"},
 		{fmt.Sprint(n.GroupsOf(7100001)), "[7100513 7100600]"},
 		{fmt.Sprint(asked["getent passwd -- 7100001"], asked["getent passwd -- 0"]), "1 0"},

@@ -6,7 +6,10 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"time"
 )
 
@@ -16,7 +19,8 @@ const timeout = 5 * time.Second
 // Run returns the output of getent or id, which is "" if the entry or the program does not exist.
 // After an error, such as a timeout, the answer is unknown.
 func Run(program string, args ...string) (string, error) {
-	if _, err := exec.LookPath(program); err != nil { // a mount helper may have no PATH
+	// A mount helper may have no PATH, and a mount would wait for itself if its PATH led into it.
+	if _, err := os.Stat("/usr/bin/" + program); err == nil {
 		program = "/usr/bin/" + program
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -24,8 +28,11 @@ func Run(program string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.WaitDelay = time.Second // a child of the program may hold the pipe
 	out, err := cmd.Output()
-	const notFound = 2 // an exit status of getent
-	if errors.Is(err, fs.ErrNotExist) || cmd.ProcessState.ExitCode() == notFound {
+	notFound := 2 // an exit status
+	if filepath.Base(program) == "id" && slices.Contains(args, "-u") {
+		notFound = 1
+	}
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, exec.ErrNotFound) || cmd.ProcessState.ExitCode() == notFound {
 		return "", nil
 	}
 	return string(out), err
