@@ -21,6 +21,9 @@ func TestBadArgumentChangesNothing(t *testing.T) {
 	r.expectAll(
 		typed{"undelete -f --at 2026-11-23 02:00 /d/f", 1, "02:00"},
 		typed{"cat /d/f", 0, "the new text"},
+		typed{"mkdir /d/[2026]", 1, `write \[`},
+		typed{"ls /d/a[1", 1, `write \[`},
+		typed{`mkdir /d/\[2026]`, 0, ""},
 		typed{"snapshot rm /d s -plan", 1, "The snapshot -plan does not exist"},
 		typed{"snapshot rm /d/.snapshot/s /d/f", 1, "is not a snapshot"},
 		typed{"snapshot rm /d/.snapshot/s /d/.snapshot/t*", 1, "No such file"},

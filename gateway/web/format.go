@@ -116,7 +116,7 @@ func pieces(name string) (all []piece) {
 			escaped = fmt.Sprintf(`\x%02x`, name[i])
 		case unicode.Is(unicode.Join_Control, r) && inner && name[i-1] >= utf8.RuneSelf: // occurs in Persian words and emoji
 			continue
-		case unicode.IsPrint(r) && !unicode.Is(unicode.Other_Default_Ignorable_Code_Point, r):
+		case (unicode.IsPrint(r) || inner && unicode.Is(unicode.Zs, r)) && !unicode.Is(unicode.Other_Default_Ignorable_Code_Point, r):
 			continue
 		case r > 0xffff:
 			escaped = fmt.Sprintf(`\U%08x`, r)

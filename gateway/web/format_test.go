@@ -25,6 +25,7 @@ func TestFormatting(t *testing.T) {
 		{text("\ufffd"), "\ufffd"},
 		{text("می\u200cروم"), "می\u200cروم"},
 		{text("a\u200db"), `a\u200db`},
+		{attachment("9\u202fAM"), `attachment; filename="9_AM"; filename*=UTF-8''9%E2%80%AFAM`},
 		{attachment("a b.txt"), `attachment; filename="a b.txt"; filename*=UTF-8''a%20b.txt`},
 		{attachment("\"ü\r\n\xff;"), `attachment; filename="_____;"; filename*=UTF-8''%22%C3%BC___%3B`},
 	} {

@@ -17,7 +17,7 @@ import (
 // Printable replaces unprintable characters with ?.
 func Printable(s string) string {
 	return strings.Map(func(r rune) rune {
-		if r == utf8.RuneError || !unicode.IsPrint(r) {
+		if r == utf8.RuneError || !unicode.IsGraphic(r) {
 			return '?'
 		}
 		return r
@@ -27,7 +27,7 @@ func Printable(s string) string {
 // PrintableLines is like printable, but keeps newlines and tabs.
 func PrintableLines(s string) string {
 	return strings.Map(func(r rune) rune {
-		if r == utf8.RuneError || !unicode.IsPrint(r) && r != '\n' && r != '\t' {
+		if r == utf8.RuneError || !unicode.IsGraphic(r) && r != '\n' && r != '\t' {
 			return '?'
 		}
 		return r

@@ -90,7 +90,7 @@ func (sh *Shell) pathsFor(ctx context.Context, word string) ([]string, cobra.She
 	directive := cobra.ShellCompDirectiveNoFileComp
 	err := sh.FS.ReadDir(ctx, Locate(sh.Env, typed).Path, func(i FileInfo) error {
 		switch {
-		case !strings.HasPrefix(i.Name, begin) || strings.ContainsFunc(i.Name, func(r rune) bool { return !unicode.IsPrint(r) }):
+		case !strings.HasPrefix(i.Name, begin) || strings.ContainsFunc(i.Name, func(r rune) bool { return !unicode.IsGraphic(r) }):
 		case i.Mode.IsDir():
 			fit = append(fit, typed+i.Name+"/")
 			directive |= cobra.ShellCompDirectiveNoSpace

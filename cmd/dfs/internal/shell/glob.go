@@ -12,6 +12,9 @@ import (
 // maxPatterns bounds what one argument's braces may expand to.
 const maxPatterns = 10_000
 
+// literalHint tells how to name a file whose name looks like a pattern.
+const literalHint = `if a [ or { is part of the name, write \[ or \{`
+
 // HasMeta reports whether s has an unescaped pattern character. The brackets of a cluster's IPv6
 // address do not count.
 func HasMeta(s string) bool {
@@ -106,7 +109,7 @@ func ExpandBraces(pattern string) ([]string, error) {
 func MatchName(pattern, name string) (bool, error) {
 	ok, err := path.Match(shellClass(pattern), name)
 	if err != nil {
-		return false, dfserr.Errorf(dfserr.ErrInvalid, "pattern %q", pattern)
+		return false, dfserr.Errorf(dfserr.ErrInvalid, "pattern %q is malformed; %s", pattern, literalHint)
 	}
 	return ok, nil
 }

@@ -159,6 +159,9 @@ func (sh *Shell) Expand(ctx context.Context, arg string, follow bool) ([]Operand
 		}
 		found = append(found, matches...)
 	}
+	if len(found) == 0 && !strings.ContainsAny(arg, "*?") {
+		return nil, &cli.OperandError{Path: arg, Text: "No such file or directory (" + literalHint + ")", Err: fs.ErrNotExist}
+	}
 	if len(found) == 0 {
 		return nil, cli.Failure(arg, fs.ErrNotExist)
 	}
