@@ -40,6 +40,9 @@ func (m *Master) ensureSettings(ctx context.Context) error {
 			now = next
 		}
 		from := cmp.Or(now.GetSetBy(), now.GetConfiguredIn(), "the configuration")
+		if settings.StopsRepair(k.Name, now.GetValue()) {
+			m.log.Warn("repair_rate is below 1 KiB per second, so repairs will hardly progress; it probably lacks a unit", "value", now.GetValue(), "from", from)
+		}
 		switch {
 		case now.GetConfigured() != "" && now.GetConfigured() != now.GetValue():
 			m.log.Warn("cluster setting differs from the configuration; it was changed later with 'dfs admin settings'",

@@ -103,7 +103,9 @@ func (r Records) Set(values []conf.Given, by string, now time.Time) (Records, er
 			if err := assign(*k, v.Value); err != nil {
 				return nil, err
 			}
-			value = k.Text()
+			if value = k.Text(); StopsRepair(k.Name, value) {
+				return nil, fmt.Errorf("%s is %q: expected 0, or at least 1KiB; a number without a unit means bytes per second", k.Name, strings.TrimSpace(v.Value))
+			}
 		}
 		was := r[k.Name]
 		changes[k.Name] = &dfsv1.SettingRecord{

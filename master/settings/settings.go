@@ -79,3 +79,10 @@ func Display(value string) string {
 	}
 	return value
 }
+
+// StopsRepair reports whether a setting is a repair_rate so low that its unit must have been
+// forgotten. Earlier releases accepted such a value, so stored and configured ones still apply.
+func StopsRepair(name, value string) bool {
+	var rate conf.Size
+	return name == "repair_rate" && rate.UnmarshalText([]byte(value)) == nil && rate > 0 && rate < dfs.KiB
+}

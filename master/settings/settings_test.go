@@ -143,3 +143,15 @@ func TestNotAllowedAnyMore(t *testing.T) {
 		t.Errorf("%+v, %v", v, err)
 	}
 }
+
+// A rate without a unit used to stop all repairs. One that is stored already must still apply.
+func TestRepairRateNeedsAUnit(t *testing.T) {
+	for value, valid := range map[string]bool{"100": false, "1023": false, "1KiB": true, "100M": true, "0": true, "": true} {
+		if _, err := (Records{}).Set([]conf.Given{{Name: "repair_rate", Value: value}}, "admin", time.Time{}); (err == nil) != valid {
+			t.Errorf("%q gives %v", value, err)
+		}
+	}
+	if v, err := (Records{"repair_rate": {Value: "100"}}).Values(Default()); err != nil || v.RepairRate != 100 {
+		t.Errorf("a stored rate gives %v, %v", v.RepairRate, err)
+	}
+}
