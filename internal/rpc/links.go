@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"io/fs"
 	"os"
 	"strconv"
 	"strings"
@@ -19,33 +18,6 @@ func LinkBytes(n Network) map[string]int64 {
 func (tcpNetwork) LinkBytes() map[string]int64 {
 	text, _ := os.ReadFile("/proc/self/net/dev") // without the file there are no entries
 	return parseNetDev(string(text))
-}
-
-// LinkRate returns the speed of this machine's link in bytes per second, or 0 if it is unknown.
-func LinkRate(n Network) int64 {
-	if rated, ok := n.(interface{ LinkRate() int64 }); ok {
-		return rated.LinkRate()
-	}
-	return 0
-}
-
-func (n tcpNetwork) LinkRate() int64 { return busiestRate(os.DirFS("/sys/class/net"), n.LinkBytes()) }
-
-// busiestRate returns the negotiated speed of the interface that has carried the most.
-func busiestRate(interfaces fs.FS, carried map[string]int64) int64 {
-	busiest := ""
-	for counter, n := range carried {
-		if n > carried[busiest] {
-			busiest = counter
-		}
-	}
-	name, _, _ := strings.Cut(busiest, " ")
-	if _, err := fs.Stat(interfaces, name+"/tun_flags"); err == nil { // a tunnel's speed is made up
-		return 0
-	}
-	text, _ := fs.ReadFile(interfaces, name+"/speed") // many virtual interfaces give an error or -1
-	megabits, _ := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 32)
-	return max(0, megabits) * 1e6 / 8
 }
 
 func parseNetDev(text string) map[string]int64 {
