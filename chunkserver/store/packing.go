@@ -45,7 +45,10 @@ func (s *Store) PackIdle(ctx context.Context, name string) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.background, cancel)()
-	d.sweepPacks() // a replica can be packed again only after its old packed log is wiped
+	d.sweepPacks()                   // a replica can be packed again only after its old packed log is wiped
+	if vfs.FreesWholeExtents(d.FS) { // Deleting a packed log would free nothing.
+		return
+	}
 	idle := s.takeIdle(d)
 	for len(idle) >= s.opts.PackLeast && ctx.Err() == nil && d.failed() == nil {
 		n, err := d.packs.pack(ctx, idle)

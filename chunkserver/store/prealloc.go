@@ -6,6 +6,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
 )
 
 // A log that is synced after every small append, like that of a database, gets preallocation: zeros
@@ -30,7 +31,7 @@ const (
 func (o *openLog) preallocateLocked() error {
 	x, d := o.x, o.r.disk
 	fresh := x.end - x.synced
-	if o.footer || fresh > maxSmallSync {
+	if o.footer || fresh > maxSmallSync || vfs.FreesWholeExtents(d.FS) {
 		o.smallSyncs = 0
 		return nil
 	}

@@ -197,3 +197,10 @@ func Cached(f File, off, n int64) bool {
 	c, ok := f.(interface{ Cached(off, n int64) bool })
 	return ok && c.Cached(off, n)
 }
+
+// FreesWholeExtents reports whether a truncation or a hole frees nothing while any part of the same
+// extent is in use, as on Btrfs. Btrfs also does not compress what is written to allocated blocks.
+func FreesWholeExtents(fsys FS) bool {
+	f, ok := fsys.(interface{ FreesWholeExtents() bool })
+	return ok && f.FreesWholeExtents()
+}

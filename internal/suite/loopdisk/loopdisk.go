@@ -32,6 +32,12 @@ const dataDir = "data"
 // Ext4 returns an ext4 file system, whose journal commits only when it is asked to.
 func Ext4(t testing.TB) *Disk { return format(t, "mkfs.ext4", "commit=3600") }
 
+// Fscrypt returns an ext4 file system whose directories can be encrypted.
+func Fscrypt(t testing.TB) *Disk { return format(t, "mkfs.ext4", "defaults", "-O", "encrypt") }
+
+// Btrfs returns a Btrfs file system that compresses.
+func Btrfs(t testing.TB) *Disk { return format(t, "mkfs.btrfs", "compress=zstd") }
+
 // XFS returns an XFS file system.
 func XFS(t testing.TB) *Disk { return format(t, "mkfs.xfs", "defaults") }
 
@@ -46,12 +52,12 @@ func Mergerfs(t testing.TB) *Disk {
 	return d
 }
 
-func format(t testing.TB, mkfs, options string) *Disk {
+func format(t testing.TB, mkfs, options string, args ...string) *Disk {
 	suite.Long(t)
 	suite.Need(t, suite.Namespaces, "/dev/loop-control", mkfs)
 	d := &Disk{t: t, image: filepath.Join(t.TempDir(), "image")}
 	d.run("truncate", "--size", "512M", d.image)
-	d.run(mkfs, "-q", d.image)
+	d.run(mkfs, append(args, "-q", d.image)...)
 	d.base = d.mountPoint()
 	d.run("mount", "-o", "loop,"+options, d.image, d.base)
 	d.Dir = filepath.Join(d.base, dataDir)
