@@ -28,6 +28,9 @@ const flushName = "system.dfs.flush"
 // eight bytes in big-endian order.
 const clusterName = "system.dfs.cluster"
 
+// originName is an attribute of every file and directory. Its value is Options.Origin.
+const originName = "system.dfs.origin"
+
 // maxStatus bounds the size of the status, in bytes.
 const maxStatus = 4096
 
@@ -63,6 +66,19 @@ func ClusterOf(path string) (client.ClusterID, error) {
 		return 0, dfserr.ErrUnsupported
 	}
 	return client.ClusterID(binary.BigEndian.Uint64(id[:])), err
+}
+
+// OriginOf returns the masters and the directory of the mount that contains path, as MASTERS:/DIR.
+// The list of mounts may have fstab's spelling instead, which need name neither. OriginOf returns
+// ErrUnsupported if that is not a dfs mount, or one of release 0.7.0 or earlier, whose source
+// always has this form.
+func OriginOf(path string) (string, error) {
+	buf := make([]byte, 4*maxStatus)
+	n, err := unix.Getxattr(path, originName, buf)
+	if wire.UnknownAttribute(err) {
+		return "", dfserr.ErrUnsupported
+	}
+	return string(buf[:max(0, n)]), err
 }
 
 // controlXattr answers GETXATTR for the names above. ok is false for other names.
@@ -113,8 +129,11 @@ func (s *Server) blockingLoss(r fuse.Request) error {
 	return nil
 }
 
-// statusXattr answers GETXATTR for statusName only. It never blocks.
+// statusXattr answers GETXATTR for statusName and originName only. It never blocks.
 func (s *Server) statusXattr(r *fuse.GetxattrRequest) (ok bool, err error) {
+	if r.Name == originName {
+		return true, s.sendXattr(&r.Header, r.Size, []byte(s.origin))
+	}
 	if r.Node != fuse.RootID || r.Name != statusName || s.stats.status == nil {
 		return false, nil
 	}

@@ -17,6 +17,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/fusefs"
 	"dfs/internal/dfserr"
 	"dfs/internal/join"
 	"dfs/internal/vfs"
@@ -97,7 +98,8 @@ func backupFile(sh *shell.Shell, name string, write func(io.Writer) error) (back
 	if err != nil {
 		return backup.Header{}, err
 	}
-	if st, ok := at.Sys().(*syscall.Stat_t); ok && cli.MountOf(st.Dev, sh.At.Masters[0]) {
+	cluster, err := fusefs.ClusterOf(dir) // Only the address can identify a mount of an early release.
+	if err == nil && cluster == sh.FS.ClusterID() || err != nil && cli.MountOf(at.Sys().(*syscall.Stat_t).Dev, sh.At.Masters[0]) {
 		return backup.Header{}, cli.Failuref(name, "is inside the cluster that it backs up, so it would be unreadable when you need it; choose a location outside the cluster")
 	}
 	disk, err := vfs.OS(dir)

@@ -14,6 +14,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/fusefs"
 	"dfs/internal/dfserr"
 	"dfs/internal/onclient/trashcan"
 )
@@ -160,7 +161,15 @@ func (g *Guard) addHiddenLineage(ctx context.Context, p *Place, real string) {
 	if !m.IsCluster() {
 		return
 	}
-	_, subdir, _ := strings.Cut(m.Source, ":/")
+	origin, err := fusefs.OriginOf(m.Dir)
+	if errors.Is(err, dfserr.ErrUnsupported) {
+		origin = m.Source
+	}
+	_, subdir, known := strings.Cut(origin, ":/")
+	if !known {
+		p.partial = true
+		return
+	}
 	top := path.Join("/", subdir, m.Root)
 	rest, _ := below(m.Dir, real)
 	p.clusterPath = path.Join(top, rest)

@@ -215,10 +215,10 @@ func manOfMount(d *document, root *cobra.Command) {
 	d.text("dfs accepts and ignores all options that begin with x-, and these: " + strings.Join(mount.IgnoredMountOptions, ", ") + ".")
 	d.section("Mounting from fstab")
 	d.text(`mount(8) runs the helper mount.dfs, which works like 'dfs mount -d'. This line in /etc/fstab mounts a cluster at boot:
-  192.0.2.1:7400 /mnt/dfs dfs _netdev,nofail,bg 0 0
+  192.0.2.1:7400 /mnt/dfs dfs _netdev,bg 0 0
 
-With _netdev the system mounts after the network is up, with nofail it boots even if the mount fails, and with bg the mount succeeds ` +
-		`even if the cluster is not reachable yet. To mount the current cluster, write "dfs" instead of the addresses of the masters.`)
+With _netdev the system mounts after the network is up, and unmounts before it goes down. With bg the mount succeeds ` +
+		`even if the cluster is not reachable yet, so the machine always boots. Leave out nofail, with which systemd lets services start before the mount. To mount the current cluster, write "dfs" instead of the addresses of the masters.`)
 	d.section("See also")
 	d.text("dfs(1), mount(8), fstab(5)")
 }

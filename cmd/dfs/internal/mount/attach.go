@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,7 +67,8 @@ func (m *Args) Attach(ctx context.Context, where cli.Target) (*ActiveMount, erro
 	m.Opts.DirSync = m.syncNames || m.Opts.Sync || m.Opts.Export
 	m.Opts.Sync = m.Opts.Sync || m.Opts.Export // an NFS client would not repeat a write that dies with a worker
 	a := &ActiveMount{dialErr: err, close: func() {}, begun: make(chan error, 1)}
-	m.Opts.Source, m.Opts.Status = MountSource(where.Masters, m.Subdir), func() []byte { return a.status(m) }
+	m.Opts.Origin, m.Opts.Status = MountSource(where.Masters, m.Subdir), func() []byte { return a.status(m) }
+	m.Opts.Source = cmp.Or(m.spelled, m.Opts.Origin)
 	if a.mount, err = fusefs.Hold(ctx, m.Dir, m.Opts); err != nil {
 		if c != nil {
 			err = errors.Join(err, c.Close())
@@ -204,7 +206,8 @@ func (m *Args) begin(ctx context.Context, a *ActiveMount, c *client.Client, root
 	}
 }
 
-// MountSource returns the source that the mount table shows for a directory of a cluster.
+// MountSource returns the source that the mount table shows for a directory of a cluster, unless
+// mount(8) has given another spelling.
 func MountSource(masters []string, subdir string) string {
 	return strings.Join(masters, ",") + ":/" + strings.Trim(subdir, "/")
 }

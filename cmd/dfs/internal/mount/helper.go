@@ -13,7 +13,7 @@ import (
 	"dfs/internal/mountguard"
 )
 
-// AsMountHelper checks whether the binary was started as mount(8)'s helper for fstab, or as a
+// AsMountHelper checks whether the binary was started as a helper of mount(8) or umount(8), or as a
 // mount's worker or guard, and if so runs that program.
 //
 // interruptible installs the signal handlers, which only a mount that runs in this process needs.
@@ -41,6 +41,8 @@ func AsMountHelper(env *cli.Env, args []string, interruptible func(context.Conte
 	switch filepath.Base(args[0]) {
 	case fusefs.GuardName:
 		return fail(fusefs.Guard())
+	case umountHelperName:
+		return fail(asUmountHelper(env, args[1:]))
 	case "mount.dfs", "mount.fuse.dfs":
 		m, err := ParseMountHelper(args[1:])
 		if err != nil || m == nil {
@@ -63,6 +65,9 @@ func (m *Args) isMounted(env *cli.Env) bool {
 	source, fstype, _ := fusefs.MountedOn(followLinks(m.Dir))
 	if fstype != "fuse.dfs" {
 		return false
+	}
+	if origin, err := fusefs.OriginOf(m.Dir); err == nil {
+		source = origin
 	}
 	where, err := m.cluster(env)
 	if err != nil || source != MountSource(where.Masters, m.Subdir) {
@@ -105,6 +110,6 @@ func ParseMountHelper(args []string) (*Args, error) {
 		return nil, nil
 	}
 	m.SetSource(operands[0])
-	m.Dir = operands[1]
+	m.spelled, m.Dir = operands[0], operands[1]
 	return m, nil
 }

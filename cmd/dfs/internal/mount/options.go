@@ -69,6 +69,10 @@ type Args struct {
 	takeOver bool     // --take-over
 	version  string   // of this program, in a worker
 	sourced  bool     // the command line has a source
+	// spelled is the source as mount(8) has given it, which the kernel then gets. libmount
+	// remembers _netdev by that spelling. With another one, systemd would stop the network before
+	// the mount.
+	spelled string
 
 	leave <-chan struct{} // as in mountguard.Config; set by RunPaired
 	spare bool            // the guard starts as a spare

@@ -17,8 +17,9 @@ type settings struct {
 	Masters []string `json:"masters"`
 	Source  string   `json:"source"` // where the addresses have come from, for messages
 	Subdir  string   `json:"subdir"`
-	Dir     string   `json:"dir"`     // absolute
-	Options []string `json:"options"` // the values of -o; the fields here override them
+	Spelled string   `json:"spelled,omitempty"` // see Args.spelled
+	Dir     string   `json:"dir"`               // absolute
+	Options []string `json:"options"`           // the values of -o; the fields here override them
 	Sloppy  bool     `json:"sloppy,omitempty"`
 
 	Background bool   `json:"background,omitempty"` // the log goes to LogFile or syslog
@@ -29,7 +30,7 @@ type settings struct {
 // settings returns those of the command line. dir is the absolute mount point.
 func (m *Args) settings(env *cli.Env, dir string) (settings, error) {
 	where, err := m.cluster(env)
-	s := settings{Masters: where.Masters, Source: where.Source, Subdir: m.Subdir, Options: m.options, Sloppy: m.sloppy}
+	s := settings{Masters: where.Masters, Source: where.Source, Subdir: m.Subdir, Spelled: m.spelled, Options: m.options, Sloppy: m.sloppy}
 	return m.placed(s, dir), err
 }
 
@@ -60,7 +61,7 @@ func decodeSettings(encoded []byte) (s settings, _ *Args, _ error) {
 // args is the inverse of Args.settings.
 func (s *settings) args() (*Args, error) {
 	m := NewArgs()
-	m.sloppy, m.spare = s.Sloppy, s.Spare
+	m.sloppy, m.spare, m.spelled = s.Sloppy, s.Spare, s.Spelled
 	for _, list := range s.Options {
 		if err := m.SetOptions(list); err != nil {
 			return nil, err

@@ -19,7 +19,7 @@ func UmountCommand(env *cli.Env) *cobra.Command {
 		Use: "umount [-f] DIR", Aliases: []string{"unmount"}, Short: "Unmount a dfs file system",
 		Long: `Write all pending changes to the cluster, and then unmount DIR.
 
-If masters or chunkservers are unreachable, the command waits and prints what is still pending. If you interrupt it, DIR stays mounted. With -f it does not wait, and neither does umount(8): the mount's process then keeps running until it has written all changes.
+If masters or chunkservers are unreachable, the command waits and prints what is still pending. If you interrupt it, DIR stays mounted. With -f it does not wait, and umount(8) waits for at most a minute: the mount's process then keeps running until it has written all changes.
 
 If the mount has lost closed files, with close=async or in a crash of its worker, the command unmounts it, prints their number, and fails.`,
 		Args: cobra.ExactArgs(1),
