@@ -20,9 +20,16 @@ func (s *Server) liesAside(file string) bool {
 
 // awaitDisks calls Config.DisksReturned only while no disk hangs, which would keep Close waiting.
 func (s *Server) awaitDisks() {
-	for s.cfg.DisksReturned != nil && len(s.aside.Names) > 0 && async.Sleep(s.ctx, diskProbeInterval) == nil {
-		if s.aside.Returned() && !s.store().AnyHung() {
-			s.cfg.DisksReturned(slices.Clone(s.aside.Names))
+	for s.cfg.DisksReturned != nil && s.store().HasFailedDisk() && async.Sleep(s.ctx, diskProbeInterval) == nil {
+		var returned []string
+		if s.cfg.LateDisks != nil {
+			returned = s.cfg.LateDisks()
+		}
+		if s.aside.Returned() {
+			returned = slices.Concat(returned, s.aside.Names)
+		}
+		if len(returned) > 0 && !s.store().AnyHung() {
+			s.cfg.DisksReturned(returned)
 		}
 	}
 }

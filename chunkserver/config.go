@@ -31,6 +31,8 @@ type Config struct {
 	// addresses. With it, a server whose disks were replaced finds the masters even if the
 	// configured addresses are gone.
 	Spare vfs.FS
+	// Directories describe the server's other directories for `dfs admin disks`.
+	Directories []dfs.Directory
 	// Deployment identifies a relocated cluster; empty: the original deployment.
 	Deployment dfs.Deployment
 	// Network is what to listen and dial on; nil: TCP.
@@ -63,6 +65,9 @@ type Config struct {
 	// answer again. It is called every few seconds while no other disk hangs. Only a new Server
 	// uses those disks. The function must not wait for Close.
 	DisksReturned func(names []string)
+	// LateDisks, if not nil, returns the disks that were missing during Start and are mounted now.
+	// They count as returned too. The function must not block.
+	LateDisks func() []string
 	// PeerTimeout bounds one short call to another chunkserver. [5 s]
 	PeerTimeout time.Duration
 	// CopyTimeout bounds the catch-up of one replica, which may copy a whole log. It starts again

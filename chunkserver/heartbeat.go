@@ -14,6 +14,7 @@ import (
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/dirreport"
 	"dfs/internal/join"
 	"dfs/internal/resolver"
 	"dfs/internal/rpc"
@@ -276,14 +277,16 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 		req.NewDisks = number == 1 && s.newDisks
 		low := false
 		for _, d := range st.Usage() {
-			low = low || (d.Failed == nil && d.Free < lowSpace)
+			low = low || (d.Failed == nil && d.Refusal == nil && d.Free < lowSpace)
+			fault, cause := d.Fault()
 			req.Disks = append(req.Disks, &dfsv1.DiskUsage{
-				Dir: d.Name, CapacityBytes: d.Capacity, FreeBytes: d.Free, Failed: d.Failed != nil, UsedBytes: d.Used, Degraded: &d.Degraded,
+				Dir: dirreport.Text(d.Name), CapacityBytes: d.Capacity, FreeBytes: d.Free, Failed: d.Failed != nil, UsedBytes: d.Used, Degraded: &d.Degraded,
 				TakesUs: d.Takes.Microseconds(), Unmounted: d.Bare, ScrubOverdue: d.Failed == nil && s.counters.scrub.Overdue(d.Name),
-				InodesPercent: int32(d.InodesPercent),
+				InodesPercent: int32(d.InodesPercent), Volume: dirreport.VolumeMessage(d.Volume), Fault: string(fault), Error: dirreport.Text(cause),
 			})
 			req.Chunks += int64(d.Replicas)
 		}
+		req.Directories = dirreport.Messages(s.cfg.Directories)
 		s.lowSpace.Store(low)
 		h.addEvidence(req)
 	}

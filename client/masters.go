@@ -8,6 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/dirreport"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -41,6 +42,8 @@ type MasterInfo struct {
 	AuditLog string
 	// Impaired is the evidence, in words, that it is slow or cut off. It is empty if there is none.
 	Impaired string
+	// Directories is empty if the leader does not know them.
+	Directories []Directory
 }
 
 // Masters returns the masters of the cluster.
@@ -58,6 +61,7 @@ func MastersFrom(r *dfsv1.ListMastersReply) (all []MasterInfo) {
 			Full: m.GetFull(), Differs: m.GetDiffers(), Only: m.GetOnly(), Level: int(m.GetLevel()),
 			StateIndex: m.GetStateIndex(), StateHash: hex.EncodeToString(m.GetStateHash()),
 			Last: len(r.GetMasters()) == 1 && r.GetRemoved() > 1, AuditLog: m.GetAuditLog(), Impaired: m.GetImpaired(),
+			Directories: dirreport.Directories(m.GetDirectories()),
 		})
 	}
 	return all

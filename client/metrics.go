@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/dirreport"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -61,7 +62,25 @@ type DiskReport struct {
 	Takes                time.Duration // latency of a small synced write; 0 if unknown
 	Unmounted            bool          // Dir may be the bare mount point of an absent disk
 	ScrubOverdue         bool          // the round of scrubbing has lasted much longer than scrub_interval
+
+	// Chunkservers up to release 0.7.0 leave the remaining fields empty.
+	Volume Volume
+	Fault  DiskFault // why it has Failed, or takes no new data
+	Error  string    // the same in words
 }
+
+type (
+	// Volume describes what lies below a directory of a server: its Device and its Encryption.
+	Volume = dfs.Volume
+	// Encryption is "luks", "fscrypt", "declared", "plain" or "unknown". Its method Encrypted
+	// reports whether it is one of the first three.
+	Encryption = dfs.Encryption
+	// Directory is a directory of a server that holds no replicas. It has a Path, a Volume and a
+	// Use, which is "metadata", "backups", "audit-log" or "keys".
+	Directory = dfs.Directory
+	// DiskFault is "failed", "hung", "missing", "inaccessible" or "unencrypted".
+	DiskFault = dfs.DiskFault
+)
 
 // Moves describes the running and the outstanding copies between chunkservers.
 type Moves struct {
@@ -176,6 +195,7 @@ func disksOf(disks []*dfsv1.ServerReport_Disk) (out []DiskReport) {
 		out = append(out, DiskReport{
 			Dir: d.GetDir(), Capacity: d.GetCapacityBytes(), Used: d.GetUsedBytes(), Free: d.GetFreeBytes(), Failed: d.GetFailed(),
 			Takes: time.Duration(d.GetTakesUs()) * time.Microsecond, Unmounted: d.GetUnmounted(), ScrubOverdue: d.GetScrubOverdue(),
+			Volume: dirreport.Volume(d.GetVolume()), Fault: DiskFault(d.GetFault()), Error: d.GetError(),
 		})
 	}
 	return out

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/dirreport"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -29,6 +30,7 @@ type ServerReport struct {
 	Refusal              string    // if it is not live because its release is too old: what the leader has told it
 	SlowLink             string    // if its link is slow: how it compares with the other links
 	InodesPercent        int       // the highest share of used inodes among its disks whose blocks are less scarce
+	UnencryptedDisks     int       // those of its disks that take no new data, because it requires encryption
 	ShortOfDescriptors   bool      // it has too many open files, and refuses new connections
 }
 
@@ -69,6 +71,7 @@ type ClusterReport struct {
 	Moves                             Moves
 	UsedByDay                         []DayUsed                 // one per day of operation, up to 400, oldest first; see Growth
 	Disks                             map[ServerID][]DiskReport // each chunkserver's disks, as it last reported them
+	Directories                       map[ServerID][]Directory  // and its other directories
 	// MetadataBytes is the approximate size of the leader's metadata, and MetadataFree is the free
 	// space on its disk. Both are 0 if the leader's release does not report them.
 	MetadataBytes, MetadataFree int64
@@ -181,17 +184,21 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 		}
 		out.AnyGroup = append(out.AnyGroup, Member{Role: "client", Name: m.GetName(), Users: users})
 	}
-	out.Disks = map[dfs.ServerID][]DiskReport{}
+	out.Disks, out.Directories = map[dfs.ServerID][]DiskReport{}, map[dfs.ServerID][]Directory{}
 	for _, s := range r.GetServers() {
 		out.Disks[dfs.ServerID(s.GetServer())] = disksOf(s.GetDisks())
+		out.Directories[dfs.ServerID(s.GetServer())] = dirreport.Directories(s.GetDirectories())
 		for _, d := range s.GetSlowDisks() {
 			out.SlowDisks = append(out.SlowDisks, SlowDisk{
 				Server: dfs.ServerID(s.GetServer()), Dir: d.GetDir(), Takes: time.Duration(d.GetTakesUs()) * time.Microsecond, Evidence: d.GetEvidence(),
 			})
 		}
-		inodesPercent := 0
+		inodesPercent, unencrypted := 0, 0
 		for _, d := range s.GetDisks() {
 			inodesPercent = max(inodesPercent, int(d.GetInodesPercent()))
+			if DiskFault(d.GetFault()) == dfs.DiskUnencrypted {
+				unencrypted++
+			}
 		}
 		out.Servers = append(out.Servers, ServerReport{
 			Server: dfs.ServerID(s.GetServer()), Addr: s.GetAddr(), Rack: s.GetRack(), Class: dfs.ClassName(s.GetClass()), State: s.GetState(),
@@ -199,7 +206,7 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 			LastHeartbeat: time.Duration(s.GetLastHeartbeatMsAgo()) * time.Millisecond, Software: s.GetVersion(), ReadOnly: s.GetReadOnly(),
 			FailedDisks: int(s.GetFailedDisks()), Draining: s.GetDraining(), ChunksLeft: s.GetChunksLeft(), Refusal: s.GetRefusal(),
 			BytesLeft: s.GetBytesLeft(), Load: serverLoadOf(s.GetLoad()), CertificateEnds: timeOrZero(s.GetCertificateEndsNs()), SlowLink: s.GetSlowLink(),
-			InodesPercent: inodesPercent, ShortOfDescriptors: s.GetLoad().GetShortOfDescriptors(),
+			InodesPercent: inodesPercent, UnencryptedDisks: unencrypted, ShortOfDescriptors: s.GetLoad().GetShortOfDescriptors(),
 		})
 	}
 	return out, nil

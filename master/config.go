@@ -60,6 +60,8 @@ type Config struct {
 	// AuditLog is a file that gets a line for each namespace call (docs/design/security.md). The
 	// master does not start if it cannot open the file. [none]
 	AuditLog string
+	// Directories describe the master's directories for `dfs admin disks`. [none]
+	Directories []dfs.Directory
 
 	// ClusterID is the cluster that the data must belong to, or the id for a new cluster. [any, or
 	// a random one]

@@ -95,8 +95,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} chunkservers have a failed or hung disk."
-          description: "Run 'dfs admin health' to see which, and 'dfs admin fsck /' before you replace the disk."
+          summary: "{{ $value }} chunkservers have a failed, hung or missing disk."
+          description: "Run 'dfs admin disks' to see which and why, and 'dfs admin fsck /' before you replace the disk."
       - alert: DfsChunkserverFull
         expr: max(dfs_master_health_finding{finding="chunkservers-full"}) > 0
         for: 5m
@@ -146,6 +146,13 @@ groups:
         annotations:
           summary: "The scrubbing of {{ $value }} disks is overdue."
           description: "Run 'dfs admin health' to see which. Raise scrub_rate or scrub_interval on their chunkservers."
+      - alert: DfsDisksUnencrypted
+        expr: max(dfs_master_health_finding{finding="unencrypted-disks"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} disks are not encrypted, although others are or their servers require it."
+          description: "Run 'dfs admin disks' to see which. Convert them, or list them in encrypted_dirs if dfs cannot see their encryption."
       - alert: DfsChunkserversPartitioned
         expr: max(dfs_master_health_finding{finding="partitions"}) > 0
         for: 2m

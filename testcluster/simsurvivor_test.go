@@ -288,7 +288,8 @@ func (s *survivors) confirms(f *survivorFile, err error) error {
 	return err
 }
 
-// publish renames the file over its published version, with or without a close, and begins a new one.
+// publish renames the file over its published version, with or without a close, and begins a new
+// one.
 func (s *survivors) publish(f *survivorFile) error {
 	if err := f.handle.LowLevel().Flush(s.ctx); err != nil {
 		return err

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 )
 
 // A disk that hangs for long is set aside: the store reports it like a failed one, so that the
@@ -17,7 +16,7 @@ import (
 const AsideAfter = 30 * time.Second
 
 func errAside(name string) error {
-	return dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s is set aside, because it hangs", name)
+	return Faultf(dfs.DiskHung, "disk %s is set aside, because it hangs", name)
 }
 
 // steady reports whether the disk has completed its last probe, and has not hung for AsideAfter.

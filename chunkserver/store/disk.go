@@ -115,6 +115,14 @@ func (d *disk) failed() error {
 	return nil
 }
 
+// closedToData returns why the disk takes no new data however much space it has, or nil.
+func (d *disk) closedToData() error {
+	if err := d.failed(); err != nil || d.Refusal == nil {
+		return err
+	}
+	return dfserr.Errorf(dfserr.ErrNoSpace, "%s", dfserr.Words(d.Refusal))
+}
+
 // diskNamed returns nil for a disk that Open could not read.
 func (s *Store) diskNamed(name string) *disk {
 	if i := slices.IndexFunc(s.disks, func(d *disk) bool { return d.Name == name }); i >= 0 {
@@ -260,6 +268,9 @@ func (d *disk) loadFailureMarker() error {
 // allocate claims n bytes for new data, and removes garbage if necessary. It returns ErrNoSpace
 // rather than use the reserve.
 func (d *disk) allocate(n int64) error {
+	if d.Refusal != nil {
+		return d.closedToData()
+	}
 	err := d.tryAllocate(n)
 	if errors.Is(err, dfserr.ErrNoSpace) && d.reclaimable() > 0 {
 		return d.s.reclaimAndAllocate(d, n)

@@ -171,7 +171,7 @@ func (s *Store) receiveInReserve(ctx context.Context, id dfs.ChunkID, need int64
 	}
 	err := dfserr.Errorf(dfserr.ErrNoSpace, "no disk has %d bytes free beyond half of its reserve", need)
 	for _, d := range s.disks {
-		if d.failed() != nil || d.hung() {
+		if d.closedToData() != nil || d.hung() {
 			continue
 		}
 		l, lendErr := d.lendBeyond(max(d.reserved()/2, d.masterReserve.Load()), need)

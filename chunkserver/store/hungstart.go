@@ -39,9 +39,10 @@ func (a *Aside) Returned() bool { return len(a.Names) > 0 && a.calls.Load() == 0
 // Has reports whether a disk is among them.
 func (a *Aside) Has(name string) bool { return a.why[name] != nil }
 
-// damaged reports whether an error of the start is about a disk, and not about the configuration.
+// damaged reports whether an error of the start is about a disk, and not about the configuration. A
+// directory that the server may not write is usually the bare mount point of an absent disk.
 func damaged(err error) bool {
-	return errors.Is(err, dfserr.ErrDiskFailed) || errors.Is(err, dfserr.ErrCorrupt)
+	return errors.Is(err, dfserr.ErrDiskFailed) || errors.Is(err, dfserr.ErrCorrupt) || errors.Is(err, dfserr.ErrPermission)
 }
 
 // note sets a disk aside if err says that it is damaged, and returns any other error.

@@ -46,7 +46,8 @@ func TestStartOpensDirectories(t *testing.T) {
 		"it hangs":            {takes: time.Hour, hung: true, failed: true},
 		"it hangs, and fails": {takes: time.Hour, fails: dfserr.ErrDiskFailed, hung: true, failed: true},
 		"it fails":            {takes: 20 * time.Second, fails: dfserr.ErrDiskFailed, failed: true},
-		"it is misconfigured": {fails: dfserr.ErrPermission, want: dfserr.ErrPermission},
+		"it is misconfigured": {fails: dfserr.ErrInUse, want: dfserr.ErrInUse},
+		"it is not writable":  {fails: dfserr.ErrPermission, failed: true},
 		"the only disk hangs": {alone: true, takes: time.Hour},
 		"the only disk fails": {alone: true, fails: dfserr.ErrDiskFailed, want: dfserr.ErrDiskFailed},
 	} {
@@ -186,7 +187,8 @@ func TestStoreOpensBesideADamagedDisk(t *testing.T) {
 	}{
 		"read-only":       {refusing(syscall.EROFS), nil},
 		"zeroed identity": {zeroed, nil},
-		"another owner":   {refusing(fs.ErrPermission), dfserr.ErrPermission},
+		"another owner":   {refusing(fs.ErrPermission), nil}, // as a bare mount point has
+		"another process": {refusing(vfs.ErrLocked), dfserr.ErrInUse},
 	} {
 		s, err := Open(t.Context(), []Disk{{Name: name, FS: tc.fsys}, {Name: "good", FS: formatted(t, vfstest.NewMem())}}, Options{})
 		if !errors.Is(err, tc.want) || err == nil && !s.HasFailedDisk() {

@@ -226,9 +226,8 @@ func diskError(disk Disk, what string, err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		return dfserr.Errorf(dfserr.ErrPermission,
 			"cannot %s disk %s (%v): mount the disk, and chown the directory to the chunkserver's user", what, disk.Name, err)
-	case vfs.IsReadOnly(err): // usually the kernel has done that after an error
-		return dfserr.Errorf(dfserr.ErrDiskFailed,
-			"cannot %s disk %s (%v): read the kernel's log, check the file system, and mount it read-write", what, disk.Name, err)
+	case vfs.IsReadOnly(err):
+		return Faultf(dfs.DiskInaccessible, "cannot %s disk %s (%v): %s", what, disk.Name, err, vfs.ReadOnlyHint)
 	case vfs.IsNoSpace(err):
 		return dfserr.Errorf(dfserr.ErrNoSpace, "cannot %s disk %s", what, disk.Name)
 	case dfserr.IsShortage(err):

@@ -189,8 +189,8 @@ func (x *index) compareMutations(y *index) int {
 // the old log is gone, the copy gets a loan from its reserve.
 func (r *Replica) placeFor(need int64) (*disk, *loan, error) {
 	d := r.onDisk()
-	var spare int64 // beyond the reserve, after the copy has replaced the log
-	err := d.failed()
+	spare := int64(-1) // beyond the reserve, after the copy has replaced the log
+	err := d.closedToData()
 	if err == nil {
 		var free int64
 		free, err = d.available()
@@ -218,7 +218,7 @@ func (r *Replica) placeFor(need int64) (*disk, *loan, error) {
 func (r *Replica) emptierDisk(need int64) (best *disk) {
 	from, most := r.onDisk(), need
 	for _, d := range r.s.disks {
-		if d == from || d.failed() != nil {
+		if d == from || d.closedToData() != nil {
 			continue
 		}
 		spare, _, err := d.headroom()

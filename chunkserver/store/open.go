@@ -54,7 +54,7 @@ func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
 	for _, cfg := range configs {
 		if why := s.opts.Aside.why[cfg.Name]; why != nil {
 			s.logger.Error("disk is unusable", "disk", cfg.Name, "error", why)
-			s.unopened = append(s.unopened, DiskUsage{Name: cfg.Name, Failed: why})
+			s.unopened = append(s.unopened, DiskUsage{Name: cfg.Name, Failed: why, Volume: cfg.Volume})
 		}
 	}
 	s.replicas = make(map[dfs.ChunkID]*Replica, files)
@@ -133,6 +133,9 @@ func (d *disk) prepare() error {
 	d.marked = map[string][]dfs.ChunkID{lostDir: d.listMarks(lostDir), tornDir: d.listMarks(tornDir)}
 	if err := d.loadFailureMarker(); err != nil {
 		return diskError(d.Disk, "read", err)
+	}
+	if d.Refusal != nil {
+		d.logger.Error("disk takes no new data", "disk", d.Name, "reason", dfserr.Words(d.Refusal))
 	}
 	if d.failed() == nil {
 		if err := layOut(d.Disk); err != nil {

@@ -43,7 +43,7 @@ func (s *Store) pickDisk(need int64) (*disk, error) {
 func (s *Store) offers(need int64) (offers []diskOffer, lastErr error) {
 	fastest := s.fastest()
 	for _, d := range s.disks {
-		if err := d.failed(); err != nil {
+		if err := d.closedToData(); err != nil {
 			lastErr = err
 			continue
 		}

@@ -201,8 +201,8 @@ func (q *request) chunkserver(id string) {
 	for _, d := range r.Disks[server.Server] {
 		row := diskRow{d, tag{"ok", "healthy"}, gaugeOf(d.Used, d.Free)}
 		switch {
-		case d.Failed:
-			row.Tag = tag{"bad", "failed"}
+		case d.Failed || d.Fault != "":
+			row.Tag = tag{"bad", health.DiskState(r, server, d)}
 		case !page.Live:
 			row.Tag = tag{"plain", "unknown"}
 		case diskIsSlow(r, server.Server, d.Dir):

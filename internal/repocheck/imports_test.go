@@ -42,6 +42,7 @@ func mayImport() map[string][]string {
 		"internal/event":       {"internal/dfs", "internal/namespace"},
 		"internal/method":      {"proto/…", "internal/claim", "internal/dfs", "internal/dfserr", "internal/event", "internal/namespace"},
 		"internal/claim":       {"proto/…"},
+		"internal/dirreport":   {"proto/…", "internal/dfs"},
 		"internal/agekey":      {},
 		"internal/conf":        {},
 		"internal/trash":       {"internal/dfs"},
@@ -101,7 +102,7 @@ func mayImport() map[string][]string {
 		"master/internal/garbage":  replicaPart("master/repair"),
 		"master/internal/repairer": replicaPart("master/internal/snapdiff", "master/internal/garbage", "master/placement", "master/repair", "master/settings"),
 		"master/internal/coder":    replicaPart("master/internal/garbage", "master/internal/schema", "master/placement", "master/repair"),
-		"master/internal/reports":  replicaPart("master/internal/repairer", "master/internal/garbage"),
+		"master/internal/reports":  replicaPart("master/internal/repairer", "master/internal/garbage", "internal/dirreport"),
 		"master/internal/unsynced": replicaPart("master/internal/repairer", "master/internal/configs"),
 		"master/internal/losses":   {"master/fsm", "proto/…", "internal/…"},
 		// Scripted chunkservers and a state machine without Raft, for the tests of these parts.
@@ -220,11 +221,13 @@ func mayImport() map[string][]string {
 			"cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
 			"client", "fusefs", "internal/…",
 		},
+		"cmd/dfs/internal/volume":  {"cmd/dfs/internal/cli", "internal/…"},
+		"cmd/dfs/internal/systemd": {"cmd/dfs/internal/volume", "cmd/dfs/internal/config", "cmd/dfs/internal/cli", "internal/…"},
 		"cmd/dfs/internal/daemon": {
-			"cmd/dfs/internal/config", "cmd/dfs/internal/cli",
+			"cmd/dfs/internal/volume", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
 			"master", "chunkserver", "chunkserver/store", "client", "gateway", "internal/…",
 		},
-		"cmd/dfs/internal/admin": {"cmd/dfs/internal/shell", "cmd/dfs/internal/guard", "cmd/dfs/internal/cli", "master/backup", "client", "internal/…"},
+		"cmd/dfs/internal/admin": {"cmd/dfs/internal/shell", "cmd/dfs/internal/guard", "cmd/dfs/internal/cli", "master/backup", "client", "fusefs", "internal/…"},
 		"cmd/dfs/internal/fscmd": {
 			"cmd/dfs/internal/transfer", "cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli",
 			"client", "cmd/dfs/internal/synccmd", "internal/…",

@@ -6,6 +6,7 @@ import (
 
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
+	"dfs/internal/dirreport"
 	"dfs/internal/meter"
 	"dfs/master/cluster"
 	"dfs/master/datadir"
@@ -168,8 +169,10 @@ func (a *Service) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.
 			r.Disks = append(r.Disks, &dfsv1.ServerReport_Disk{
 				Dir: d.Dir, CapacityBytes: d.Capacity, UsedBytes: d.Used, FreeBytes: d.Free, Failed: d.Failed, TakesUs: d.Takes.Microseconds(),
 				Unmounted: d.Unmounted, ScrubOverdue: d.ScrubOverdue, InodesPercent: d.InodesPercent,
+				Volume: dirreport.VolumeMessage(d.Volume), Fault: string(d.Fault), Error: d.Error,
 			})
 		}
+		r.Directories = dirreport.Messages(s.Directories)
 		if t := loads[s.ID]; t != nil && s.State == cluster.Live {
 			all = append(all, t)
 			r.Load = &dfsv1.Load{

@@ -112,6 +112,10 @@ type Disk struct {
 	ScrubOverdue bool
 	// InodesPercent is the share of used inodes, or 0 if the blocks are scarcer.
 	InodesPercent int32
+
+	Volume dfs.Volume
+	Fault  dfs.DiskFault
+	Error  string // the cause of the fault, in words
 }
 
 // Hello is a chunkserver's registration.
@@ -128,6 +132,7 @@ type Hello struct {
 // Beat is the content of every heartbeat, including the one that registers.
 type Beat struct {
 	Disks           []Disk
+	Directories     []dfs.Directory
 	Link            Speed
 	Budgets         int       // working devices with a budget of background work; 0 for release 0.5.0
 	Chunks          int64     // replicas held

@@ -49,11 +49,12 @@ type Server struct {
 	Refusal     string // see State.Refused
 	Incarnation uint64 // 0 if it has not registered with this leader
 	State       Liveness
-	HasStream   bool      // a heartbeat stream is open
-	Reported    bool      // its current process has completed a chunk report
-	Draining    bool      // it is being drained
-	HeardAt     time.Time // time of the last heartbeat, or the leader's start if there was none
-	Disks       []Disk    // read-only
+	HasStream   bool            // a heartbeat stream is open
+	Reported    bool            // its current process has completed a chunk report
+	Draining    bool            // it is being drained
+	HeardAt     time.Time       // time of the last heartbeat, or the leader's start if there was none
+	Disks       []Disk          // read-only
+	Directories []dfs.Directory // read-only
 	Chunks      int64
 
 	Budgets         int       // as in Beat
@@ -110,7 +111,7 @@ func (s *State) view(sv *server, now time.Time) Server {
 	v := Server{
 		ID: sv.id, Addr: sv.addr, Machine: sv.machine, Rack: sv.rack, Class: sv.class, Software: sv.software, Incarnation: sv.incarnation,
 		State: s.liveness(sv, now), HasStream: sv.stream != 0, Reported: sv.reported, Draining: sv.draining,
-		HeardAt: sv.heardAt, Disks: sv.beat.Disks, Chunks: sv.beat.Chunks, Refusal: sv.refusal,
+		HeardAt: sv.heardAt, Disks: sv.beat.Disks, Directories: sv.beat.Directories, Chunks: sv.beat.Chunks, Refusal: sv.refusal,
 		Budgets: sv.beat.Budgets, WriteRate: sv.beat.WriteRate, CertificateEnds: sv.beat.CertificateEnds, deadAt: s.deadAt(sv),
 		SlowLink: sv.verdicts[part{link: true}].evidence, Avoided: sv.avoided, link: sv.beat.Link,
 	}

@@ -76,7 +76,7 @@ func (l *Leader) Admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.An
 		l.Log.Info("master registered", "master", FormatID(r.GetMaster()),
 			"name", r.GetRecord().GetName(), "addr", r.GetRecord().GetAddr(), "new", known == nil)
 	}
-	l.auditLogs.Store(r.GetMaster(), r.GetAuditLog())
+	l.announcements.Store(r.GetMaster(), r)
 	reply := l.exchangeTime(r)
 	if err := l.Raft.Add(ctx, FormatID(r.GetMaster())); err != nil || !r.GetWantsLead() {
 		return reply, err

@@ -36,6 +36,7 @@ type Config struct {
 	Deployment         dfs.Deployment
 	Software           string
 	Clock              func() time.Time
+	Directories        []dfs.Directory
 
 	AuditLog func() string   // returns "on", "off" or "failing"
 	Leads    func() bool     // reports whether this master serves a term
@@ -112,10 +113,10 @@ func (n *Node) PrepareTerm(ctx context.Context) error {
 // Leader manages the group during one term.
 type Leader struct {
 	*term.Term
-	self       *Node
-	endIntents func(context.Context) error
-	lock       chan struct{} // the group lock (lockGroup); held across proposals
-	auditLogs  sync.Map      // by master id, from the announcements
+	self          *Node
+	endIntents    func(context.Context) error
+	lock          chan struct{} // the group lock (lockGroup); held across proposals
+	announcements sync.Map      // by master id: the last one
 }
 
 // Lead returns the group's manager for a term. It calls endIntents before another master gets a

@@ -34,6 +34,7 @@ const (
 	disksSlow
 	linksSlow
 	scrubsOverdue
+	disksUnencrypted
 	serversApart
 	tooFewServers
 	clusterFillingUp
@@ -113,8 +114,8 @@ func Findings() []Finding {
 		},
 		disksFailed: {
 			"failed-disks", Warning, "DfsDiskFailed", "1m",
-			"{{ $value }} chunkservers have a failed or hung disk.",
-			"Run 'dfs admin health' to see which, and 'dfs admin fsck /' before you replace the disk.",
+			"{{ $value }} chunkservers have a failed, hung or missing disk.",
+			"Run 'dfs admin disks' to see which and why, and 'dfs admin fsck /' before you replace the disk.",
 		},
 		serversFull: {
 			"chunkservers-full", Warning, "DfsChunkserverFull", "5m",
@@ -151,6 +152,11 @@ func Findings() []Finding {
 			"scrub-overdue", Warning, "DfsScrubOverdue", "1h",
 			"The scrubbing of {{ $value }} disks is overdue.",
 			"Run 'dfs admin health' to see which. Raise scrub_rate or scrub_interval on their chunkservers.",
+		},
+		disksUnencrypted: {
+			"unencrypted-disks", Warning, "DfsDisksUnencrypted", "1h",
+			"{{ $value }} disks are not encrypted, although others are or their servers require it.",
+			"Run 'dfs admin disks' to see which. Convert them, or list them in encrypted_dirs if dfs cannot see their encryption.",
 		},
 		serversApart: {
 			"partitions", Warning, "DfsChunkserversPartitioned", "2m",

@@ -161,6 +161,7 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	v.anyGroup(r)
 	v.masters(masters)
 	v.auditLogs(masters)
+	v.encryption(r, masters)
 	v.upgrade(r, masters)
 	return v
 }

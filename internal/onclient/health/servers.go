@@ -14,14 +14,13 @@ import (
 
 // The problems that a chunkserver can have.
 const (
-	dead        = "dead"
-	away        = "away"
-	tooOld      = "refused for an old release"
-	failedDisks = "with failed disks"
-	full        = "full"
-	nearlyFull  = "nearly full"
-	manyFiles   = "with too many open files"
-	unrenewed   = "with an overdue certificate renewal"
+	dead       = "dead"
+	away       = "away"
+	tooOld     = "refused for an old release"
+	full       = "full"
+	nearlyFull = "nearly full"
+	manyFiles  = "with too many open files"
+	unrenewed  = "with an overdue certificate renewal"
 )
 
 // certificateSoon is how long before its expiry a certificate counts as a problem. Its holder began
@@ -34,9 +33,10 @@ func Unrenewed(s client.ServerReport, now time.Time) bool {
 }
 
 // OutOfSpace reports whether a chunkserver takes no new data because its working disks are full.
-// One whose disks have all failed takes none either, but is not full.
+// One whose disks have all failed, or lack a required encryption, takes none either, but is not
+// full.
 func OutOfSpace(s client.ServerReport) bool {
-	return s.ReadOnly && (s.FailedDisks == 0 || s.Capacity > 0)
+	return s.ReadOnly && s.UnencryptedDisks == 0 && (s.FailedDisks == 0 || s.Capacity > 0)
 }
 
 // NearlyFull reports whether a chunkserver still accepts new data but is close to full.
@@ -53,12 +53,30 @@ func (v *Verdict) servers(r *client.ClusterReport, now time.Time) {
 	}
 	v.serverProblems(r, r.Servers, now)
 	if text := RefusesData(r); text != "" {
-		v.add(writesRefused, 1, text, "", Step{"Check which chunkservers are dead, full or draining, or have failed disks.", "dfs admin servers"},
-			addServer("Or add a chunkserver"))
+		v.add(writesRefused, 1, text, "", moreTakers(r)...)
 	} else if takers := Takers(r); takers < dfs.DefaultReplication {
 		v.add(tooFewServers, 1, fmt.Sprintf("new files get %s instead of %d: there are too few chunkservers", wording.Count(takers, "replica"), dfs.DefaultReplication), "",
-			addServer("Add a chunkserver"))
+			moreTakers(r)...)
 	}
+}
+
+// moreTakers advises how more chunkservers can take new data. A new one is the remedy only if those
+// that are merely stopped or lack a disk would not be enough.
+func moreTakers(r *client.ClusterReport) []Step {
+	repairable := 0
+	for _, s := range r.Servers {
+		if !s.Draining && (s.State != "live" || s.ReadOnly && s.FailedDisks+s.UnencryptedDisks > 0) {
+			repairable++
+		}
+	}
+	check := Step{"Check which chunkservers are dead, full or draining, or have failed disks.", "dfs admin servers"}
+	switch {
+	case Takers(r) == len(r.Servers):
+		return []Step{addServer("Add a chunkserver")}
+	case repairable > 0 && Takers(r)+repairable >= dfs.DefaultReplication:
+		return []Step{{"Bring back the chunkservers that are down or have failed disks. You need no new one unless they are lost.", check.Command}}
+	}
+	return []Step{check, addServer("Or add a chunkserver")}
 }
 
 // OfServer returns what is wrong with one chunkserver of a report.
@@ -86,9 +104,6 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 			record(s.State, s)
 			continue
 		}
-		if s.FailedDisks > 0 {
-			record(failedDisks, s)
-		}
 		if OutOfSpace(s) {
 			record(full, s)
 		}
@@ -109,7 +124,6 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 		{tooOld, serversDown},
 		{dead, serversDown},
 		{away, serversDown},
-		{failedDisks, disksFailed},
 		{full, serversFull},
 		{nearlyFull, serversFillingUp},
 		{manyFiles, fewDescriptors},
@@ -124,6 +138,7 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 				adviceFor(r, p.what, first[p.what])...)
 		}
 	}
+	v.failedDisks(r, servers)
 	v.scrubs(r, servers)
 	v.slowParts(r, servers)
 }
@@ -145,11 +160,6 @@ func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []St
 		return []Step{{Text: "The cluster has snapshots or coded data that the chunkserver's release does not support. Install the masters' release on " + host + "."}, start}
 	case what == away:
 		return []Step{see("A restarting chunkserver reconnects within a minute. If this one does not, check its log on " + host + ".")}
-	case what == failedDisks:
-		return []Step{see("The cluster repairs the affected replicas automatically. The log on " + host + " names the disk. " +
-			"A disk that is only set aside returns by itself when it answers again. " +
-			"Unless 'dfs admin fsck /' says to leave it in place, stop the chunkserver, replace the disk with an empty one, " +
-			"chown its directory to the chunkserver's user (dfs, with the packages), and start the chunkserver again.")}
 	case what == manyFiles:
 		return []Step{{Text: "The chunkserver refuses new connections. Raise its limit with 'ulimit -n' or LimitNOFILE."}, start}
 	case what == unrenewed:

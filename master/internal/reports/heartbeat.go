@@ -13,6 +13,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/dirreport"
 	"dfs/internal/rpc"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
@@ -284,11 +285,13 @@ func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
 	if ns := req.GetCertificateEndsNs(); ns > 0 {
 		b.CertificateEnds = time.Unix(0, ns)
 	}
+	b.Directories = dirreport.Directories(req.GetDirectories())
 	b.Link = speedOf(req.GetLink(), req.GetLink().GetDegraded())
 	for _, d := range req.GetDisks() {
 		b.Disks = append(b.Disks, cluster.Disk{
 			Dir: d.GetDir(), Capacity: d.GetCapacityBytes(), Free: d.GetFreeBytes(), Used: d.GetUsedBytes(), Failed: d.GetFailed(),
 			Speed: speedOf(d, diskDegraded(d)), Unmounted: d.GetUnmounted(), ScrubOverdue: d.GetScrubOverdue(), InodesPercent: d.GetInodesPercent(),
+			Volume: dirreport.Volume(d.GetVolume()), Fault: dfs.DiskFault(d.GetFault()), Error: d.GetError(),
 		})
 	}
 	return b

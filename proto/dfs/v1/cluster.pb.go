@@ -31,9 +31,10 @@ type AnnounceRequest struct {
 	Record  *MasterRecord `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
 	Dialled string        `protobuf:"bytes,4,opt,name=dialled,proto3" json:"dialled,omitempty"` // the address at which the caller reached the leader, which may not know its own address
 	// The caller asks for leadership, because programs of earlier builds that know no other master are waiting for it.
-	WantsLead     bool   `protobuf:"varint,5,opt,name=wants_lead,json=wantsLead,proto3" json:"wants_lead,omitempty"`
-	TimeNs        int64  `protobuf:"varint,6,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`      // the clock of the caller's machine; 0 from release 0.5.0
-	AuditLog      string `protobuf:"bytes,7,opt,name=audit_log,json=auditLog,proto3" json:"audit_log,omitempty"` // as in ListMastersReply
+	WantsLead     bool               `protobuf:"varint,5,opt,name=wants_lead,json=wantsLead,proto3" json:"wants_lead,omitempty"`
+	TimeNs        int64              `protobuf:"varint,6,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`      // the clock of the caller's machine; 0 from release 0.5.0
+	AuditLog      string             `protobuf:"bytes,7,opt,name=audit_log,json=auditLog,proto3" json:"audit_log,omitempty"` // as in ListMastersReply
+	Directories   []*ServerDirectory `protobuf:"bytes,8,rep,name=directories,proto3" json:"directories,omitempty"`           // from release 0.8.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -115,6 +116,13 @@ func (x *AnnounceRequest) GetAuditLog() string {
 		return x.AuditLog
 	}
 	return ""
+}
+
+func (x *AnnounceRequest) GetDirectories() []*ServerDirectory {
+	if x != nil {
+		return x.Directories
+	}
+	return nil
 }
 
 type AnnounceReply struct {
@@ -636,6 +644,10 @@ type DiskUsage struct {
 	Degraded      *bool    `protobuf:"varint,33,opt,name=degraded,proto3,oneof" json:"degraded,omitempty"`
 	ActiveChunks  []uint64 `protobuf:"varint,34,rep,packed,name=active_chunks,json=activeChunks,proto3" json:"active_chunks,omitempty"` // if it is degraded: some of its chunks that clients are writing
 	InodesPercent int32    `protobuf:"varint,35,opt,name=inodes_percent,json=inodesPercent,proto3" json:"inodes_percent,omitempty"`     // the share of used inodes, if it exceeds that of the blocks
+	// The remaining fields are set from release 0.8.0.
+	Volume        *Volume `protobuf:"bytes,36,opt,name=volume,proto3" json:"volume,omitempty"`
+	Fault         string  `protobuf:"bytes,37,opt,name=fault,proto3" json:"fault,omitempty"` // if failed: "failed", "hung", "missing", "inaccessible" or "unencrypted"
+	Error         string  `protobuf:"bytes,38,opt,name=error,proto3" json:"error,omitempty"` // if failed: the cause, in words
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -747,6 +759,27 @@ func (x *DiskUsage) GetInodesPercent() int32 {
 	return 0
 }
 
+func (x *DiskUsage) GetVolume() *Volume {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
+func (x *DiskUsage) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
+func (x *DiskUsage) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // LinkUsage describes a chunkserver's link to other machines.
 type LinkUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -846,16 +879,17 @@ type HeartbeatRequest struct {
 	// hold_writes.
 	KeepsSnapshots bool `protobuf:"varint,31,opt,name=keeps_snapshots,json=keepsSnapshots,proto3" json:"keeps_snapshots,omitempty"`
 	// Chunks that the server, as their primary, does not know to be born, although every replica has synced a mutation.
-	Born           []uint64   `protobuf:"varint,32,rep,packed,name=born,proto3" json:"born,omitempty"`
-	KeepsStripes   bool       `protobuf:"varint,33,opt,name=keeps_stripes,json=keepsStripes,proto3" json:"keeps_stripes,omitempty"`       // in the first request: the server supports erasure coding
-	Class          string     `protobuf:"bytes,34,opt,name=class,proto3" json:"class,omitempty"`                                          // in the first request: the server's class; empty for the default class
-	TimeNs         int64      `protobuf:"varint,35,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`                         // the clock of the server's machine; 0 from release 0.5.0
-	ReportOutdated bool       `protobuf:"varint,36,opt,name=report_outdated,json=reportOutdated,proto3" json:"report_outdated,omitempty"` // the server has lost a log that its last chunk report may have listed
-	RenewsReplicas bool       `protobuf:"varint,37,opt,name=renews_replicas,json=renewsReplicas,proto3" json:"renews_replicas,omitempty"` // in the first request: the server has the call RenewReplica
-	DisksPresent   bool       `protobuf:"varint,38,opt,name=disks_present,json=disksPresent,proto3" json:"disks_present,omitempty"`       // no data directory can be the bare mount point of a disk that the server has used
-	Budgets        uint32     `protobuf:"varint,39,opt,name=budgets,proto3" json:"budgets,omitempty"`                                     // working devices, each with a budget of background work; 0 from release 0.5.0
-	Link           *LinkUsage `protobuf:"bytes,40,opt,name=link,proto3" json:"link,omitempty"`
-	NewDisks       bool       `protobuf:"varint,45,opt,name=new_disks,json=newDisks,proto3" json:"new_disks,omitempty"` // in the first request: the process has formatted a disk
+	Born           []uint64           `protobuf:"varint,32,rep,packed,name=born,proto3" json:"born,omitempty"`
+	KeepsStripes   bool               `protobuf:"varint,33,opt,name=keeps_stripes,json=keepsStripes,proto3" json:"keeps_stripes,omitempty"`       // in the first request: the server supports erasure coding
+	Class          string             `protobuf:"bytes,34,opt,name=class,proto3" json:"class,omitempty"`                                          // in the first request: the server's class; empty for the default class
+	TimeNs         int64              `protobuf:"varint,35,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`                         // the clock of the server's machine; 0 from release 0.5.0
+	ReportOutdated bool               `protobuf:"varint,36,opt,name=report_outdated,json=reportOutdated,proto3" json:"report_outdated,omitempty"` // the server has lost a log that its last chunk report may have listed
+	RenewsReplicas bool               `protobuf:"varint,37,opt,name=renews_replicas,json=renewsReplicas,proto3" json:"renews_replicas,omitempty"` // in the first request: the server has the call RenewReplica
+	DisksPresent   bool               `protobuf:"varint,38,opt,name=disks_present,json=disksPresent,proto3" json:"disks_present,omitempty"`       // no data directory can be the bare mount point of a disk that the server has used
+	Budgets        uint32             `protobuf:"varint,39,opt,name=budgets,proto3" json:"budgets,omitempty"`                                     // working devices, each with a budget of background work; 0 from release 0.5.0
+	Link           *LinkUsage         `protobuf:"bytes,40,opt,name=link,proto3" json:"link,omitempty"`
+	NewDisks       bool               `protobuf:"varint,45,opt,name=new_disks,json=newDisks,proto3" json:"new_disks,omitempty"` // in the first request: the process has formatted a disk
+	Directories    []*ServerDirectory `protobuf:"bytes,46,rep,name=directories,proto3" json:"directories,omitempty"`            // from release 0.8.0
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1126,6 +1160,13 @@ func (x *HeartbeatRequest) GetNewDisks() bool {
 		return x.NewDisks
 	}
 	return false
+}
+
+func (x *HeartbeatRequest) GetDirectories() []*ServerDirectory {
+	if x != nil {
+		return x.Directories
+	}
+	return nil
 }
 
 // Admission gives the lowest admission number for which the certificates of a member name are valid.
@@ -1945,7 +1986,7 @@ var File_dfs_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/cluster.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x12dfs/v1/state.proto\"\xe5\x01\n" +
+	"\x14dfs/v1/cluster.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x12dfs/v1/state.proto\"\xa0\x02\n" +
 	"\x0fAnnounceRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x16\n" +
@@ -1955,7 +1996,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"wants_lead\x18\x05 \x01(\bR\twantsLead\x12\x17\n" +
 	"\atime_ns\x18\x06 \x01(\x03R\x06timeNs\x12\x1b\n" +
-	"\taudit_log\x18\a \x01(\tR\bauditLog\"(\n" +
+	"\taudit_log\x18\a \x01(\tR\bauditLog\x129\n" +
+	"\vdirectories\x18\b \x03(\v2\x17.dfs.v1.ServerDirectoryR\vdirectories\"(\n" +
 	"\rAnnounceReply\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"D\n" +
 	"\vPingRequest\x12\x16\n" +
@@ -1988,7 +2030,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\x04R\tclusterId\"\x14\n" +
-	"\x12ReportListingReply\"\xf2\x02\n" +
+	"\x12ReportListingReply\"\xc6\x03\n" +
 	"\tDiskUsage\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12%\n" +
 	"\x0ecapacity_bytes\x18\x02 \x01(\x03R\rcapacityBytes\x12\x1d\n" +
@@ -2002,12 +2044,15 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\rscrub_overdue\x18  \x01(\bR\fscrubOverdue\x12\x1f\n" +
 	"\bdegraded\x18! \x01(\bH\x00R\bdegraded\x88\x01\x01\x12#\n" +
 	"\ractive_chunks\x18\" \x03(\x04R\factiveChunks\x12%\n" +
-	"\x0einodes_percent\x18# \x01(\x05R\rinodesPercentB\v\n" +
+	"\x0einodes_percent\x18# \x01(\x05R\rinodesPercent\x12&\n" +
+	"\x06volume\x18$ \x01(\v2\x0e.dfs.v1.VolumeR\x06volume\x12\x14\n" +
+	"\x05fault\x18% \x01(\tR\x05fault\x12\x14\n" +
+	"\x05error\x18& \x01(\tR\x05errorB\v\n" +
 	"\t_degraded\"g\n" +
 	"\tLinkUsage\x12\x19\n" +
 	"\btakes_us\x18\x01 \x01(\x03R\atakesUs\x12\x1a\n" +
 	"\bdegraded\x18\x02 \x01(\bR\bdegraded\x12#\n" +
-	"\ractive_chunks\x18\x03 \x03(\x04R\factiveChunks\"\xc6\b\n" +
+	"\ractive_chunks\x18\x03 \x03(\x04R\factiveChunks\"\x81\t\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -2044,7 +2089,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\rdisks_present\x18& \x01(\bR\fdisksPresent\x12\x18\n" +
 	"\abudgets\x18' \x01(\rR\abudgets\x12%\n" +
 	"\x04link\x18( \x01(\v2\x11.dfs.v1.LinkUsageR\x04link\x12\x1b\n" +
-	"\tnew_disks\x18- \x01(\bR\bnewDisks\"I\n" +
+	"\tnew_disks\x18- \x01(\bR\bnewDisks\x129\n" +
+	"\vdirectories\x18. \x03(\v2\x17.dfs.v1.ServerDirectoryR\vdirectories\"I\n" +
 	"\tAdmission\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -2172,47 +2218,52 @@ var file_dfs_v1_cluster_proto_goTypes = []any{
 	(*ReplicaCopiedRequest)(nil),     // 21: dfs.v1.ReplicaCopiedRequest
 	(*ReplicaCopiedReply)(nil),       // 22: dfs.v1.ReplicaCopiedReply
 	(*MasterRecord)(nil),             // 23: dfs.v1.MasterRecord
-	(*ServerAddr)(nil),               // 24: dfs.v1.ServerAddr
-	(*Load)(nil),                     // 25: dfs.v1.Load
-	(*ChunkConfig)(nil),              // 26: dfs.v1.ChunkConfig
+	(*ServerDirectory)(nil),          // 24: dfs.v1.ServerDirectory
+	(*Volume)(nil),                   // 25: dfs.v1.Volume
+	(*ServerAddr)(nil),               // 26: dfs.v1.ServerAddr
+	(*Load)(nil),                     // 27: dfs.v1.Load
+	(*ChunkConfig)(nil),              // 28: dfs.v1.ChunkConfig
 }
 var file_dfs_v1_cluster_proto_depIdxs = []int32{
 	23, // 0: dfs.v1.AnnounceRequest.record:type_name -> dfs.v1.MasterRecord
-	8,  // 1: dfs.v1.SurveyRequest.vitals:type_name -> dfs.v1.MasterVitals
-	8,  // 2: dfs.v1.SurveyReply.vitals:type_name -> dfs.v1.MasterVitals
-	24, // 3: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr
-	11, // 4: dfs.v1.HeartbeatRequest.disks:type_name -> dfs.v1.DiskUsage
-	25, // 5: dfs.v1.HeartbeatRequest.load:type_name -> dfs.v1.Load
-	12, // 6: dfs.v1.HeartbeatRequest.link:type_name -> dfs.v1.LinkUsage
-	24, // 7: dfs.v1.HeartbeatReply.members:type_name -> dfs.v1.ServerAddr
-	14, // 8: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
-	15, // 9: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
-	24, // 10: dfs.v1.HeartbeatReply.member_changes:type_name -> dfs.v1.ServerAddr
-	26, // 11: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
-	20, // 12: dfs.v1.AcquireLeaseReply.granted:type_name -> dfs.v1.AcquireLeaseReply
-	13, // 13: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
-	17, // 14: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
-	9,  // 15: dfs.v1.Cluster.ReportListing:input_type -> dfs.v1.ReportListingRequest
-	19, // 16: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
-	21, // 17: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
-	0,  // 18: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
-	2,  // 19: dfs.v1.Cluster.Ping:input_type -> dfs.v1.PingRequest
-	6,  // 20: dfs.v1.Cluster.Survey:input_type -> dfs.v1.SurveyRequest
-	4,  // 21: dfs.v1.Cluster.ReportUnreachable:input_type -> dfs.v1.ReportUnreachableRequest
-	16, // 22: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
-	18, // 23: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
-	10, // 24: dfs.v1.Cluster.ReportListing:output_type -> dfs.v1.ReportListingReply
-	20, // 25: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
-	22, // 26: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
-	1,  // 27: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
-	3,  // 28: dfs.v1.Cluster.Ping:output_type -> dfs.v1.PingReply
-	7,  // 29: dfs.v1.Cluster.Survey:output_type -> dfs.v1.SurveyReply
-	5,  // 30: dfs.v1.Cluster.ReportUnreachable:output_type -> dfs.v1.ReportUnreachableReply
-	22, // [22:31] is the sub-list for method output_type
-	13, // [13:22] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	24, // 1: dfs.v1.AnnounceRequest.directories:type_name -> dfs.v1.ServerDirectory
+	8,  // 2: dfs.v1.SurveyRequest.vitals:type_name -> dfs.v1.MasterVitals
+	8,  // 3: dfs.v1.SurveyReply.vitals:type_name -> dfs.v1.MasterVitals
+	25, // 4: dfs.v1.DiskUsage.volume:type_name -> dfs.v1.Volume
+	26, // 5: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr
+	11, // 6: dfs.v1.HeartbeatRequest.disks:type_name -> dfs.v1.DiskUsage
+	27, // 7: dfs.v1.HeartbeatRequest.load:type_name -> dfs.v1.Load
+	12, // 8: dfs.v1.HeartbeatRequest.link:type_name -> dfs.v1.LinkUsage
+	24, // 9: dfs.v1.HeartbeatRequest.directories:type_name -> dfs.v1.ServerDirectory
+	26, // 10: dfs.v1.HeartbeatReply.members:type_name -> dfs.v1.ServerAddr
+	14, // 11: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
+	15, // 12: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
+	26, // 13: dfs.v1.HeartbeatReply.member_changes:type_name -> dfs.v1.ServerAddr
+	28, // 14: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
+	20, // 15: dfs.v1.AcquireLeaseReply.granted:type_name -> dfs.v1.AcquireLeaseReply
+	13, // 16: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
+	17, // 17: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
+	9,  // 18: dfs.v1.Cluster.ReportListing:input_type -> dfs.v1.ReportListingRequest
+	19, // 19: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
+	21, // 20: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
+	0,  // 21: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
+	2,  // 22: dfs.v1.Cluster.Ping:input_type -> dfs.v1.PingRequest
+	6,  // 23: dfs.v1.Cluster.Survey:input_type -> dfs.v1.SurveyRequest
+	4,  // 24: dfs.v1.Cluster.ReportUnreachable:input_type -> dfs.v1.ReportUnreachableRequest
+	16, // 25: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
+	18, // 26: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
+	10, // 27: dfs.v1.Cluster.ReportListing:output_type -> dfs.v1.ReportListingReply
+	20, // 28: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
+	22, // 29: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
+	1,  // 30: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
+	3,  // 31: dfs.v1.Cluster.Ping:output_type -> dfs.v1.PingReply
+	7,  // 32: dfs.v1.Cluster.Survey:output_type -> dfs.v1.SurveyReply
+	5,  // 33: dfs.v1.Cluster.ReportUnreachable:output_type -> dfs.v1.ReportUnreachableReply
+	25, // [25:34] is the sub-list for method output_type
+	16, // [16:25] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_cluster_proto_init() }

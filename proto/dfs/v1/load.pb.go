@@ -220,6 +220,120 @@ func (x *DayUsed) GetUsedBytes() int64 {
 	return 0
 }
 
+// Volume describes what lies below a directory of a server.
+type Volume struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Device        string                 `protobuf:"bytes,1,opt,name=device,proto3" json:"device,omitempty"`         // as the mount table names it; empty if it is unknown
+	Encryption    string                 `protobuf:"bytes,2,opt,name=encryption,proto3" json:"encryption,omitempty"` // "luks", "fscrypt", "declared", "plain" or "unknown"; empty if the server has not looked
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Volume) Reset() {
+	*x = Volume{}
+	mi := &file_dfs_v1_load_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Volume) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Volume) ProtoMessage() {}
+
+func (x *Volume) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_load_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Volume.ProtoReflect.Descriptor instead.
+func (*Volume) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_load_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Volume) GetDevice() string {
+	if x != nil {
+		return x.Device
+	}
+	return ""
+}
+
+func (x *Volume) GetEncryption() string {
+	if x != nil {
+		return x.Encryption
+	}
+	return ""
+}
+
+// ServerDirectory is a directory of a server that holds no replicas.
+type ServerDirectory struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Use           string                 `protobuf:"bytes,1,opt,name=use,proto3" json:"use,omitempty"` // "metadata", "backups", "audit-log" or "keys"
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Volume        *Volume                `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServerDirectory) Reset() {
+	*x = ServerDirectory{}
+	mi := &file_dfs_v1_load_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServerDirectory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServerDirectory) ProtoMessage() {}
+
+func (x *ServerDirectory) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_load_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServerDirectory.ProtoReflect.Descriptor instead.
+func (*ServerDirectory) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_load_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ServerDirectory) GetUse() string {
+	if x != nil {
+		return x.Use
+	}
+	return ""
+}
+
+func (x *ServerDirectory) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *ServerDirectory) GetVolume() *Volume {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
 type Load_Refusal struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reason        string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -231,7 +345,7 @@ type Load_Refusal struct {
 
 func (x *Load_Refusal) Reset() {
 	*x = Load_Refusal{}
-	mi := &file_dfs_v1_load_proto_msgTypes[2]
+	mi := &file_dfs_v1_load_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -243,7 +357,7 @@ func (x *Load_Refusal) String() string {
 func (*Load_Refusal) ProtoMessage() {}
 
 func (x *Load_Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_load_proto_msgTypes[2]
+	mi := &file_dfs_v1_load_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -292,7 +406,7 @@ type Load_Client struct {
 
 func (x *Load_Client) Reset() {
 	*x = Load_Client{}
-	mi := &file_dfs_v1_load_proto_msgTypes[3]
+	mi := &file_dfs_v1_load_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -304,7 +418,7 @@ func (x *Load_Client) String() string {
 func (*Load_Client) ProtoMessage() {}
 
 func (x *Load_Client) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_load_proto_msgTypes[3]
+	mi := &file_dfs_v1_load_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -380,7 +494,16 @@ const file_dfs_v1_load_proto_rawDesc = "" +
 	"\aDayUsed\x12\x13\n" +
 	"\x05at_ns\x18\x01 \x01(\x03R\x04atNs\x12\x1d\n" +
 	"\n" +
-	"used_bytes\x18\x02 \x01(\x03R\tusedBytesB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
+	"used_bytes\x18\x02 \x01(\x03R\tusedBytes\"@\n" +
+	"\x06Volume\x12\x16\n" +
+	"\x06device\x18\x01 \x01(\tR\x06device\x12\x1e\n" +
+	"\n" +
+	"encryption\x18\x02 \x01(\tR\n" +
+	"encryption\"_\n" +
+	"\x0fServerDirectory\x12\x10\n" +
+	"\x03use\x18\x01 \x01(\tR\x03use\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12&\n" +
+	"\x06volume\x18\x03 \x01(\v2\x0e.dfs.v1.VolumeR\x06volumeB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
 	file_dfs_v1_load_proto_rawDescOnce sync.Once
@@ -394,21 +517,24 @@ func file_dfs_v1_load_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_load_proto_rawDescData
 }
 
-var file_dfs_v1_load_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_dfs_v1_load_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_dfs_v1_load_proto_goTypes = []any{
-	(*Load)(nil),         // 0: dfs.v1.Load
-	(*DayUsed)(nil),      // 1: dfs.v1.DayUsed
-	(*Load_Refusal)(nil), // 2: dfs.v1.Load.Refusal
-	(*Load_Client)(nil),  // 3: dfs.v1.Load.Client
+	(*Load)(nil),            // 0: dfs.v1.Load
+	(*DayUsed)(nil),         // 1: dfs.v1.DayUsed
+	(*Volume)(nil),          // 2: dfs.v1.Volume
+	(*ServerDirectory)(nil), // 3: dfs.v1.ServerDirectory
+	(*Load_Refusal)(nil),    // 4: dfs.v1.Load.Refusal
+	(*Load_Client)(nil),     // 5: dfs.v1.Load.Client
 }
 var file_dfs_v1_load_proto_depIdxs = []int32{
-	2, // 0: dfs.v1.Load.refused:type_name -> dfs.v1.Load.Refusal
-	3, // 1: dfs.v1.Load.clients:type_name -> dfs.v1.Load.Client
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	4, // 0: dfs.v1.Load.refused:type_name -> dfs.v1.Load.Refusal
+	5, // 1: dfs.v1.Load.clients:type_name -> dfs.v1.Load.Client
+	2, // 2: dfs.v1.ServerDirectory.volume:type_name -> dfs.v1.Volume
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_load_proto_init() }
@@ -422,7 +548,7 @@ func file_dfs_v1_load_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_load_proto_rawDesc), len(file_dfs_v1_load_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

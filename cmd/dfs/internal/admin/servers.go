@@ -73,6 +73,8 @@ func serverState(r *client.ClusterReport, s client.ServerReport) string {
 		return "draining"
 	case s.FailedDisks > 0:
 		return "failed disk"
+	case s.UnencryptedDisks > 0:
+		return "plain disk"
 	case s.ReadOnly:
 		return "full"
 	case s.SlowLink != "":

@@ -23,6 +23,7 @@ func Verbs() []*shell.Verb {
 			Max: shell.NoLimit, PrintsJSON: true, Report: true, ForAnyUser: true, Run: runReport,
 		},
 		serversVerb(),
+		disksVerb(),
 		{
 			Name: "health", Parent: "admin", Usage: "[--ignore <finding>,...]", Short: "Check the cluster's health and print one line for monitoring systems",
 			Long: `The exit status is 0 if the cluster is healthy, 1 if it needs attention, 2 if data cannot be read or written, and 3 if no master answers.
@@ -54,7 +55,7 @@ The exit status is 1 if a chunkserver could not be forgotten; the message says w
 			Long: `The command prints the 'dfs login' or 'dfs join' command to run on the new machine. By default, a token admits one member and expires after a day. 'dfs admin tokens' lists the valid tokens.
 A client machine acts for all of its users except root, which is mapped to nobody (root squash). To change a client's restrictions, log it in again with a new token. If its users have created keys there, add --keep-keys or --revoke-keys.
 With --prefix, many clients share one token, and each chooses the rest of its name. A provisioner, such as the driver for Kubernetes, manages the quotas and snapshots below its directory, and creates tokens for that directory with its own name as the prefix.
-A monitor can run only 'dfs admin report', 'dfs admin servers', 'dfs admin health' and 'dfs df'. An admin has root access to all files. A master receives the private key of the cluster's certificate authority.
+A monitor can run only 'dfs admin report', 'dfs admin servers', 'dfs admin disks', 'dfs admin health' and 'dfs df'. An admin has root access to all files. A master receives the private key of the cluster's certificate authority.
 
 Examples:
   dfs admin token chunkserver --joins 5

@@ -20,6 +20,12 @@ type LogSettings struct {
 	Pprof      string `toml:"pprof" address:"own" empty:"allowed" usage:"host:port on which to serve Go profiles (/debug/pprof/), or empty to disable them; loopback only"`
 }
 
+// EncryptionSettings are shared by masters and chunkservers.
+type EncryptionSettings struct {
+	RequireEncryption string   `toml:"require_encryption" choice:"on or off" usage:"on or off: write only to directories that LUKS or fscrypt encrypts, or that encrypted_dirs lists; a chunkserver stores nothing new on any other disk but still reads it, and a master does not start; tls_dir causes only a warning"`
+	EncryptedDirs     []string `toml:"encrypted_dirs" empty:"allowed" usage:"directories that are encrypted in a way that dfs cannot see, as by ZFS, a cloud or the disk itself; an entry also covers the directories below it on the same file system"`
+}
+
 // Master configures `dfs master`.
 type Master struct {
 	Dir             string       `toml:"dir" usage:"directory that stores the metadata"`
@@ -37,6 +43,7 @@ type Master struct {
 	CacheSize       conf.Size    `toml:"cache_size" range:"1MiB to 1TiB" usage:"memory for metadata caches; if it is not set, the master raises the default to a sixteenth of memory_limit, up to 1GiB"`
 	MemoryLimit     conf.Size    `toml:"memory_limit" range:"0 to 1PiB" usage:"soft limit on the heap size, above which the Go garbage collector runs more often; 0 means no limit; if it is not set, the master raises the default to an eighth of the machine's memory, up to 16GiB"`
 	HeapBudget      conf.Size    `toml:"-"` // the heap size that the limits on clients are chosen for; 0: the smallest
+	EncryptionSettings
 	LogSettings
 }
 
@@ -55,7 +62,8 @@ type Chunkserver struct {
 	Reserve       conf.Size     `toml:"reserve" range:"0 to 1PiB" usage:"space to keep free on each disk; 0 means 5% of the disk, up to 1GiB; a disk keeps more if it needs that to rewrite its longest log"`
 	ScrubInterval time.Duration `toml:"scrub_interval" range:"1s to 87600h" usage:"period within which scrubbing reads every replica and verifies its checksums"`
 	ScrubRate     conf.Size     `toml:"scrub_rate" range:"1KiB to 1TiB" usage:"maximum throughput of scrubbing on each disk, in bytes per second"`
-	PackAfter     time.Duration `toml:"pack_after" range:"0s to 87600h" usage:"idle time after which small replicas are moved into shared pack files; 0 disables packing"`
+	PackAfter     time.Duration `toml:"pack_after" range:"0s to 87600h" usage:"idle time after which small replicas are moved into shared pack files; 0 disables packing; Btrfs gets no packs"`
+	EncryptionSettings
 	LogSettings
 }
 
@@ -63,7 +71,7 @@ type Chunkserver struct {
 func DefaultMaster() *Master {
 	return &Master{
 		Dir: "dfs-master", Listen: "127.0.0.1:" + cli.DefaultMasterPort, Insecure: "off", Values: settings.Default(),
-		CacheSize: 96 * dfs.MiB, MemoryLimit: 512 * dfs.MiB,
+		CacheSize: 96 * dfs.MiB, MemoryLimit: 512 * dfs.MiB, EncryptionSettings: EncryptionSettings{RequireEncryption: "off"},
 		LogSettings: LogSettings{LogLevel: "info", LogFormat: "auto"},
 	}
 }
@@ -74,7 +82,8 @@ func DefaultChunkserver() *Chunkserver {
 		Dirs: []string{"dfs-chunks"}, Listen: "127.0.0.1:7410", Masters: []string{"127.0.0.1:" + cli.DefaultMasterPort},
 		Rack: "default-rack", Class: dfs.DefaultClass, Insecure: "off", LocalReads: "on",
 		ScrubInterval: 7 * 24 * time.Hour, ScrubRate: 32 * dfs.MiB, PackAfter: chunkserver.DefaultPackAfter,
-		LogSettings: LogSettings{LogLevel: "info", LogFormat: "auto"},
+		EncryptionSettings: EncryptionSettings{RequireEncryption: "off"},
+		LogSettings:        LogSettings{LogLevel: "info", LogFormat: "auto"},
 	}
 }
 

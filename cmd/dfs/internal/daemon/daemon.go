@@ -22,6 +22,7 @@ import (
 	"dfs/chunkserver/store"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/volume"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -49,7 +50,9 @@ type MasterServer struct {
 
 // Start starts the master and its backups.
 func (m MasterServer) Start(ctx context.Context) error {
-	if err := m.Master.Start(ctx); err != nil {
+	if err := m.Master.Start(ctx); vfs.IsReadOnly(err) && !errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("%w; %s", err, vfs.ReadOnlyHint)
+	} else if err != nil {
 		return err
 	}
 	if m.backupDir != "" {
@@ -195,10 +198,14 @@ func NewMaster(env *cli.Env, s *config.Master, log hclog.Logger) (Server, error)
 	if err != nil {
 		return nil, err
 	}
+	dirs, err := checkMasterDirs(s, log)
+	if err != nil {
+		return nil, err
+	}
 	m, err := master.New(master.Config{
 		Masters: others, Deployment: deployment, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster),
 		Existing: s.Existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir,
-		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.Configured,
+		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.Configured, Directories: dirs,
 		CacheBytes: int64(s.CacheSize), HeapBytes: int64(s.HeapBudget),
 		UID: env.IDs.UID, GID: env.IDs.GID, Software: env.Version, Logger: log,
 	})
@@ -281,7 +288,13 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, witho
 	if err != nil {
 		return nil, err
 	}
-	dirs := &dataDirs{calls: callsPerDisk(maxThreads(os.DirFS("/")), len(s.Dirs)), without: without}
+	record, err := volume.LoadRecord(s.TLSDir, "chunkserver")
+	if err != nil {
+		return nil, err
+	}
+	dirs := &dataDirs{
+		calls: callsPerDisk(maxThreads(os.DirFS("/")), len(s.Dirs)), without: without, record: record, encryption: s.EncryptionSettings, log: log,
+	}
 	giveUp := func(err error) (Server, error) { return nil, errors.Join(err, dirs.Close()) }
 	var spare vfs.FS
 	known := masters
@@ -307,6 +320,7 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, witho
 	}
 	c, err := chunkserver.New(chunkserver.Config{
 		Spare: spare, DataConns: DataConns(), MaxOpen: maxOpenLogs(), OpenDisk: dirs.open, DisksReturned: disksReturned,
+		LateDisks: dirs.lateDisks, Directories: keyDirs(s.TLSDir, s.EncryptionSettings, log),
 		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
 		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Class: s.Class, Reserve: int64(s.Reserve),
 		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: env.Version, Logger: log,

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -15,24 +16,35 @@ import (
 
 	"dfs/chunkserver/store"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/volume"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 )
 
 // dataDirs opens and owns the directories of one chunkserver.
 type dataDirs struct {
-	calls   int      // how many may run on each disk at once
-	without []string // the disks that count as failed
+	calls      int      // how many may run on each disk at once
+	without    []string // the disks that count as failed
+	record     *volume.Record
+	encryption config.EncryptionSettings
+	log        hclog.Logger
 
 	mu     sync.Mutex
 	opened []io.Closer // guarded by mu
+	late   []string    // guarded by mu: the result of lateDisks
 	closed bool        // guarded by mu
 }
 
 // open is the server's Config.OpenDisk.
 func (d *dataDirs) open(dir string) (store.Disk, error) {
 	if slices.Contains(d.without, dir) {
-		return store.Disk{}, dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s has hung, and a start with it has failed: check the disk, and restart the chunkserver", dir)
+		return store.Disk{}, dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s has returned, but a start with it has failed: check the disk, and restart the chunkserver", dir)
+	}
+	if err := d.checkPresent(dir); err != nil {
+		go d.awaitMount(dir) // Close does not wait for it, because the disk may hang once it is there.
+		return store.Disk{}, store.Faultf(dfs.DiskMissing, "%v", err)
 	}
 	fsys, err := openDataDir(dir)
 	if err != nil {
@@ -40,7 +52,55 @@ func (d *dataDirs) open(dir string) (store.Disk, error) {
 	}
 	fsys.LimitCalls(d.calls)
 	d.keep(fsys)
-	return store.Disk{Name: dir, FS: fsys, Device: vfs.Device(dir), Unmounted: !cli.IsFileSystemRoot(dir)}, nil
+	remember(d.record, dir, d.log)
+	disk := store.Disk{
+		Name: dir, FS: fsys, Device: vfs.Device(dir), Unmounted: !cli.IsFileSystemRoot(dir), Volume: volume.Inspect(dir, d.encryption.EncryptedDirs),
+	}
+	if e := disk.Volume.Encryption; d.encryption.RequireEncryption == "on" && !e.Encrypted() {
+		disk.Refusal = store.Faultf(dfs.DiskUnencrypted, "%s", unencryptedText(dir, e))
+	}
+	return disk, nil
+}
+
+func (d *dataDirs) checkPresent(dir string) error {
+	if err := d.record.Check(dir); err != nil {
+		return err
+	}
+	if volume.Locked(dir) {
+		return fmt.Errorf("%s is encrypted and locked: unlock it", dir)
+	}
+	return nil
+}
+
+// mountInterval is how often a chunkserver looks for a missing disk.
+const mountInterval = 2 * time.Second
+
+// awaitMount adds a missing disk to the late ones once it is there with its data. An empty
+// replacement waits for a restart, because its administrator may still be preparing it.
+func (d *dataDirs) awaitMount(dir string) {
+	tick := time.NewTicker(mountInterval)
+	defer tick.Stop()
+	for ended := false; !ended; {
+		<-tick.C
+		back := d.checkPresent(dir) == nil && hasIdentity(dir)
+		d.mu.Lock()
+		if ended = back || d.closed; back {
+			d.late = append(d.late, dir)
+		}
+		d.mu.Unlock()
+	}
+}
+
+// lateDisks is the server's Config.LateDisks.
+func (d *dataDirs) lateDisks() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Clone(d.late)
+}
+
+func hasIdentity(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, "identity"))
+	return err == nil
 }
 
 // keep takes over a directory. One that has hung can arrive after Close.
@@ -68,16 +128,19 @@ func (d *dataDirs) Close() (err error) {
 // openDataDir opens a directory, and creates it if it is missing.
 func openDataDir(dir string) (*vfs.Disk, error) {
 	d, err := vfs.OS(dir)
-	if errors.Is(err, fs.ErrPermission) { // typical of a bare mount point that root created with a strict umask
-		return nil, fmt.Errorf("the chunkserver's user cannot read %s, so its disk is probably not mounted. Mount the disk and start the chunkserver again. "+
-			"If it is mounted, chown the directory to that user", dir)
-	}
 	if errors.Is(err, fs.ErrNotExist) {
 		if err = os.MkdirAll(dir, 0o755); err == nil {
 			d, err = vfs.OS(dir)
 		}
 	}
 	switch {
+	case errors.Is(err, fs.ErrPermission): // typical of a bare mount point that root has created
+		return nil, store.Faultf(dfs.DiskInaccessible, "the chunkserver's user cannot read or create %s, so its disk is probably not mounted. "+
+			"Mount the disk and start the chunkserver again. If it is mounted, chown the directory to that user", dir)
+	case vfs.IsReadOnly(err):
+		return nil, store.Faultf(dfs.DiskInaccessible, "cannot create %s (%v): mount its disk, or create it and chown it to the chunkserver's user; %s", dir, err, vfs.ReadOnlyHint)
+	case errors.Is(err, fs.ErrExist): // from MkdirAll
+		return nil, store.Faultf(dfs.DiskMissing, "%s is a symbolic link that leads nowhere: mount its disk, and restart the chunkserver", dir)
 	case vfs.IsBroken(err):
 		return nil, dfserr.Errorf(dfserr.ErrDiskFailed, "cannot open disk %s (%v): check the disk, or remove it from the configuration", dir, err)
 	case err != nil:
@@ -93,9 +156,10 @@ const secondRestartAfter = 15 * time.Minute
 // returned is its Config.DisksReturned.
 type serveFunc func(ctx context.Context, without []string, returned func(disks []string)) (started bool, err error)
 
-// restartForDisks calls serve until ctx ends or the server fails. If disks that hung at the start
-// have returned, it ends the server and starts another. A dying disk can hang at every start, which
-// takes the other disks away for a while, so each further restart waits four times as long.
+// restartForDisks calls serve until ctx ends or the server fails. If disks that hung or were
+// missing at the start have returned, it ends the server and starts another. A dying disk can hang
+// at every start, which takes the other disks away for a while, so each further restart waits four
+// times as long.
 func restartForDisks(ctx context.Context, log hclog.Logger, serve serveFunc) error {
 	var returned, without []string
 	for hold := time.Duration(0); ; hold = max(secondRestartAfter, 4*hold) {

@@ -50,8 +50,8 @@ func (e localEntry) syncUnlessFlushed() error {
 	return cli.WithPath(e.shown, unlessUnsyncable(err))
 }
 
-// unlessUnsyncable drops the errors for what cannot be synced: a file or directory that the user may
-// not read, or a directory such as /dev/fd.
+// unlessUnsyncable drops the errors for what cannot be synced: a file or directory that the user
+// may not read, or a directory such as /dev/fd.
 func unlessUnsyncable(err error) error {
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, dfserr.Errno(dfserr.ErrInvalid)) || errors.Is(err, errors.ErrUnsupported) {
 		return nil
