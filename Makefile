@@ -26,6 +26,7 @@ install: build ## bin/dfs and its manual under PREFIX (/usr/local), and /sbin/mo
 	install -d $(DESTDIR)/sbin
 	ln -sf $(PREFIX)/bin/dfs $(DESTDIR)/sbin/mount.dfs
 	ln -sf $(PREFIX)/bin/dfs $(DESTDIR)/sbin/mount.fuse.dfs
+	ln -sf $(PREFIX)/bin/dfs $(DESTDIR)/sbin/umount.fuse.dfs
 
 hadoop: out/hadoop/dfs-hadoop.jar ## out/hadoop/dfs-hadoop.jar, the file system for Spark and Hadoop; it needs Maven and JDK 11 or later
 
@@ -111,6 +112,14 @@ out/releases/dfs-%: # Optimizing it would take longer than its tests do.
 	  $(GO) build -C $$sources -gcflags 'dfs/...=-N -l -dwarf=false' -ldflags "-s -w -X main.version=$*" -o '$(CURDIR)/$@' ./cmd/dfs
 out/hadoop/dfs-hadoop.jar: $(wildcard hadoop/pom.xml hadoop/src/main/*/*/* hadoop/src/main/*/*/*/*)
 	mvn -q -B -f hadoop/pom.xml package && touch $@
+out/systemd/root:
+	rm -rf $@.new && debootstrap --variant=minbase --include=systemd,systemd-sysv,systemd-container,dbus,fuse3,iproute2 bookworm $@.new && mv $@.new $@
+DEB = set -e; packages=$$(mktemp -d); $(GO) -C tools run ./packages -version $1 -out $$packages ../bin/static/dfs; mv $$packages/*.deb $(abspath $@); rm -r $$packages
+out/systemd/dfs.deb: bin/static/dfs
+	$(call DEB,$(VERSION))
+out/systemd/dfs-%.deb:
+	set -e; sources=$$(mktemp -d); trap 'rm -rf $$sources' EXIT; git archive $* | tar x -C $$sources; cd $$sources; \
+	  $(MAKE) bin/static/dfs VERSION=$*; $(call DEB,$*)
 out/axe/axe.js: Makefile
 	mkdir -p $(@D) && cd $(@D) && npm pack --silent --ignore-scripts axe-core@$(AXE)
 	tar -xOzf $(@D)/axe-core-$(AXE).tgz package/axe.min.js >$@.new

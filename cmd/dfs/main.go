@@ -18,15 +18,25 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/mount"
+	"dfs/cmd/dfs/internal/systemd"
 )
 
 func main() {
+	if filepath.Base(os.Args[0]) == systemd.GeneratorName && len(os.Args) > 1 {
+		if err := systemd.Generate("/etc", os.Args[1]); err != nil {
+			fmt.Fprintf(os.Stderr, "%s: %v\n", systemd.GeneratorName, err)
+			os.Exit(cli.ExitFailed)
+		}
+		return
+	}
 	if code, ok := mount.AsMountHelper(processEnviron(), os.Args, interruptible); ok {
 		os.Exit(code)
 	}

@@ -91,7 +91,7 @@ func image(binary, version string) ([]byte, error) {
 	}
 	// With the localhost prefix, podman and Docker use the same name, and neither searches a
 	// registry for it. A tag cannot contain a plus.
-	name := "localhost/dfs:" + strings.ReplaceAll(version, "+", "-")
+	name := "localhost/dfs:" + strings.NewReplacer("+", "-", "~", "-").Replace(version)
 	top := l.addJSON(ocispec.MediaTypeImageManifest, manifest)
 	top.Annotations = map[string]string{ocispec.AnnotationRefName: name}
 	l.file(ocispec.ImageLayoutFile, ocispec.ImageLayout{Version: ocispec.ImageLayoutVersion})

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"time"
 
 	"github.com/goreleaser/nfpm/v2"
 	_ "github.com/goreleaser/nfpm/v2/deb"
@@ -27,23 +28,23 @@ func main() {
 	out := flag.String("out", "../out/packages", "output directory")
 	onlyImage := flag.Bool("only-image", false, "build no deb and no rpm")
 	flag.Parse()
-	if err := build(flag.Args(), *jar, release(*version), *out, *onlyImage); err != nil {
+	if err := build(flag.Args(), *jar, *version, *out, *onlyImage); err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
 		os.Exit(1)
 	}
 }
 
-func build(binaries []string, jar, version, out string, onlyImage bool) error {
+func build(binaries []string, jar, described, out string, onlyImage bool) error {
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
-	byArch := map[string]string{}
+	byArch, version := map[string]string{}, ""
 	for _, binary := range binaries {
 		built, err := readBuild(binary)
 		if err != nil {
 			return err
 		}
-		byArch[built.arch] = binary
+		byArch[built.arch], version = binary, release(described, built.at)
 	}
 	native := byArch[runtime.GOARCH]
 	if native == "" {
@@ -73,11 +74,12 @@ func build(binaries []string, jar, version, out string, onlyImage bool) error {
 const nextRelease = "0.8.0"
 
 // release converts the output of git describe (a tag, a tag with a suffix, or a bare commit) to a
-// package version, which must begin with a number and contain no hyphen.
-func release(described string) string {
+// package version, which must begin with a number and contain no hyphen. A later commit gets a
+// higher version. The tilde sorts a build before the release that it leads to.
+func release(described string, committed time.Time) string {
 	number, after, _ := strings.Cut(described, "-")
 	if !strings.Contains(number, ".") {
-		number, after = nextRelease, described
+		return nextRelease + "~" + committed.UTC().Format("20060102150405") + "." + strings.ReplaceAll(described, "-", ".")
 	}
 	if number = strings.TrimPrefix(number, "v"); after == "" {
 		return number
@@ -100,6 +102,8 @@ func systemPackages(binary, arch, native, jar, version, out string) error {
 	contents := files.Contents{
 		{Source: binary, Destination: "/usr/bin/dfs", FileInfo: &files.ContentFileInfo{Mode: 0o755}},
 		{Source: "/usr/bin/dfs", Destination: "/usr/sbin/mount.dfs", Type: files.TypeSymlink},
+		{Source: "/usr/bin/dfs", Destination: "/usr/sbin/umount.fuse.dfs", Type: files.TypeSymlink},
+		{Source: "/usr/bin/dfs", Destination: "/usr/lib/systemd/system-generators/dfs-generator", Type: files.TypeSymlink},
 		{Source: "packages/files/dfs-master.service", Destination: "/usr/lib/systemd/system/dfs-master.service"},
 		{Source: "packages/files/dfs-gateway.service", Destination: "/usr/lib/systemd/system/dfs-gateway.service"},
 		{Source: "packages/files/dfs-chunkserver.service", Destination: "/usr/lib/systemd/system/dfs-chunkserver.service"},
@@ -136,7 +140,8 @@ func systemPackages(binary, arch, native, jar, version, out string) error {
 	info := nfpm.Info{
 		Name: "dfs", Arch: arch, Platform: "linux", Version: version, VersionSchema: "none", Section: "net", Maintainer: "dfs", Description: description,
 		Overridables: nfpm.Overridables{
-			Contents: contents, Recommends: []string{"fuse3"}, Scripts: nfpm.Scripts{PostInstall: "packages/files/postinstall"},
+			Contents: contents, Recommends: []string{"fuse3"},
+			Scripts: nfpm.Scripts{PostInstall: "packages/files/postinstall", PreRemove: "packages/files/preremove", PostRemove: "packages/files/postremove"},
 		},
 	}
 	for _, format := range []string{"deb", "rpm"} {

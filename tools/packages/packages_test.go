@@ -16,6 +16,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -37,11 +38,13 @@ func TestPackages(t *testing.T) {
 }
 
 func TestRelease(t *testing.T) {
+	const untagged = nextRelease + "~20270103230405."
+	committed := time.Date(2027, 1, 4, 1, 4, 5, 0, time.FixedZone("east", 2*3600))
 	for described, want := range map[string]string{
 		"v1.2.3": "1.2.3", "1.2.3": "1.2.3", "v1.2.3-4-gabc-dirty": "1.2.3+4.gabc.dirty",
-		"abc1234": nextRelease + "+abc1234", "5f65900-dirty": nextRelease + "+5f65900.dirty", "unknown": nextRelease + "+unknown", "0": nextRelease + "+0",
+		"abc1234": untagged + "abc1234", "5f65900-dirty": untagged + "5f65900.dirty", "unknown": untagged + "unknown", "0": untagged + "0",
 	} {
-		if got := release(described); got != want {
+		if got := release(described, committed); got != want {
 			t.Errorf("%s is released as %s, want %s", described, got, want)
 		}
 	}
