@@ -98,7 +98,7 @@ func awaitPolicies(ctx context.Context, admin *client.Client, within time.Durati
 }
 
 // slowestRepair is a value of the setting repair_rate that allows almost no copy.
-const slowestRepair = "1"
+const slowestRepair = "1KiB"
 
 // awaitSpread waits until no chunk lacks a copy or is misplaced.
 func awaitSpread(ctx context.Context, admin *client.Client) error {

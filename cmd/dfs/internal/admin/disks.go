@@ -36,9 +36,9 @@ type diskLine struct {
 	Error      string            `json:"error"`
 	Encryption client.Encryption `json:"encryption"`
 	Encrypted  bool              `json:"encrypted"`
-	Capacity   *int64            `json:"capacity_bytes"` // The sizes are null except for chunks.
-	Used       *int64            `json:"used_bytes"`
-	Free       *int64            `json:"free_bytes"`
+	Capacity   *int64            `json:"capacity_bytes,omitempty"` // Only a disk with chunks has sizes.
+	Used       *int64            `json:"used_bytes,omitempty"`
+	Free       *int64            `json:"free_bytes,omitempty"`
 }
 
 func runDisks(ctx context.Context, sh *shell.Shell, args []string) error {
