@@ -19,8 +19,10 @@ import (
 
 	"dfs/chunkserver"
 	"dfs/client"
+	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/rpc/memnet"
 	"dfs/internal/suite"
 	"dfs/master"
 	"dfs/master/kv"
@@ -354,8 +356,6 @@ func TestStoredLog(t *testing.T) {
 	for _, r := range releases(t) {
 		t.Run(r.name, func(t *testing.T) {
 			onlyCopy(t, r.name)
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-			defer cancel()
 			kept, replayed := masterOf(t, r.archive), masterOf(t, r.archive)
 			state := openState(t, kept)
 			last := state.Applied()
@@ -364,7 +364,7 @@ func TestStoredLog(t *testing.T) {
 			}
 			// The killed master may not have applied its last entries, and a replay applies them in
 			// one batch with earlier ones. So both states are brought to the end of the log first.
-			want, got := applyLog(ctx, t, kept), applyLog(ctx, t, replayed)
+			want, got := applyLog(t, kept), applyLog(t, replayed)
 			for index := last; index <= min(want.Applied(), got.Applied()); index++ {
 				if len(changedKeys(t, want, got, index)) == 0 {
 					return
@@ -390,16 +390,19 @@ func masterOf(t *testing.T, archive string) string {
 	return filepath.Join(dir, "master1")
 }
 
-// applyLog starts and stops a master, and returns its state.
-func applyLog(ctx context.Context, t *testing.T, dir string) *kv.DB {
+// applyLog starts and stops a master, and returns its state. It runs in virtual time, because a
+// master discards its earlier states after a second.
+func applyLog(t *testing.T, dir string) *kv.DB {
 	t.Helper()
-	m, err := master.New(master.Config{Dir: dir, Listen: "127.0.0.1:0"})
-	if err == nil {
-		err = errors.Join(m.Start(ctx), m.Close())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		m, err := master.New(master.Config{Dir: dir, Listen: "master:1", Network: memnet.New().Host("master")})
+		if err == nil {
+			err = errors.Join(m.Start(t.Context()), m.Close())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	})
 	return openState(t, dir)
 }
 
