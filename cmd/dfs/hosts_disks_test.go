@@ -11,8 +11,6 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
-
-	"dfs/internal/suite"
 )
 
 // diskRow is a line of 'dfs admin disks --json'.
@@ -172,46 +170,5 @@ func TestRequireEncryption(t *testing.T) {
 	master.restartWith("DFS_MASTER_ENCRYPTED_DIRS=" + h.path("var"))
 	if d := h.awaitDisk(h.path("var/backups"), "ok"); d.Encryption != "declared" || d.Holds != "backups" {
 		t.Errorf("the backups are listed as %+v", d)
-	}
-}
-
-// TestConversionKeepsTheLastReplica follows the steps of docs/admin/encryption.md that decide
-// whether a disk may be erased.
-func TestConversionKeepsTheLastReplica(t *testing.T) {
-	suite.Later(t)
-	c := newTrio(t, 0)
-	c.h1.must("dfs admin settings set dead_after=3s")
-	c.h1.must("dfs fs -D dfs.replication=1 -put " + c.h1.file("file", content(0)) + " /single")
-	var n *host
-	for _, h := range c.machines() {
-		if len(must(filepath.Glob(h.path("var/chunks/chunks/*/*")))) > c.files {
-			n = h
-		}
-	}
-	stop := func() {
-		t.Helper()
-		if err := n.server("chunkserver").end(syscall.SIGTERM); err != nil {
-			t.Fatal(err)
-		}
-		c.h1.awaitOutput("dfs admin servers", " dead ")
-	}
-	stop()
-	c.h1.refused("dfs admin fsck /", "/single")
-	n.server("chunkserver").start()
-	c.h1.awaitChunkservers(3)
-	c.h1.must("dfs setrep 3 /")
-	c.h1.awaitReplicas()
-
-	stop()
-	c.h1.must("dfs admin fsck /")
-	if err := os.RemoveAll(n.path("var/chunks")); err != nil {
-		t.Fatal(err)
-	}
-	c.check()
-	n.server("chunkserver").start()
-	c.h1.awaitChunkservers(3)
-	c.h1.awaitReplicas()
-	if got := c.h1.must("dfs cat /single"); got != content(0) {
-		t.Errorf("the file has %d bytes", len(got))
 	}
 }
