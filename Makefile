@@ -113,8 +113,9 @@ out/releases/dfs-%: # Optimizing it would take longer than its tests do.
 out/hadoop/dfs-hadoop.jar: $(wildcard hadoop/pom.xml hadoop/src/main/*/*/* hadoop/src/main/*/*/*/*)
 	mvn -q -B -f hadoop/pom.xml package && touch $@
 out/systemd/root:
-	rm -rf $@.new && debootstrap --variant=minbase --include=systemd,systemd-sysv,systemd-container,dbus,fuse3,iproute2 bookworm $@.new && mv $@.new $@
-DEB = set -e; packages=$$(mktemp -d); $(GO) -C tools run ./packages -version $1 -out $$packages ../bin/static/dfs; mv $$packages/*.deb $(abspath $@); rm -r $$packages
+	rm -rf $@.new && mkdir -p $@.new
+	debootstrap --variant=minbase --include=systemd,systemd-sysv,systemd-container,dbus,fuse3,iproute2 bookworm $@.new && mv $@.new $@
+DEB = set -e; packages=$$(mktemp -d); $(GO) -C tools run ./packages -version $1 -out $$packages ../bin/static/dfs; install -D -m 644 $$packages/*.deb $(abspath $@); rm -r $$packages
 out/systemd/dfs.deb: bin/static/dfs
 	$(call DEB,$(VERSION))
 out/systemd/dfs-%.deb:
