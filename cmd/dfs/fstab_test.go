@@ -41,3 +41,29 @@ func TestMountHelperAcceptsItsOwnMount(t *testing.T) {
 		t.Error("the helper has mounted twice")
 	}
 }
+
+// The mount table has fstab's source, which need name neither the masters nor the directory.
+func TestGuardsSeeThroughTheSource(t *testing.T) {
+	suite.Need(t, suite.FUSE)
+	w := newWorld(t)
+	w.startMini()
+	w.ok("mkdir", "-p", "/sub/inner")
+	mnt, helper := w.mountPoint(), filepath.Join(w.dir, "mount.dfs")
+	if err := os.Symlink(must(os.Executable()), helper); err != nil {
+		t.Fatal(err)
+	}
+	mount := exec.Command(helper, "none", mnt, "-o", "subdir=/sub")
+	mount.Env = w.env
+	if out, err := mount.CombinedOutput(); err != nil {
+		t.Fatalf("%v %s", err, out)
+	}
+	for refusal, args := range map[string][]string{
+		"is inside the cluster that it backs up": {"admin", "backup", mnt + "/backup"},
+		"the destination contains the source":    {"sync", "-f", "--delete", "file://" + mnt + "/inner", "/sub"},
+	} {
+		if out, err := w.command(t.Context(), args...).CombinedOutput(); err == nil || !strings.Contains(string(out), refusal) {
+			t.Errorf("dfs %v: %v %s", args, err, out)
+		}
+	}
+	w.ok("umount", mnt)
+}

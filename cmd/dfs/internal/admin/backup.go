@@ -43,7 +43,7 @@ func runBackup(ctx context.Context, sh *shell.Shell, args []string) error {
 		h, err = backupTo(sh.Env.Out, counted)
 	} else {
 		name = cli.LocalPath(name)
-		h, err = backupFile(sh, name, counted)
+		h, err = backupFile(sh, member, name, counted)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -72,7 +72,7 @@ func runBackup(ctx context.Context, sh *shell.Shell, args []string) error {
 }
 
 // backupFile writes a backup to a local file.
-func backupFile(sh *shell.Shell, name string, write func(io.Writer) error) (backup.Header, error) {
+func backupFile(sh *shell.Shell, member *join.Membership, name string, write func(io.Writer) error) (backup.Header, error) {
 	if real, err := filepath.EvalSymlinks(name); err == nil {
 		name = real // write to the link's target, and keep the link
 	}
@@ -98,8 +98,7 @@ func backupFile(sh *shell.Shell, name string, write func(io.Writer) error) (back
 	if err != nil {
 		return backup.Header{}, err
 	}
-	cluster, err := fusefs.ClusterOf(dir) // Only the address can identify a mount of an early release.
-	if err == nil && cluster == sh.FS.ClusterID() || err != nil && cli.MountOf(at.Sys().(*syscall.Stat_t).Dev, sh.At.Masters[0]) {
+	if onOwnMount(dir, at, member, sh.At.Masters[0]) {
 		return backup.Header{}, cli.Failuref(name, "is inside the cluster that it backs up, so it would be unreadable when you need it; choose a location outside the cluster")
 	}
 	disk, err := vfs.OS(dir)
@@ -108,6 +107,18 @@ func backupFile(sh *shell.Shell, name string, write func(io.Writer) error) (back
 	}
 	h, err := backup.Put(disk, base, sh.Opts.On("f"), write)
 	return h, errors.Join(err, disk.Close())
+}
+
+// onOwnMount reports whether a directory lies on a mount of the cluster that has this master. The
+// member is nil for a cluster without TLS, which only the address can identify.
+func onOwnMount(dir string, info fs.FileInfo, member *join.Membership, master string) bool {
+	if cluster, err := fusefs.ClusterOf(dir); err == nil && member != nil {
+		return cluster == member.Holder.Identity().Cluster
+	}
+	if origin, err := fusefs.OriginOf(dir); err == nil {
+		return cli.NamesMaster(origin, master)
+	}
+	return cli.MountOf(info.Sys().(*syscall.Stat_t).Dev, master)
 }
 
 // backupTo writes a backup to a stream. The stream cannot be read back, so backupTo verifies the

@@ -53,8 +53,13 @@ func (m Mount) IsCluster() bool { return m.Type == "fuse.dfs" }
 // Names reports whether m is a mount of a cluster whose source has this master, spelled in the same
 // way. If not, it may still be the same cluster.
 func (m Mount) Names(master string) bool {
-	masters, _, _ := strings.Cut(m.Source, ":/")
-	return m.IsCluster() && slices.Contains(strings.Split(masters, ","), master)
+	return m.IsCluster() && NamesMaster(m.Source, master)
+}
+
+// NamesMaster reports whether a source of the form MASTERS:/DIR has this master.
+func NamesMaster(source, master string) bool {
+	masters, _, _ := strings.Cut(source, ":/")
+	return slices.Contains(strings.Split(masters, ","), master)
 }
 
 // MountOf reports whether a device is a mount that Names this master.
