@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -76,7 +77,7 @@ func (c *container) makeCgroups() {
 		if _, err := os.Stat(hierarchy); err != nil {
 			hierarchy = "/sys/fs/cgroup"
 		}
-		dir := filepath.Join(hierarchy, fields[2], c.ns)
+		dir := filepath.Join(hierarchy, fields[2], "dfs-"+rand.Text()) // Tests in other PID namespaces can have the same c.ns.
 		c.check(os.Mkdir(dir, 0o755))
 		c.cgroups = append(c.cgroups, dir)
 		c.t.Cleanup(func() { eventually(c.t, func() error { return removeCgroup(dir) }) })
