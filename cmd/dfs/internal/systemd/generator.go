@@ -31,9 +31,7 @@ func Generate(etc, out string) error {
 	mounts, err := clusterMounts(filepath.Join(etc, "fstab"))
 	errs := []error{err}
 	for _, m := range mounts {
-		if m.atBoot { // nofail would drop this order, and services would start without the mount.
-			errs = append(errs, write(out, mountUnit(m.dir), "[Unit]\nBefore=remote-fs.target\n"))
-		}
+		errs = append(errs, write(out, mountUnit(m.dir), m.order()))
 	}
 	for _, name := range []string{"master", "chunkserver"} {
 		s, err := serverIn(filepath.Join(etc, "dfs", name+".toml"), name)
@@ -52,6 +50,25 @@ func write(out, unit, text string) error {
 	}
 	const header = "# dfs-generator writes this file from /etc/dfs and /etc/fstab, at each boot and each 'systemctl daemon-reload'.\n"
 	return os.WriteFile(filepath.Join(dir, dropIn), []byte(header+text), 0o644)
+}
+
+// networkMount has the dependencies that systemd.mount(5) gives a network mount by default. systemd
+// would replace them with those of a local disk while the kernel's source differs from fstab's, as
+// it does for a mount that release 0.7.0 has made.
+const networkMount = `[Unit]
+DefaultDependencies=no
+Wants=network-online.target
+After=remote-fs-pre.target network.target network-online.target
+Conflicts=umount.target
+Before=umount.target
+`
+
+// order starts a mount after the network, and before the services that may use it.
+func (m clusterMount) order() string {
+	if m.atBoot { // nofail would drop this order, and services would start without the mount.
+		return networkMount + "Before=remote-fs.target\n"
+	}
+	return networkMount
 }
 
 // server has the absolute directories in which a server writes.

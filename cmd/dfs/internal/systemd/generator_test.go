@@ -39,8 +39,10 @@ func TestGenerate(t *testing.T) {
 			a /mnt/local dfs bg
 			nas:/ /mnt/nfs nfs _netdev`,
 	})
+	network := strings.Join(strings.Fields(networkMount), " ")
 	want := map[string]string{
-		`mnt-my\x20dfs.mount`: "[Unit] Before=remote-fs.target",
+		`mnt-my\x20dfs.mount`: network + " Before=remote-fs.target",
+		"mnt-other.mount":     network,
 		"dfs-chunkserver.service": `[Unit] After=home-d.mount After=home.mount After=srv-disk\x2d2.mount After=srv.mount After=usr-50\x25.mount After=usr.mount ` +
 			`Before=mnt-my\x20dfs.mount Before=mnt-other.mount [Service] ProtectHome=no ProtectSystem=full ReadWritePaths="-/usr/50%%"`,
 		"dfs-master.service": `[Unit] After=mnt-other-b.mount After=mnt-other.mount After=mnt.mount After=var-lib-dfs-m.mount After=var-lib-dfs.mount ` +
