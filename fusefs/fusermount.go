@@ -23,7 +23,7 @@ func mountAsUser(dir string, opts *Options) (int, error) {
 	}
 	defer ours.Close()
 	defer theirs.Close()
-	cmd := exec.Command(HelperName, "-o", helperOptions(opts), "--", dir)
+	cmd := helperCommand("-o", helperOptions(opts), "--", dir)
 	cmd.Env, cmd.ExtraFiles = append(os.Environ(), "_FUSE_COMMFD=3"), []*os.File{theirs}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		if words := strings.TrimSpace(string(out)); words != "" {
@@ -36,6 +36,16 @@ func mountAsUser(dir string, opts *Options) (int, error) {
 		return -1, errors.Join(fmt.Errorf("receiving /dev/fuse from %s: %w", HelperName, err), Unmount(dir, true))
 	}
 	return fd, nil
+}
+
+// helperCommand returns a call of HelperName. mount(8) passes no PATH on when a user runs it.
+func helperCommand(args ...string) *exec.Cmd {
+	for _, path := range []string{HelperName, "/usr/bin/" + HelperName, "/bin/" + HelperName} {
+		if _, err := exec.LookPath(path); err == nil {
+			return exec.Command(path, args...)
+		}
+	}
+	return exec.Command(HelperName, args...) // Its error names the missing program.
 }
 
 // helperOptions returns the argument of the helper's -o. The helper adds nosuid and nodev itself.

@@ -52,6 +52,9 @@ func TestGuardsSeeThroughTheSource(t *testing.T) {
 	if err := os.Symlink(must(os.Executable()), helper); err != nil {
 		t.Fatal(err)
 	}
+	if err := os.WriteFile(filepath.Join(mnt, "stray"), nil, 0o644); err != nil { // The helper mounts over it.
+		t.Fatal(err)
+	}
 	mount := exec.Command(helper, "none", mnt, "-o", "subdir=/sub")
 	mount.Env = w.env
 	if out, err := mount.CombinedOutput(); err != nil {

@@ -206,7 +206,7 @@ func (s *installedSite) loseMasterDisk() {
 // unmountWithWriteBack also checks that a source may lack the masters and the directory.
 func (s *installedSite) unmountWithWriteBack() {
 	masters := s.nodes[0].addr
-	s.ws.sh("mkdir -p /mnt/async /mnt/dfs/async; echo 'dfs /mnt/async dfs _netdev,noauto,close=async,subdir=/async,masters=" + masters + " 0 0' >>/etc/fstab")
+	s.ws.sh("mkdir -p /mnt/async /mnt/dfs/async; echo 'dfs /mnt/async fuse.dfs _netdev,noauto,close=async,subdir=/async,masters=" + masters + " 0 0' >>/etc/fstab")
 	s.ws.sh("systemctl daemon-reload; systemctl start mnt-async.mount; mount /mnt/async || true; [ $(grep -c /mnt/async /proc/mounts) = 1 ]")
 	s.ws.await("mkdir -p /mnt/async/inner; dfs sync -f --delete file:///mnt/async/inner /async 2>&1", "the destination contains the source")
 	s.nodes[0].await("dfs admin backup /mnt/dfs/backup 2>&1", "is inside the cluster that it backs up")
@@ -228,8 +228,10 @@ func (s *installedSite) unmountWithWriteBack() {
 	s.awaitHealth()
 }
 
-// cutOff shuts a client down and boots it while it can reach no server.
+// cutOff shuts a client down and boots it while it can reach no server. systemd itself looks at the
+// source of a bind mount.
 func (s *installedSite) cutOff() {
+	s.ws.sh("echo '/mnt/dfs/async /mnt/bound none bind,_netdev,x-systemd.mount-timeout=5 0 0' >>/etc/fstab")
 	s.ws.sh("mkdir /mnt/dfs/pending; exec 3>/mnt/dfs/pending/file; cat /data >&3")
 	s.ws.unplug()
 	s.ws.shutDown(boundedShutdown)

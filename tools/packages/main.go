@@ -102,6 +102,7 @@ func systemPackages(binary, arch, native, jar, version, out string) error {
 	contents := files.Contents{
 		{Source: binary, Destination: "/usr/bin/dfs", FileInfo: &files.ContentFileInfo{Mode: 0o755}},
 		{Source: "/usr/bin/dfs", Destination: "/usr/sbin/mount.dfs", Type: files.TypeSymlink},
+		{Source: "/usr/bin/dfs", Destination: "/usr/sbin/mount.fuse.dfs", Type: files.TypeSymlink},
 		{Source: "/usr/bin/dfs", Destination: "/usr/sbin/umount.fuse.dfs", Type: files.TypeSymlink},
 		{Source: "/usr/bin/dfs", Destination: "/usr/lib/systemd/system-generators/dfs-generator", Type: files.TypeSymlink},
 		{Source: "packages/files/dfs-master.service", Destination: "/usr/lib/systemd/system/dfs-master.service"},

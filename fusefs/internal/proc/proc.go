@@ -90,6 +90,16 @@ func (p Processes) IsRoot(pid uint32) bool {
 	return ok && strings.HasSuffix(strings.TrimSpace(lines[0]), "\t0") // The fsuid comes last.
 }
 
+// IsSystemd reports whether a process is the system's service manager. In a container, the first
+// process is usually an ordinary program.
+func (p Processes) IsSystemd(pid uint32) bool {
+	if pid != 1 || p.hidden {
+		return false
+	}
+	name, _ := readFile("/proc/1/comm", nil) // It may be invisible.
+	return string(name) == "systemd\n"
+}
+
 // MayRename reports whether a requesting thread is, or might be, in rename(2) or a variant of it.
 func (p Processes) MayRename(pid uint32) bool {
 	renames, known := p.Renames(pid)

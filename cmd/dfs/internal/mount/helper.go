@@ -82,6 +82,10 @@ func (m *Args) isMounted(env *cli.Env) bool {
 func ParseMountHelper(args []string) (*Args, error) {
 	m := NewArgs()
 	m.Background = true
+	// mount(8) covers the files of a mount point. A refusal would leave services on the local disk.
+	if err := m.SetOptions("nonempty"); err != nil {
+		return nil, err
+	}
 	var operands, lists []string
 	fake := false
 	for i := 0; i < len(args); i++ {

@@ -22,7 +22,7 @@ var MountOptionHelp = []struct{ Name, Usage string }{
 	{"allow_other", "let other users access the mount; this is the default when root mounts"},
 	{"noallow_other", "restrict access to the user who mounted the file system"},
 	{"default_permissions", "ignored: the kernel always checks permissions"},
-	{"nonempty", "allow mounting over a directory that is not empty"},
+	{"nonempty", "allow mounting over a directory that is not empty, as mount(8) and fstab always do"},
 	{"bg", "mount even if no master responds, and keep connecting in the background; programs that use the mount block until the cluster is reachable; recommended for /etc/fstab"},
 	{"subdir=PATH", "mount this directory of the cluster instead of its root"},
 	{"noatime", "do not update access times on reads; the default is relatime"},
@@ -120,7 +120,7 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 	switch name {
 	case "":
 	case "remount":
-		return errors.New("remounting is not supported; change options with: dfs mount -d --take-over -o OPTIONS DIR")
+		return errors.New("remounting is not supported; unmount and mount again. Most options other than ro can also change with: dfs mount -d --take-over -o OPTIONS DIR")
 	case "ro":
 		m.Opts.ReadOnly = true
 	case "allow_other":

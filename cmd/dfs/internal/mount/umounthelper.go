@@ -28,7 +28,7 @@ func asUmountHelper(env *cli.Env, args []string) error {
 		return errors.New("expected DIR")
 	}
 	dir, lazy := args[0], slices.Contains(args, "-l")
-	if !lazy && !slices.Contains(args, "-f") {
+	if !lazy && !slices.Contains(args, "-f") && showsRoot(dir) {
 		ctx, cancel := context.WithTimeout(context.Background(), umountTimeout)
 		defer cancel()
 		if _, err := awaitWriteBack(ctx, env, dir); err != nil {
@@ -40,4 +40,12 @@ func asUmountHelper(env *cli.Env, args []string) error {
 		return fusefs.Unmount(dir, lazy)
 	}
 	return syscall.Exec(umount, append([]string{"umount", "--internal-only", "--no-canonicalize"}, args...), os.Environ())
+}
+
+// showsRoot reports whether a mount point shows the whole mount. A bind mount of a subdirectory has
+// no status, and the question would wait for the cluster. The mount is not asked.
+func showsRoot(dir string) bool {
+	dir = followLinks(dir)
+	all, _ := cli.MountTable() // on error the list is empty
+	return !slices.ContainsFunc(all, func(m cli.Mount) bool { return m.Dir == dir && m.IsCluster() && m.Root != "/" })
 }

@@ -30,8 +30,17 @@ func clusterMounts(fstab string) (mounts []clusterMount, _ error) {
 		}
 		dir, options := filepath.Clean(unescape(fields[1])), strings.Split(fields[3], ",")
 		if filepath.IsAbs(dir) && dir != "/" && slices.Contains(options, "_netdev") {
-			mounts = append(mounts, clusterMount{dir, !slices.Contains(options, "noauto") && !slices.Contains(options, "x-systemd.automount")})
+			mounts = append(mounts, clusterMount{followLinks(dir), !slices.Contains(options, "noauto") && !slices.Contains(options, "x-systemd.automount")})
 		}
 	}
 	return mounts, err
+}
+
+// followLinks resolves the part of a mount point that exists. systemd names the unit after the
+// result.
+func followLinks(dir string) string {
+	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
+		return resolved
+	}
+	return filepath.Join(followLinks(filepath.Dir(dir)), filepath.Base(dir))
 }

@@ -1,7 +1,7 @@
 // Package systemd fits the package's units to a machine. systemd runs it as a generator
 // (systemd.generator(7)) at each boot and each daemon-reload, so what it writes cannot become
-// outdated. It reads only the servers' configuration files and fstab, because the disks may be
-// absent or hung, and it changes nothing outside the directory that systemd gives it.
+// outdated. It does not look at the servers' disks, which may be absent or hung, and it
+// changes nothing outside the directory that systemd gives it.
 //
 // docs/admin/running.md describes the resulting order of boot and shutdown.
 package systemd

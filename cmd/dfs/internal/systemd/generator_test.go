@@ -65,3 +65,17 @@ func TestBrokenConfigurationKeepsTheOrder(t *testing.T) {
 		t.Errorf("got %v, %v", got, err)
 	}
 }
+
+func TestMountPointBehindALink(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	if err == nil {
+		err = os.Symlink(dir, dir+"/link")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := generated(t, map[string]string{"fstab": "a " + dir + "/link/absent dfs _netdev"})
+	if err != nil || len(got) != 1 || got[mountUnit(dir+"/absent")] == "" {
+		t.Errorf("got %v, %v", got, err)
+	}
+}
