@@ -76,7 +76,8 @@ type (
 	// reports whether it is one of the first three.
 	Encryption = dfs.Encryption
 	// Directory is a directory of a server that holds no replicas. It has a Path, a Volume and a
-	// Use, which is "metadata", "backups", "audit-log" or "keys".
+	// Use, which is "metadata", "backups", "audit-log" or "keys". The first also has a Capacity
+	// and its Free bytes.
 	Directory = dfs.Directory
 	// DiskFault is "failed", "hung", "missing", "inaccessible" or "unencrypted".
 	DiskFault = dfs.DiskFault

@@ -62,6 +62,9 @@ type Config struct {
 	AuditLog string
 	// Directories describe the master's directories for `dfs admin disks`. [none]
 	Directories []dfs.Directory
+	// CheckBackupDir returns an error if the directory of KeepBackups may not be used now, as when
+	// its disk is absent. It may block. [no check]
+	CheckBackupDir func(dir string) error
 
 	// ClusterID is the cluster that the data must belong to, or the id for a new cluster. [any, or
 	// a random one]

@@ -139,7 +139,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		Writers: l.sessions.Writers, Snapshots: l.snapshots.Report, Expiry: l.expiry.Report, Policies: l.policies.Report,
 		Mirrors: l.snapshots.MirrorReport,
 		Clocks:  l.group.ClockReport,
-		Losses:  l.losses.Count,
+		Losses:  l.losses.Count, CheckBackupDir: m.cfg.CheckBackupDir,
 	})
 	l.emptier = emptier.New(&jobCalls{leader: l, master: m, job: "trash"}, l.Log)
 	l.FSM.Watch(func(c fsm.Change) {

@@ -16,6 +16,8 @@ import (
 // diskRow is a line of 'dfs admin disks --json'.
 type diskRow struct {
 	Machine, Role, Directory, Holds, Device, State, Error, Encryption string
+
+	Free int64 `json:"free_bytes"`
 }
 
 // awaitDisk waits until a directory has a state, and returns its line.
@@ -71,7 +73,9 @@ func TestAbsentDisk(t *testing.T) {
 	if d := h.awaitDisk(second, "ok"); d.Machine != h.addr || d.Device != "spare-disk" || d.Encryption != "unknown" {
 		t.Errorf("the disk is listed as %+v", d)
 	}
-	h.awaitDisk(filepath.Join(h.dir, "var", "master"), "ok")
+	if d := h.awaitDisk(filepath.Join(h.dir, "var", "master"), "ok"); d.Free == 0 {
+		t.Errorf("the master's disk is listed as %+v", d)
+	}
 	loseDisk := func() {
 		t.Helper()
 		if err := errors.Join(server.end(syscall.SIGTERM), unix.Unmount(second, 0)); err != nil {
@@ -94,7 +98,19 @@ func TestAbsentDisk(t *testing.T) {
 
 	loseDisk()
 	mountDisk(t, "new-disk", second, "tmpfs", 0)
+	stray := filepath.Join(second, "README")
+	if err := os.WriteFile(stray, nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
 	server.restartWith()
+	h.awaitOutput("dfs admin disks", second+" has other files")
+	h.awaitDisk(first, "ok")
+
+	if err := os.Remove(stray); err != nil {
+		t.Fatal(err)
+	}
+	server.restartWith()
+	server.awaitLog("counts as a new disk")
 	if d := h.awaitDisk(second, "ok"); d.Device != "new-disk" {
 		t.Errorf("the replacement is listed as %+v", d)
 	}
@@ -113,8 +129,55 @@ func TestMasterRefusesABareMountPoint(t *testing.T) {
 	}
 	// A configuration that was written by hand does not name the cluster.
 	h.refused("dfs master --dir "+dir+" --tls-dir "+filepath.Join(h.dir, "var", "tls", "master"), "is not mounted", "master.mounts")
+	h.refused("dfs admin restore --config "+h.path("etc/master.toml")+" backup", "is not mounted")
 	if written := must(os.ReadDir(dir)); len(written) > 0 {
 		t.Errorf("the bare mount point has %v", written)
+	}
+}
+
+func TestAbsentDisksForBackupsAndAuditLog(t *testing.T) {
+	h := newHosts(t, 1, ipv4)[0]
+	backups, audit := memoryDisk(t), memoryDisk(t)
+	h.env = append(h.env, "DFS_MASTER_BACKUP_DIR="+backups, "DFS_MASTER_AUDIT_LOG="+audit+"/log")
+	h.initCluster()
+	h.awaitDisk(backups, "ok")
+	master := h.servers[0]
+	if err := errors.Join(master.end(syscall.SIGTERM), unix.Unmount(backups, 0), unix.Unmount(audit, 0)); err != nil {
+		t.Fatal(err)
+	}
+	master.start()
+	master.awaitLog("the disk of " + audit + " is not mounted")
+
+	mountDisk(t, "disk", audit, "tmpfs", 0)
+	master.restartWith()
+	h.awaitDisk(backups, "unknown")
+	h.refused("dfs admin -saveNamespace", "the disk of "+backups+" is not mounted")
+	if written := must(os.ReadDir(backups)); len(written) > 0 {
+		t.Errorf("the bare mount point has %v", written)
+	}
+	mountDisk(t, "disk", backups, "tmpfs", 0)
+	h.must("dfs admin -saveNamespace")
+}
+
+// The servers' users must get through the parents of their directories, and dfs-generator follows
+// no links.
+func TestJoinPreparesItsDirectories(t *testing.T) {
+	hosts := newHosts(t, 2, ipv4)
+	command, h := hosts[0].initCluster(), hosts[1]
+	hosts[0].awaitChunkservers(1)
+	disk := t.TempDir()
+	if err := errors.Join(os.Mkdir(h.path("var"), 0o755), os.Symlink(disk, h.path("var/chunks"))); err != nil {
+		t.Fatal(err)
+	}
+	h.must(command, h.dirs()...)
+	settings := string(must(os.ReadFile(h.path("etc/chunkserver.toml"))))
+	if !strings.Contains(settings, disk) {
+		t.Errorf("the configuration lacks %s:\n%s", disk, settings)
+	}
+	h.file("etc/chunkserver.toml", strings.ReplaceAll(settings, h.path("var/tls"), h.path("new/tls")))
+	h.must(command+" --keep-config", h.dirs()...)
+	if mode := must(os.Stat(h.path("new/tls"))).Mode().Perm(); mode != 0o755 {
+		t.Errorf("the parent of tls_dir has the mode %v", mode)
 	}
 }
 

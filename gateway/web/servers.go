@@ -46,6 +46,7 @@ func (q *request) serverRow(r *client.ClusterReport, s client.ServerReport) serv
 	note(s.State == "away", 4, "warn", "away for "+span(s.LastHeartbeat))
 	if row.Live {
 		note(s.FailedDisks > 0, 3, "bad", count(int64(s.FailedDisks), "failed disk"))
+		note(s.UnencryptedDisks > 0, 3, "bad", count(int64(s.UnencryptedDisks), "unencrypted disk"))
 		note(health.OutOfSpace(s), 3, "bad", "full")
 		note(health.NearlyFull(s), 2, "warn", "nearly full")
 		note(health.Unrenewed(s, time.Now()), 2, "warn", "certificate not renewed")

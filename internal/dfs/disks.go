@@ -29,6 +29,7 @@ type Directory struct {
 	Use  DirectoryUse
 	Path string
 	Volume
+	Capacity, Free int64 // in bytes; they are current, but known only for UseMetadata
 }
 
 // DirectoryUse says what a Directory holds.

@@ -27,7 +27,9 @@ func Volume(m *dfsv1.Volume) dfs.Volume {
 // Messages returns the messages for a server's directories.
 func Messages(dirs []dfs.Directory) (messages []*dfsv1.ServerDirectory) {
 	for _, d := range dirs {
-		messages = append(messages, &dfsv1.ServerDirectory{Use: string(d.Use), Path: Text(d.Path), Volume: VolumeMessage(d.Volume)})
+		messages = append(messages, &dfsv1.ServerDirectory{
+			Use: string(d.Use), Path: Text(d.Path), Volume: VolumeMessage(d.Volume), CapacityBytes: d.Capacity, FreeBytes: d.Free,
+		})
 	}
 	return messages
 }
@@ -35,7 +37,9 @@ func Messages(dirs []dfs.Directory) (messages []*dfsv1.ServerDirectory) {
 // Directories is the inverse of Messages.
 func Directories(messages []*dfsv1.ServerDirectory) (dirs []dfs.Directory) {
 	for _, m := range messages {
-		dirs = append(dirs, dfs.Directory{Use: dfs.DirectoryUse(m.GetUse()), Path: m.GetPath(), Volume: Volume(m.GetVolume())})
+		dirs = append(dirs, dfs.Directory{
+			Use: dfs.DirectoryUse(m.GetUse()), Path: m.GetPath(), Volume: Volume(m.GetVolume()), Capacity: m.GetCapacityBytes(), Free: m.GetFreeBytes(),
+		})
 	}
 	return dirs
 }

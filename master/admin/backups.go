@@ -154,6 +154,11 @@ func (a *Service) KeepBackup(stream grpc.ServerStreamingServer[dfsv1.BackupReply
 func (a *Service) keepBackup(ctx context.Context, dir string, minAge time.Duration, progress func() error) (next time.Duration, err error) {
 	a.backupMu.Lock()
 	defer a.backupMu.Unlock()
+	if check := a.cfg.CheckBackupDir; check != nil {
+		if err := check(dir); err != nil {
+			return BackupCheckEvery, err
+		}
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return BackupRetry, err
 	}

@@ -29,6 +29,8 @@ type Config struct {
 	Losses    func() (int64, error) // counts the files that have lost writes
 	Defaults  settings.Values       // of the settings that have not been set
 	Software  string                // the version that backups name
+	// CheckBackupDir, if not nil, can refuse the directory of the periodic backups.
+	CheckBackupDir func(dir string) error
 	// Clocks reports on the time, for deletions at an age.
 	Clocks func(age time.Duration) *dfsv1.ClockReport
 }

@@ -202,8 +202,8 @@ func CheckExisting(path string) error {
 	}
 	return fmt.Errorf("it appears that the disk with the master's data is not mounted: %s is empty, "+
 		"but this cluster's master kept its data there. Mount the disk and start again. "+
-		"Only if the disk is lost: if other masters are running, remove master.toml and join again with the command "+
-		"that 'dfs admin token master' prints; otherwise restore the latest backup with 'dfs admin restore'", path)
+		"Only if the disk is lost: if other masters are running, join again with the command "+
+		"that 'dfs admin token master' prints, and add --keep-config; otherwise restore the latest backup with 'dfs admin restore'", path)
 }
 
 // checkEmpty rejects a directory that has content but no identity file. It runs before anything is

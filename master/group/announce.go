@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfserr"
-	"dfs/internal/dirreport"
 	"dfs/internal/resolver"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -171,7 +170,7 @@ func (n *Node) announceTo(ctx context.Context, addr string, record *dfsv1.Master
 	sentAt := time.Now()
 	reply, err := dfsv1.NewClusterClient(conn).Announce(ctx, &dfsv1.AnnounceRequest{
 		ClusterId: uint64(n.Dir.Identity.Cluster), Master: n.Dir.Identity.Node, Record: record, Dialled: addr, WantsLead: n.wantsLead(),
-		TimeNs: n.Clock().UnixNano(), AuditLog: n.AuditLog(), Directories: dirreport.Messages(n.Directories),
+		TimeNs: n.Clock().UnixNano(), AuditLog: n.AuditLog(), Directories: n.directories(),
 	}, grpc.Peer(&other))
 	if ns := reply.GetTimeNs(); ns != 0 && time.Since(sentAt) <= announceTimeout && !n.raft.IsLeader() {
 		n.Clocks.Follow(time.Unix(0, ns))

@@ -209,11 +209,17 @@ func (s *Space) CheckTemporary(bytes int64) error {
 
 // Free returns the disk's free space in bytes, or 0 if the measurement fails.
 func (s *Space) Free() int64 {
-	_, free, err := s.opts.Usage()
-	if err != nil {
-		return 0
-	}
+	_, free := s.Usage()
 	return free
+}
+
+// Usage returns the disk's capacity and free space in bytes, or zeros if the measurement fails.
+func (s *Space) Usage() (capacity, free int64) {
+	capacity, free, err := s.opts.Usage()
+	if err != nil {
+		return 0, 0
+	}
+	return capacity, free
 }
 
 // advice tells the operator what to delete to free space, if there is anything.

@@ -30,7 +30,7 @@ func (rs *Replicas) Place(ctx context.Context, class string, replication uint32,
 		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "place a chunk: none of %d known chunkservers is live, but %d replicas are needed",
 			c.Known, need)
 	case c.Full > 0:
-		return nil, dfserr.Errorf(dfserr.ErrNoSpace, "place a chunk: %d of %d live chunkservers are full or have failed disks, %d replicas are needed",
+		return nil, dfserr.Errorf(dfserr.ErrNoSpace, "place a chunk: %d of %d live chunkservers are full or have no usable disk, %d replicas are needed",
 			c.Full, c.Live, need)
 	}
 	return nil, dfserr.Errorf(dfserr.ErrTooFewReplicas, "place a chunk: %d of %d known chunkservers are reachable, but %d are needed",
@@ -76,7 +76,7 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 	}
 	if others := rs.Fleet.Others(membersOf(c), freeBytes, need-have); others.Full > 0 && have+others.Live-others.Full < need {
 		return dfserr.Errorf(dfserr.ErrNoSpace,
-			"write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full or have failed disks",
+			"write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full or have no usable disk",
 			dfs.ChunkID(c.GetChunk()), have, need, others.Full, others.Live)
 	}
 	return nil

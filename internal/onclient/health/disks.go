@@ -131,8 +131,11 @@ func (v *Verdict) encryption(r *client.ClusterReport, masters []client.MasterInf
 	}
 	for _, s := range r.Servers {
 		for _, d := range r.Disks[s.Server] {
-			intended = intended || d.Fault == dfs.DiskUnencrypted
-			note(s.Addr, d.Dir, d.Volume.Encryption)
+			if d.Fault == dfs.DiskUnencrypted { // These come first, because the list is cut short.
+				intended, plain = true, slices.Insert(plain, 0, s.Addr+" "+d.Dir)
+			} else {
+				note(s.Addr, d.Dir, d.Volume.Encryption)
+			}
 		}
 	}
 	for _, m := range masters {

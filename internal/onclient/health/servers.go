@@ -74,7 +74,7 @@ func moreTakers(r *client.ClusterReport) []Step {
 	case Takers(r) == len(r.Servers):
 		return []Step{addServer("Add a chunkserver")}
 	case repairable > 0 && Takers(r)+repairable >= dfs.DefaultReplication:
-		return []Step{{"Bring back the chunkservers that are down or have failed disks. You need no new one unless they are lost.", check.Command}}
+		return []Step{{"Bring back the chunkservers that are down, or whose disks have failed or are refused as unencrypted. You need no new one unless they are lost.", check.Command}}
 	}
 	return []Step{check, addServer("Or add a chunkserver")}
 }

@@ -279,6 +279,8 @@ type ServerDirectory struct {
 	Use           string                 `protobuf:"bytes,1,opt,name=use,proto3" json:"use,omitempty"` // "metadata", "backups", "audit-log" or "keys"
 	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
 	Volume        *Volume                `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`
+	CapacityBytes int64                  `protobuf:"varint,4,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"` // of its file system, and only for "metadata"; 0 if it is unknown
+	FreeBytes     int64                  `protobuf:"varint,5,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -332,6 +334,20 @@ func (x *ServerDirectory) GetVolume() *Volume {
 		return x.Volume
 	}
 	return nil
+}
+
+func (x *ServerDirectory) GetCapacityBytes() int64 {
+	if x != nil {
+		return x.CapacityBytes
+	}
+	return 0
+}
+
+func (x *ServerDirectory) GetFreeBytes() int64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
 }
 
 type Load_Refusal struct {
@@ -499,11 +515,14 @@ const file_dfs_v1_load_proto_rawDesc = "" +
 	"\x06device\x18\x01 \x01(\tR\x06device\x12\x1e\n" +
 	"\n" +
 	"encryption\x18\x02 \x01(\tR\n" +
-	"encryption\"_\n" +
+	"encryption\"\xa5\x01\n" +
 	"\x0fServerDirectory\x12\x10\n" +
 	"\x03use\x18\x01 \x01(\tR\x03use\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12&\n" +
-	"\x06volume\x18\x03 \x01(\v2\x0e.dfs.v1.VolumeR\x06volumeB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
+	"\x06volume\x18\x03 \x01(\v2\x0e.dfs.v1.VolumeR\x06volume\x12%\n" +
+	"\x0ecapacity_bytes\x18\x04 \x01(\x03R\rcapacityBytes\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x05 \x01(\x03R\tfreeBytesB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
 	file_dfs_v1_load_proto_rawDescOnce sync.Once

@@ -36,7 +36,7 @@ type diskLine struct {
 	Error      string            `json:"error"`
 	Encryption client.Encryption `json:"encryption"`
 	Encrypted  bool              `json:"encrypted"`
-	Capacity   *int64            `json:"capacity_bytes,omitempty"` // Only a disk with chunks has sizes.
+	Capacity   *int64            `json:"capacity_bytes,omitempty"` // Only disks with chunks or metadata have sizes.
 	Used       *int64            `json:"used_bytes,omitempty"`
 	Free       *int64            `json:"free_bytes,omitempty"`
 }
@@ -104,7 +104,14 @@ func (l diskLine) at(dir, holds string, v client.Volume) diskLine {
 
 func (l diskLine) atEach(dirs []client.Directory) (lines []diskLine) {
 	for _, d := range dirs {
-		lines = append(lines, l.at(d.Path, string(d.Use), d.Volume))
+		line := l.at(d.Path, string(d.Use), d.Volume)
+		if d.Capacity > 0 {
+			line.Capacity, line.Used, line.Free = &d.Capacity, new(d.Capacity-d.Free), &d.Free
+		}
+		if d.Device == "" { // It was absent or hung when the server started.
+			line.State = "unknown"
+		}
+		lines = append(lines, line)
 	}
 	return lines
 }

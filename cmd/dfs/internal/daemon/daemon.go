@@ -198,14 +198,19 @@ func NewMaster(env *cli.Env, s *config.Master, log hclog.Logger) (Server, error)
 	if err != nil {
 		return nil, err
 	}
-	dirs, err := checkMasterDirs(s, log)
+	record, err := volume.LoadRecord(s.TLSDir, "master")
+	if err != nil {
+		return nil, err
+	}
+	disks := masterDirs{s, record, log}
+	dirs, err := disks.check()
 	if err != nil {
 		return nil, err
 	}
 	m, err := master.New(master.Config{
 		Masters: others, Deployment: deployment, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster),
 		Existing: s.Existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir,
-		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.Configured, Directories: dirs,
+		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.Configured, Directories: dirs, CheckBackupDir: disks.use,
 		CacheBytes: int64(s.CacheSize), HeapBytes: int64(s.HeapBudget),
 		UID: env.IDs.UID, GID: env.IDs.GID, Software: env.Version, Logger: log,
 	})
@@ -234,7 +239,7 @@ func ChunkserverCommand(env *cli.Env) *cobra.Command {
 			}
 			adaptGCPercent(cmd.Context(), env)
 			FitRuntime(cmd.Context(), env, 0)
-			return restartForDisks(cmd.Context(), log, func(ctx context.Context, without []string, returned func([]string)) (bool, error) {
+			return restartForDisks(cmd.Context(), log, func(ctx context.Context, without []string, returned returnFunc) (bool, error) {
 				s, err := newChunkserver(env, settings, log, without, returned)
 				if err != nil {
 					return false, err
@@ -258,7 +263,7 @@ func NewChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger) (Serv
 // certificateOverdue is how long a chunkserver waits for its tls_dir before it logs a warning.
 const certificateOverdue = 10 * time.Second
 
-func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, without []string, disksReturned func([]string)) (Server, error) {
+func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, without []string, disksReturned returnFunc) (Server, error) {
 	network, err := networkOf(s.Listen, s.TLSDir, s.Insecure, log)
 	if err != nil {
 		return nil, err
@@ -319,7 +324,7 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, witho
 		disks = append(disks, store.Disk{Name: dir})
 	}
 	c, err := chunkserver.New(chunkserver.Config{
-		Spare: spare, DataConns: DataConns(), MaxOpen: maxOpenLogs(), OpenDisk: dirs.open, DisksReturned: disksReturned,
+		Spare: spare, DataConns: DataConns(), MaxOpen: maxOpenLogs(), OpenDisk: dirs.open, DisksReturned: dirs.announceTo(disksReturned),
 		LateDisks: dirs.lateDisks, Directories: keyDirs(s.TLSDir, s.EncryptionSettings, log),
 		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
 		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Class: s.Class, Reserve: int64(s.Reserve),

@@ -42,7 +42,7 @@ func (d *dataDirs) open(dir string) (store.Disk, error) {
 	if slices.Contains(d.without, dir) {
 		return store.Disk{}, dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s has returned, but a start with it has failed: check the disk, and restart the chunkserver", dir)
 	}
-	if err := d.checkPresent(dir); err != nil {
+	if err := checkPresent(d.record, dir); err != nil {
 		go d.awaitMount(dir) // Close does not wait for it, because the disk may hang once it is there.
 		return store.Disk{}, store.Faultf(dfs.DiskMissing, "%v", err)
 	}
@@ -52,6 +52,13 @@ func (d *dataDirs) open(dir string) (store.Disk, error) {
 	}
 	fsys.LimitCalls(d.calls)
 	d.keep(fsys)
+	if d.record.Has(dir) && !hasIdentity(dir) {
+		if errors.Is(store.CheckWritable(store.Disk{Name: dir, FS: fsys}), dfserr.ErrNotEmpty) {
+			go d.awaitMount(dir)
+			return store.Disk{}, store.Faultf(dfs.DiskMissing, "%s has other files than its disk had: mount the right disk there, or an empty one", dir)
+		}
+		d.log.Warn("a directory that has held replicas is empty, and counts as a new disk; unless you have replaced it, check which disk is mounted there", "dir", dir)
+	}
 	remember(d.record, dir, d.log)
 	disk := store.Disk{
 		Name: dir, FS: fsys, Device: vfs.Device(dir), Unmounted: !cli.IsFileSystemRoot(dir), Volume: volume.Inspect(dir, d.encryption.EncryptedDirs),
@@ -60,16 +67,6 @@ func (d *dataDirs) open(dir string) (store.Disk, error) {
 		disk.Refusal = store.Faultf(dfs.DiskUnencrypted, "%s", unencryptedText(dir, e))
 	}
 	return disk, nil
-}
-
-func (d *dataDirs) checkPresent(dir string) error {
-	if err := d.record.Check(dir); err != nil {
-		return err
-	}
-	if volume.Locked(dir) {
-		return fmt.Errorf("%s is encrypted and locked: unlock it", dir)
-	}
-	return nil
 }
 
 // mountInterval is how often a chunkserver looks for a missing disk.
@@ -82,7 +79,7 @@ func (d *dataDirs) awaitMount(dir string) {
 	defer tick.Stop()
 	for ended := false; !ended; {
 		<-tick.C
-		back := d.checkPresent(dir) == nil && hasIdentity(dir)
+		back := checkPresent(d.record, dir) == nil && hasIdentity(dir)
 		d.mu.Lock()
 		if ended = back || d.closed; back {
 			d.late = append(d.late, dir)
@@ -96,6 +93,14 @@ func (d *dataDirs) lateDisks() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.late)
+}
+
+// announceTo returns the server's Config.DisksReturned, which is nil if returned is.
+func (d *dataDirs) announceTo(returned returnFunc) func([]string) {
+	if returned == nil {
+		return nil
+	}
+	return func(disks []string) { returned(disks, len(d.lateDisks()) > 0) }
 }
 
 func hasIdentity(dir string) bool {
@@ -136,7 +141,7 @@ func openDataDir(dir string) (*vfs.Disk, error) {
 	switch {
 	case errors.Is(err, fs.ErrPermission): // typical of a bare mount point that root has created
 		return nil, store.Faultf(dfs.DiskInaccessible, "the chunkserver's user cannot read or create %s, so its disk is probably not mounted. "+
-			"Mount the disk and start the chunkserver again. If it is mounted, chown the directory to that user", dir)
+			"Mount the disk and start the chunkserver again. If it is mounted, chown the directory to that user, and name it in dirs without symbolic links", dir)
 	case vfs.IsReadOnly(err):
 		return nil, store.Faultf(dfs.DiskInaccessible, "cannot create %s (%v): mount its disk, or create it and chown it to the chunkserver's user; %s", dir, err, vfs.ReadOnlyHint)
 	case errors.Is(err, fs.ErrExist): // from MkdirAll
@@ -154,28 +159,37 @@ const secondRestartAfter = 15 * time.Minute
 
 // A serveFunc runs one chunkserver without some of its disks, until ctx ends or the server fails.
 // returned is its Config.DisksReturned.
-type serveFunc func(ctx context.Context, without []string, returned func(disks []string)) (started bool, err error)
+type serveFunc func(ctx context.Context, without []string, returned returnFunc) (started bool, err error)
+
+// A returnFunc takes the disks that have returned. mounted says that one of them was only missing.
+type returnFunc func(disks []string, mounted bool)
 
 // restartForDisks calls serve until ctx ends or the server fails. If disks that hung or were
 // missing at the start have returned, it ends the server and starts another. A dying disk can hang
-// at every start, which takes the other disks away for a while, so each further restart waits four
-// times as long.
+// at every start, which takes the other disks away for a while, so each further restart for it
+// waits four times as long.
 func restartForDisks(ctx context.Context, log hclog.Logger, serve serveFunc) error {
 	var returned, without []string
-	for hold := time.Duration(0); ; hold = max(secondRestartAfter, 4*hold) {
+	for hold := time.Duration(0); ; {
 		run, stop := context.WithCancel(ctx)
 		tried, due := returned, time.Now().Add(hold)
 		returned = nil
+		nextHold := hold
 		announce := sync.OnceFunc(func() {
 			log.Info("disks that were set aside answer again; the chunkserver will restart to use them", "in", max(0, time.Until(due)).Round(time.Second).String())
 		})
-		started, err := serve(run, without, func(disks []string) {
-			if announce(); !time.Now().Before(due) {
-				returned = disks
-				stop()
+		started, err := serve(run, without, func(disks []string, mounted bool) {
+			if !mounted {
+				if announce(); time.Now().Before(due) {
+					return
+				}
+				nextHold = max(secondRestartAfter, 4*hold)
 			}
+			returned = disks
+			stop()
 		})
 		stop()
+		hold = nextHold
 		switch {
 		case ctx.Err() != nil:
 			return err

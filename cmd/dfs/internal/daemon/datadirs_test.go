@@ -22,10 +22,10 @@ func TestRestartsForDisksGetRarer(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 6*time.Hour)
 		defer cancel()
 		var runs []time.Duration
-		err := restartForDisks(ctx, hclog.NewNullLogger(), func(ctx context.Context, _ []string, returned func([]string)) (bool, error) {
+		err := restartForDisks(ctx, hclog.NewNullLogger(), func(ctx context.Context, _ []string, returned returnFunc) (bool, error) {
 			began := time.Now()
 			for async.Sleep(ctx, time.Minute) == nil {
-				returned([]string{"a"})
+				returned([]string{"a"}, false)
 			}
 			runs = append(runs, time.Since(began))
 			return true, nil
@@ -34,6 +34,23 @@ func TestRestartsForDisksGetRarer(t *testing.T) {
 			t.Errorf("the server has run for %v: %v", runs, err)
 		}
 	})
+}
+
+// An administrator mounts the disks of a machine one after another.
+func TestMountedDisksReturnAtOnce(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	runs := 0
+	err := restartForDisks(ctx, hclog.NewNullLogger(), func(run context.Context, _ []string, returned returnFunc) (bool, error) {
+		returned([]string{"a"}, true)
+		if runs++; run.Err() == nil || runs == 4 {
+			cancel()
+		}
+		return true, nil
+	})
+	if err != nil || runs != 4 {
+		t.Errorf("the server has run %d times: %v", runs, err)
+	}
 }
 
 func TestServerOutlastsItsRestart(t *testing.T) {
@@ -47,16 +64,16 @@ func TestServerOutlastsItsRestart(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
 		left, failure := strings.Fields(runs), errors.New("it has failed")
-		err := restartForDisks(ctx, hclog.NewNullLogger(), func(_ context.Context, without []string, returned func([]string)) (bool, error) {
+		err := restartForDisks(ctx, hclog.NewNullLogger(), func(_ context.Context, without []string, returned returnFunc) (bool, error) {
 			if len(left) == 0 {
 				t.Fatalf("%s: the server starts once more", runs)
 			}
 			run := left[0]
 			switch left = left[1:]; run {
 			case "returns":
-				returned([]string{"a"})
+				returned([]string{"a"}, false)
 			case "returnsAndStopsUncleanly":
-				returned([]string{"a"})
+				returned([]string{"a"}, false)
 				return true, failure
 			case "refuses", "breaks":
 				return run == "breaks", failure

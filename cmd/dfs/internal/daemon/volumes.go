@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"sync"
@@ -16,38 +17,89 @@ import (
 // This file checks the directories of a starting server that hold no replicas. datadirs.go has the
 // others.
 
-// checkMasterDirs refuses the bare mount point of a master's disk, and directories that lack a
-// required encryption. It returns the directories for the master's report.
-func checkMasterDirs(s *config.Master, log hclog.Logger) ([]dfs.Directory, error) {
-	record, err := volume.LoadRecord(s.TLSDir, "master")
-	if err == nil {
-		err = record.Check(s.Dir)
+// masterDirs checks the directories of a starting master.
+type masterDirs struct {
+	*config.Master
+	record *volume.Record
+	log    hclog.Logger
+}
+
+// check refuses the bare mount point of an absent disk, and directories that lack a required
+// encryption. Only the disk for backups may be absent. It returns the directories for the master's
+// report.
+func (m masterDirs) check() ([]dfs.Directory, error) {
+	dirs := []dfs.Directory{{Use: dfs.UseMetadata, Path: m.Dir}}
+	if m.BackupDir != "" {
+		dirs = append(dirs, dfs.Directory{Use: dfs.UseBackups, Path: m.BackupDir})
 	}
-	if err != nil {
+	if m.AuditLog != "" {
+		dirs = append(dirs, dfs.Directory{Use: dfs.UseAuditLog, Path: filepath.Dir(m.AuditLog)})
+	}
+	if err := m.use(m.Dir); err != nil { // without a timeout
 		return nil, err
 	}
-	if volume.Locked(s.Dir) {
-		return nil, fmt.Errorf("%s is encrypted and locked: unlock it, and start the master again", s.Dir)
-	}
-	dirs := []dfs.Directory{{Use: dfs.UseMetadata, Path: s.Dir}}
-	if s.BackupDir != "" {
-		dirs = append(dirs, dfs.Directory{Use: dfs.UseBackups, Path: s.BackupDir})
-	}
-	if s.AuditLog != "" {
-		dirs = append(dirs, dfs.Directory{Use: dfs.UseAuditLog, Path: filepath.Dir(s.AuditLog)})
-	}
+	absent := make([]error, len(dirs))
 	var inspections sync.WaitGroup
 	for i := range dirs {
-		inspections.Go(func() { dirs[i].Volume = inspectBriefly(dirs[i].Path, s.EncryptedDirs) })
+		inspections.Go(func() { dirs[i].Volume, absent[i] = m.inspectBriefly(dirs[i].Path) })
 	}
 	inspections.Wait()
-	for _, d := range dirs {
-		if s.RequireEncryption == "on" && !d.Encryption.Encrypted() {
-			return nil, fmt.Errorf("%s", unencryptedText(d.Path, d.Encryption))
+	required := m.RequireEncryption == "on"
+	for i, d := range dirs {
+		switch {
+		case absent[i] != nil && (required || d.Use != dfs.UseBackups):
+			return nil, absent[i]
+		case absent[i] != nil:
+			m.log.Warn("this master writes no backups until their disk is there", "error", absent[i])
+		case required && !d.Encryption.Encrypted():
+			return nil, errors.New(unencryptedText(d.Path, d.Encryption))
 		}
 	}
-	remember(record, s.Dir, log)
-	return append(dirs, keyDirs(s.TLSDir, s.EncryptionSettings, log)...), nil
+	return append(dirs, keyDirs(m.TLSDir, m.EncryptionSettings, m.log)...), nil
+}
+
+// use returns an error if the disk of a directory is absent. Otherwise it records that disk.
+func (m masterDirs) use(dir string) error {
+	if err := checkPresent(m.record, dir); err != nil {
+		return err
+	}
+	remember(m.record, dir, m.log)
+	return nil
+}
+
+// inspectionTimeout keeps a hung file server with the backups from holding up a master's start.
+const inspectionTimeout = 10 * time.Second
+
+// inspectBriefly returns what lies below a directory, or the error of use.
+func (m masterDirs) inspectBriefly(dir string) (dfs.Volume, error) {
+	var found dfs.Volume
+	done := make(chan error, 1)
+	go func() {
+		err := m.use(dir)
+		found = volume.Inspect(dir, m.EncryptedDirs)
+		done <- err
+	}()
+	unknown := dfs.Volume{Encryption: dfs.EncryptionUnknown}
+	select {
+	case err := <-done:
+		if err != nil {
+			return unknown, err
+		}
+		return found, nil
+	case <-time.After(inspectionTimeout):
+		return unknown, nil
+	}
+}
+
+// checkPresent returns an error if the disk of a directory is not mounted or not unlocked.
+func checkPresent(record *volume.Record, dir string) error {
+	if err := record.Check(dir); err != nil {
+		return err
+	}
+	if volume.Locked(dir) {
+		return fmt.Errorf("%s is encrypted and locked: unlock it", dir)
+	}
+	return nil
 }
 
 // keyDirs describes a server's tls_dir, if it has one. It lies on the system's disk by default,
@@ -61,20 +113,6 @@ func keyDirs(tlsDir string, s config.EncryptionSettings, log hclog.Logger) []dfs
 		log.Warn("tls_dir is not known to be encrypted; whoever gets its disk gets this server's keys", "tls_dir", tlsDir)
 	}
 	return []dfs.Directory{d}
-}
-
-// inspectionTimeout keeps a hung file server with the backups from holding up a master's start.
-const inspectionTimeout = 10 * time.Second
-
-func inspectBriefly(dir string, declared []string) dfs.Volume {
-	found := make(chan dfs.Volume, 1)
-	go func() { found <- volume.Inspect(dir, declared) }()
-	select {
-	case v := <-found:
-		return v
-	case <-time.After(inspectionTimeout):
-		return dfs.Volume{Encryption: dfs.EncryptionUnknown}
-	}
 }
 
 // unencryptedText says why require_encryption refuses a directory.

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -101,8 +100,8 @@ func (i *Initializer) CreateCluster(ctx context.Context) (*InitResult, error) {
 	}
 	address := net.JoinHostPort(host, cli.DefaultMasterPort)
 	settings := config.DefaultMaster()
-	settings.Dir, settings.Listen, settings.TLSDir = filepath.Join(i.Data, "master"), anyAddress(host, cli.DefaultMasterPort), i.tlsDir("master")
-	settings.BackupDir = filepath.Join(i.Data, "backups")
+	settings.Dir, settings.Listen, settings.TLSDir = i.dataDir("master"), anyAddress(host, cli.DefaultMasterPort), i.tlsDir("master")
+	settings.BackupDir = i.dataDir("backups")
 	if err := daemon.PortFree(ctx, settings.Listen); err != nil {
 		return nil, fmt.Errorf("cannot listen on %s: %w", settings.Listen, err)
 	}
@@ -150,7 +149,7 @@ func (i *Initializer) checkNoCluster() error {
 		return fmt.Errorf("%s exists: this machine is already a chunkserver, or an earlier 'dfs init' was interrupted. "+
 			"If it was interrupted, remove the file and run the command again", i.File("chunkserver"))
 	}
-	return daemon.CheckNoOrphanedData(filepath.Join(i.Data, "master"), filepath.Join(i.Data, "backups"), []string{filepath.Join(i.Data, "chunks")})
+	return daemon.CheckNoOrphanedData(i.dataDir("master"), i.dataDir("backups"), []string{i.dataDir("chunks")})
 }
 
 // admit makes this machine's administrator and chunkserver members of the cluster, and creates the

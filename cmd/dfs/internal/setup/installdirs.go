@@ -12,6 +12,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/volume"
 	"dfs/internal/accounts"
 	"dfs/internal/conf"
 	"dfs/internal/join"
@@ -37,8 +38,13 @@ func (s *InstallDirs) AddFlags(c *cobra.Command) {
 }
 
 // File returns the path of a daemon's configuration file.
-func (s *InstallDirs) File(section string) string   { return filepath.Join(s.Config, section+".toml") }
-func (s *InstallDirs) tlsDir(section string) string { return filepath.Join(s.Data, "tls", section) }
+func (s *InstallDirs) File(section string) string { return filepath.Join(s.Config, section+".toml") }
+
+// dataDir returns a directory below Data, for a configuration file. It has no symbolic links,
+// because dfs-generator does not follow them.
+func (s *InstallDirs) dataDir(name string) string { return volume.Resolve(filepath.Join(s.Data, name)) }
+
+func (s *InstallDirs) tlsDir(section string) string { return s.dataDir("tls/" + section) }
 
 // Prepare creates the directories that every daemon's user must traverse, and checks that the
 // configuration is writable. Callers run it before they create a cluster or consume a token.

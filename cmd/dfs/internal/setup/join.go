@@ -98,7 +98,7 @@ func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.T
 	if err == nil && kept {
 		err = checkKeptDirs(name, append([]string{settings.TLSDir}, settings.Dirs...)...)
 	} else {
-		settings.Dirs, settings.TLSDir = []string{filepath.Join(j.Data, "chunks")}, j.tlsDir("chunkserver")
+		settings.Dirs, settings.TLSDir = []string{j.dataDir("chunks")}, j.tlsDir("chunkserver")
 		settings.Listen = anyAddress(cli.HostOf(masters[0]), ChunkserverPort)
 	}
 	if err != nil {
@@ -121,6 +121,9 @@ func (j *joiner) chunkserver(ctx context.Context, masters []string, token auth.T
 		return "", err
 	}
 	if err := j.Prepare(); err != nil {
+		return "", err
+	}
+	if err := prepareDirs("chunkserver", settings.TLSDir); err != nil { // The chunkserver can start without some of its disks.
 		return "", err
 	}
 	j.keyFile = filepath.Join(settings.TLSDir, "replacing.key")

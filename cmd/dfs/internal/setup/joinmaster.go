@@ -97,13 +97,13 @@ func (j *joiner) isChunkserver() (bool, error) {
 // calls admitted before it stores anything that a master could start from, so the command can be
 // repeated if that call fails.
 func (j *joiner) master(ctx context.Context, masters []string, token auth.Token, admitted func(*auth.CA) error) error {
-	name, data, tls, backups := j.File("master"), filepath.Join(j.Data, "master"), j.tlsDir("master"), filepath.Join(j.Data, "backups")
+	name, data, tls, backups := j.File("master"), j.dataDir("master"), j.tlsDir("master"), j.dataDir("backups")
 	outputs := []string{backups} // the other directories in which the master writes
 	settings := config.DefaultMaster()
 	keepsConfig, err := j.loadKept("master", settings)
 	if keepsConfig {
 		data, tls = settings.Dir, settings.TLSDir
-		outputs = missingDirs(settings.BackupDir, filepath.Dir(settings.AuditLog))
+		outputs = unusedDirs(settings.BackupDir, filepath.Dir(settings.AuditLog))
 		err = checkKeptDirs(name, data, tls)
 	}
 	if err != nil {
@@ -122,6 +122,9 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token,
 		}
 	}
 	if err := j.Prepare(); err != nil {
+		return err
+	}
+	if err := prepareDirs("master", tls, append(outputs, data)...); err != nil {
 		return err
 	}
 	if err := checkWritableDir(tls); err != nil { // fail before the token is consumed

@@ -10,6 +10,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
+	"dfs/cmd/dfs/internal/volume"
 	"dfs/internal/conf"
 	"dfs/internal/join"
 )
@@ -40,13 +41,35 @@ func checkKeptDirs(file string, dirs ...string) error {
 	return nil
 }
 
-// missingDirs returns those absolute paths that do not exist, as on a machine to which only the
-// configuration was copied.
-func missingDirs(dirs ...string) []string {
+// unusedDirs returns those absolute paths that are missing or are the root of an empty disk, as on
+// a machine to which only the configuration was copied. Any other may belong to another program.
+func unusedDirs(dirs ...string) []string {
 	return slices.DeleteFunc(dirs, func(dir string) bool {
-		_, err := os.Stat(dir)
-		return !filepath.IsAbs(dir) || !errors.Is(err, fs.ErrNotExist)
+		entries, err := os.ReadDir(dir)
+		entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" })
+		unused := errors.Is(err, fs.ErrNotExist) || err == nil && len(entries) == 0 && cli.IsFileSystemRoot(dir)
+		return !filepath.IsAbs(dir) || !unused
 	})
+}
+
+// prepareDirs refuses the bare mount point of a disk that a server has used. Otherwise it creates
+// the missing parents of tlsDir and dirs, so that the server's user can pass through them.
+func prepareDirs(server, tlsDir string, dirs ...string) error {
+	record, err := volume.LoadRecord(tlsDir, server)
+	if err != nil {
+		return err
+	}
+	for _, dir := range dirs {
+		if err := record.Check(dir); err != nil {
+			return err
+		}
+	}
+	for _, dir := range append(dirs, tlsDir) {
+		if err := join.MakePublicDir(filepath.Dir(dir)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // membershipKeys returns the keys that a server's configuration takes from the cluster.

@@ -53,6 +53,9 @@ Example:
 			if err != nil {
 				return err
 			}
+			if err := prepareDirs("master", settings.TLSDir, settings.Dir); err != nil {
+				return err
+			}
 			h, err := master.Restore(cmd.Context(), master.RestoreConfig{Dir: settings.Dir, File: cli.LocalPath(args[0]), Identity: keys, Without: gone})
 			if err != nil {
 				return err

@@ -36,6 +36,12 @@ func Within(path, dir string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }
 
+// Resolve returns the absolute path of a directory without symbolic links. It need not exist.
+func Resolve(dir string) string {
+	path, _ := resolve(dir)
+	return path
+}
+
 // resolve returns the absolute path of a directory without symbolic links, and its longest part
 // that exists.
 func resolve(dir string) (path, existing string) {

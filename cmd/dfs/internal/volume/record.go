@@ -34,8 +34,7 @@ func LoadRecord(tlsDir, server string) (*Record, error) {
 	if tlsDir == "" {
 		return nil, nil
 	}
-	dir, _ := resolve(tlsDir)
-	r := &Record{file: filepath.Join(dir, server+".mounts"), locations: map[string]location{}}
+	r := &Record{file: filepath.Join(Resolve(tlsDir), server+".mounts"), locations: map[string]location{}}
 	text, err := os.ReadFile(r.file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
@@ -77,6 +76,18 @@ func (r *Record) Check(dir string) error {
 		dir, was.mountPoint, r.file)
 }
 
+// Has reports whether a directory has lain on a file system of its own.
+func (r *Record) Has(dir string) bool {
+	if r == nil {
+		return false
+	}
+	name, _ := filepath.Abs(dir) // as in resolve
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, known := r.locations[name]
+	return known
+}
+
 // Remember stores where a directory lies now. It leaves out the file systems that the record itself
 // needs, so it writes nothing on a machine with one disk.
 func (r *Record) Remember(dir string) error {
@@ -108,7 +119,7 @@ func (r *Record) Remember(dir string) error {
 // current returns a directory's key in the record, and its location.
 func current(dir string) (name string, now location) {
 	name, _ = filepath.Abs(dir) // as in resolve
-	path, _ := resolve(dir)
+	path := Resolve(dir)
 	table, _ := cli.MountTable() // Without /proc, the location is unknown.
 	now, _ = locate(table, path)
 	return name, now
