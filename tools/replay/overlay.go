@@ -42,6 +42,10 @@ var patches = []patch{
 	{"runtime/proc.go", "func retake(now int64) uint32 {\n", "func retake(now int64) uint32 {\n\tif now != 0 {\n\t\treturn 0\n\t}\n"},
 	{"runtime/proc.go", "\tif !inheritTime {\n\t\tmp.p.ptr().schedtick++\n", "\tif !inheritTime && gp.bubble != nil {\n\t\tmp.p.ptr().schedtick++\n"},
 	{"runtime/synctest.go", "\tgp.bubble = bubble\n\tdefer func() {\n", "\tgp.m.p.ptr().schedtick = 0\n\tgp.bubble = bubble\n\tdefer func() {\n"},
+	// gRPC retries a call without blocking until its reader has noticed that the connection is
+	// broken. Each attempt makes channels, so a goroutine yields now and then when it makes one.
+	{"runtime/synctest.go", "\treplay uint64\n", "\treplay uint64\n\treplayChans uint16\n"},
+	{"runtime/chan.go", "\telem := t.Elem\n", "\tif b := getg().bubble; b != nil {\n\t\tif b.replayChans++; b.replayChans == 0 {\n\t\t\tGosched()\n\t\t}\n\t}\n\telem := t.Elem\n"},
 	// A mutex enters starvation mode based on real time, so disable that mode.
 	{"internal/sync/mutex.go", "starvationThresholdNs = 1e6\n", "starvationThresholdNs = 1e18\n"},
 }
