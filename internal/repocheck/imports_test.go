@@ -210,7 +210,7 @@ func mayImport() map[string][]string {
 			"master", "client", "fusefs", "gateway", "internal/…",
 		},
 		"cmd/dfs/internal/setup": {
-			"cmd/dfs/internal/daemon", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
+			"cmd/dfs/internal/daemon", "cmd/dfs/internal/volume", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
 			"master", "master/backup", "master/restore", "chunkserver/store", "internal/…",
 		},
 		"cmd/dfs/internal/mount": {

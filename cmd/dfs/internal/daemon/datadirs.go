@@ -53,11 +53,13 @@ func (d *dataDirs) open(dir string) (store.Disk, error) {
 	fsys.LimitCalls(d.calls)
 	d.keep(fsys)
 	if d.record.Has(dir) && !hasIdentity(dir) {
-		if errors.Is(store.CheckWritable(store.Disk{Name: dir, FS: fsys}), dfserr.ErrNotEmpty) {
+		switch err := store.CheckWritable(store.Disk{Name: dir, FS: fsys}); { // The store reports other errors itself.
+		case errors.Is(err, dfserr.ErrNotEmpty):
 			go d.awaitMount(dir)
 			return store.Disk{}, store.Faultf(dfs.DiskMissing, "%s has other files than its disk had: mount the right disk there, or an empty one", dir)
+		case err == nil:
+			d.log.Warn("a directory that has held replicas is empty, and counts as a new disk; unless you have replaced it, check which disk is mounted there", "dir", dir)
 		}
-		d.log.Warn("a directory that has held replicas is empty, and counts as a new disk; unless you have replaced it, check which disk is mounted there", "dir", dir)
 	}
 	remember(d.record, dir, d.log)
 	disk := store.Disk{
