@@ -110,7 +110,7 @@ func keyDirs(tlsDir string, s config.EncryptionSettings, log hclog.Logger) []dfs
 	}
 	d := dfs.Directory{Use: dfs.UseKeys, Path: tlsDir, Volume: volume.Inspect(tlsDir, s.EncryptedDirs)}
 	if s.RequireEncryption == "on" && !d.Encryption.Encrypted() {
-		log.Warn("tls_dir is not known to be encrypted; whoever gets its disk gets this server's keys", "tls_dir", tlsDir)
+		log.Warn("tls_dir is not known to be encrypted; anyone with its disk has this server's keys", "tls_dir", tlsDir)
 	}
 	return []dfs.Directory{d}
 }
