@@ -438,5 +438,8 @@ func TestLostWriteBackFailsReads(t *testing.T) {
 			wantEIO(s.t, name, survivorCalls[name](s))
 		}
 		check(s.t, readsFrom(s.opens(os.O_RDONLY)))
+		wantEIO(s.t, "close", s.file.Close())
+		wantEIO(s.t, "a flush after the close", s.flushes(theWriter.UID))
+		check(s.t, s.flushes(theWriter.UID))
 	})
 }

@@ -69,8 +69,8 @@ type written struct {
 }
 
 // Lost implements pending.User. A program has been told that a write succeeded, so the loss counts
-// like that of unsynced writes (confirm.go). A flush learns of it from the handles or the
-// directory. A caller that names no programs may simply open the file again.
+// like that of unsynced writes (confirm.go). A caller that names no programs learns of it only from
+// the handles or the directory, and may simply open the file again.
 func (in *inode) Lost(err error) {
 	in.Changed()
 	if errors.Is(err, dfserr.ErrNoSpace) { // As on a full local disk, programs can still read.
@@ -81,7 +81,7 @@ func (in *inode) Lost(err error) {
 	for _, f := range in.handlesWith(func(f *File) bool { return f.writes && f.writingFor().ID != 0 }) {
 		writers = append(writers, f.writingFor())
 	}
-	in.t.losses.add(in.id, writers, bySync)
+	in.t.losses.add(in.id, writers, in.t.reportsOfALoss())
 	in.loseHandles(err, everyHandle)
 }
 

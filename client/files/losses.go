@@ -38,6 +38,14 @@ const (
 	byFlush
 )
 
+// reportsOfALoss returns the reports that a new loss awaits.
+func (t *Table) reportsOfALoss() report {
+	if t.Caches {
+		return bySync | byFlush
+	}
+	return bySync // Other clients have no Flush.
+}
+
 // add records the loss of some programs' writes.
 func (l *losses) add(id dfs.InodeID, writers []Program, awaited report) {
 	l.mu.Lock()

@@ -203,13 +203,9 @@ func (t *Table) loseLocked(r risk) {
 	t.Tree.Drop(r.id)
 	t.Contents.Drop(r.id)
 	t.Forget(r.id)
-	awaited := bySync
-	if t.Caches { // Other clients have no Flush.
-		awaited |= byFlush
-	}
 	unharmed := t.unharmed(ctx, r.id)
 	t.atRisk.remove(r.id, func(writers []Program) {
-		t.losses.add(r.id, slices.DeleteFunc(writers, func(p Program) bool { return slices.Contains(unharmed, p) }), awaited)
+		t.losses.add(r.id, slices.DeleteFunc(writers, func(p Program) bool { return slices.Contains(unharmed, p) }), t.reportsOfALoss())
 	})
 }
 
