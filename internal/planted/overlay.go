@@ -14,7 +14,7 @@ import (
 )
 
 // bugVariable is the environment variable that names the bug to switch on.
-const bugVariable = "DFS_PLANTED"
+const bugVariable = "PLANTED_BUG" // Tests keep variables that begin with DFS_ from their servers.
 
 // A source is a file of the product, with the faulty variants of its functions.
 type source struct {
