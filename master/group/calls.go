@@ -47,10 +47,11 @@ func (l *Leader) Describe(ctx context.Context, records map[uint64]*dfsv1.MasterR
 			reply.Removed++
 			continue
 		}
+		announced := l.announced(id)
 		one := &dfsv1.ListMastersReply_Master{
 			Id: id, Name: r.GetName(), Addr: r.GetAddr(), Software: r.GetSoftware(), Level: r.GetLevel(),
 			Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[FormatID(id)], Only: r.GetOnly(),
-			Impaired: standings[FormatID(id)].impairment(), AuditLog: l.announced(id).GetAuditLog(), Directories: l.announced(id).GetDirectories(),
+			Impaired: standings[FormatID(id)].impairment(), AuditLog: announced.GetAuditLog(), Directories: announced.GetDirectories(),
 		}
 		one.StateIndex, one.StateHash = r.GetSummed(), r.GetSum()
 		for _, m := range all {
