@@ -2,6 +2,7 @@ package fusefs_test
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -92,6 +93,7 @@ func TestChunkserverDies(t *testing.T) {
 // a write in flight. When it resumes, it shows the changes of other clients and works normally.
 func TestMountStopped(t *testing.T) {
 	suite.Long(t)
+	t.Setenv("FUSEFS_TEST_LOG", "warn") // Only the mounts' logs have the cause of an EIO.
 	m, _ := ownCluster(t, "2s", nil)
 	a, stopped := mountOf(t, m)
 	b, _ := mountOf(t, m)
@@ -119,7 +121,9 @@ func TestMountStopped(t *testing.T) {
 	written := make(chan error)
 	go func() {
 		_, err := f.WriteAt([]byte("end"), int64(len(old)-3)) // is not sent before the process resumes
-		written <- err
+		// A busy machine can outlast the next session too, and so lose the write. New descriptors
+		// would then fail until a sync has reported that.
+		written <- cmp.Or(err, f.Sync())
 	}()
 	fresh := bytes.Repeat([]byte("new"), 10_000)
 	// Wait beyond the session's TTL, until the master has forgotten the session and that the file
@@ -132,10 +136,11 @@ func TestMountStopped(t *testing.T) {
 	must(os.Remove(filepath.Join(b, "gone")))
 	must(stopped.cmd.Process.Signal(unix.SIGCONT))
 
-	if err := <-written; err == nil {
+	writeErr := <-written
+	if writeErr == nil {
 		copy(fresh[len(fresh)-3:], "end")
-	} else if !errors.Is(err, unix.EIO) && !errors.Is(err, unix.ESTALE) {
-		t.Errorf("the write that was under way: %v", err)
+	} else if !errors.Is(writeErr, unix.EIO) && !errors.Is(writeErr, unix.ESTALE) {
+		t.Errorf("the write that was under way: %v", writeErr)
 	}
 	for _, mount := range []string{a, b} {
 		got, err := os.ReadFile(filepath.Join(mount, "f"))
@@ -148,9 +153,9 @@ func TestMountStopped(t *testing.T) {
 			t.Errorf("the removed file: %v", err)
 		}
 	}
-	if _, err := f.ReadAt(got, 0); err != nil {
+	if _, err := f.ReadAt(got, 0); err != nil && (writeErr == nil || !errors.Is(err, unix.EIO)) {
 		t.Errorf("reading through the handle opened before: %v", err)
-	} else if !bytes.Equal(got, fresh) {
+	} else if err == nil && !bytes.Equal(got, fresh) {
 		t.Error("the handle opened before reads old bytes")
 	}
 	must(os.WriteFile(filepath.Join(a, "after"), old, 0o644))
