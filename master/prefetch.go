@@ -13,8 +13,14 @@ import (
 )
 
 // prefetchTimeout bounds how long a prefetched file may delay a reply, for example while the leader
-// recalls a delegation on it.
+// recalls a lease on it.
 const prefetchTimeout = 500 * time.Millisecond
+
+// isSpeculative reports whether no program has asked for what a request reads.
+func isSpeculative(req any) bool {
+	r, ok := req.(interface{ GetSpeculative() bool })
+	return ok && r.GetSpeculative()
+}
 
 // getChunksOfMany serves a GetChunks request that names files to prefetch. Each file goes through
 // GetChunks as a request of its own, and so gets the same checks and waits. The requests run
@@ -29,6 +35,7 @@ func (s masterService) getChunksOfMany(ctx context.Context, r *dfsv1.GetChunksRe
 	for i, f := range files {
 		one := &dfsv1.GetChunksRequest{
 			Inode: f.GetInode(), Snapshot: f.GetSnapshot(), Permit: f.GetPermit(), Count: 1, MinIndex: r.GetMinIndex(), Session: r.GetSession(),
+			Stream: r.GetStream(), Speculative: true,
 			Caller: proto.CloneOf(r.GetCaller()), // authorization modifies it
 		}
 		wg.Go(func() { replies[i] = s.prefetch(limited, one) })

@@ -15,13 +15,18 @@ const (
 	// nearMax is the largest file that is prefetched, and nearAtOnce bounds concurrent calls.
 	nearMax    = 64 * dfs.KiB
 	nearAtOnce = 8
+	// locatedMax is the number of files that wait to be read at which no further block begins.
+	locatedMax = 2 << blockBits
+	// minRun is how many steps from one neighbour to the next make a sequence.
+	minRun = 2
 	// triedMax bounds the set of files already prefetched.
 	triedMax = 1024
 )
 
 // Neighbours prefetches small files into Contents for programs that read many in sequence, such as
 // cat, grep -r, cp -r and compilers. Without it, each file's first read costs an RPC. Files that
-// were created in sequence have close inode numbers, and are usually read in sequence too.
+// were created in sequence have close inode numbers, and are usually read in sequence too. Reads in
+// another order prefetch whole blocks of numbers (blocks.go).
 //
 // One call to the leader fetches the inline bytes or the locations of a batch of files. The files
 // that have chunks are then read one by one.
@@ -36,6 +41,7 @@ type Neighbours struct {
 	tried    map[dfs.InodeID]struct{}      // guarded by mu: files read or prefetched in this run
 	located  []prefetch                    // guarded by mu: files whose batch has returned, and that wait to be read
 	calls    int                           // guarded by mu: batches and reads in flight
+	blocks   blocks                        // guarded by mu
 }
 
 // Files is what Neighbours needs of a client.
@@ -56,6 +62,7 @@ type prefetch struct {
 	inode       dfs.InodeID
 	size        int64
 	dataVersion uint64 // from before the first call about the file
+	ofBlock     bool   // it is wanted even if the run ends
 }
 
 // NewNeighbours returns a Neighbours that prefetches into contents.
@@ -72,12 +79,16 @@ func (n *Neighbours) Begun(ctx context.Context, inode dfs.InodeID) {
 		if n.last != 0 && inode-n.last+nearBy <= 2*nearBy { // the difference may be negative
 			n.run++
 		} else {
-			n.run, n.located = 0, nil
+			n.run, n.located = 0, slices.DeleteFunc(n.located, func(p prefetch) bool { return !p.ofBlock })
 			clear(n.tried)
 		}
 		n.last = inode
 	}
 	n.markTriedLocked(inode)
+	n.blocks.read(inode)
+	if n.run < minRun {
+		n.startBlockLocked(inode)
+	}
 	n.startLocked()
 	for ctx.Err() == nil { // at most twice: for the location and for the bytes
 		inFlight := n.inFlight[inode]
@@ -141,7 +152,7 @@ func (n *Neighbours) callLocked(files []prefetch, call func() []prefetch) {
 // nextBatchLocked returns the uncached neighbours of the last file, the closest first. It returns
 // none while the inner half of the range is complete, so that a batch has many files.
 func (n *Neighbours) nextBatchLocked() (batch []prefetch) {
-	if n.run < 2 {
+	if n.run < minRun {
 		return nil
 	}
 	reach := dfs.InodeID(1) << min(n.run, nearBits)
@@ -150,18 +161,48 @@ func (n *Neighbours) nextBatchLocked() (batch []prefetch) {
 			break
 		}
 		for _, inode := range []dfs.InodeID{n.last + d + 1, n.last - d - 1} {
-			if _, tried := n.tried[inode]; tried || n.underwayLocked(inode) || n.contents.has(inode) {
+			if _, tried := n.tried[inode]; tried {
 				continue
 			}
-			if size := n.files.Size(inode); size > 0 && size <= nearMax {
+			if p, ok := n.missingLocked(inode); ok {
 				n.markTriedLocked(inode)
-				if version := n.contents.leases.DataVersion(inode); version != 0 {
-					batch = append(batch, prefetch{inode, size, version})
-				}
+				batch = append(batch, p)
 			}
 		}
 	}
 	return batch
+}
+
+// startBlockLocked counts a read if it misses, and prefetches the file's block once that is due.
+func (n *Neighbours) startBlockLocked(inode dfs.InodeID) {
+	missed, ok := n.missingLocked(inode)
+	if !ok || len(n.located) > locatedMax {
+		return
+	}
+	first, due := n.blocks.missed(inode, missed.size)
+	if !due {
+		return
+	}
+	var batch []prefetch
+	for other := first; other < first+1<<blockBits; other++ {
+		if p, ok := n.missingLocked(other); ok && other != inode {
+			p.ofBlock = true
+			n.blocks.fetching(p)
+			batch = append(batch, p)
+		}
+	}
+	if len(batch) > 0 {
+		n.callLocked(batch, func() []prefetch { return n.locate(batch) })
+	}
+}
+
+// missingLocked describes a file if it is small, leased, and neither cached nor underway.
+func (n *Neighbours) missingLocked(inode dfs.InodeID) (p prefetch, ok bool) {
+	if n.underwayLocked(inode) || n.contents.has(inode) {
+		return p, false
+	}
+	p = prefetch{inode: inode, size: n.files.Size(inode), dataVersion: n.contents.leases.DataVersion(inode)}
+	return p, p.size > 0 && p.size <= nearMax && p.dataVersion != 0
 }
 
 // underwayLocked reports whether a file is in flight or waits to be read.

@@ -23,7 +23,7 @@ func (t *Table) LocateMany(ctx context.Context, files []*File) (inline map[dfs.I
 	// A later reply would be too old to use, and the readers of all the files may be waiting.
 	ctx, cancel := context.WithTimeout(ctx, MaxLocationTTL)
 	defer cancel()
-	reply, err := t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: wanted[0].GetInode(), Count: 1, Prefetch: wanted[1:]})
+	reply, err := t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: wanted[0].GetInode(), Count: 1, Prefetch: wanted[1:], Speculative: true})
 	if err != nil {
 		return nil
 	}

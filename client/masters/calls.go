@@ -197,7 +197,8 @@ func (c callConn) Invoke(ctx context.Context, method string, req, reply any, opt
 	if err != nil {
 		return err
 	}
-	if err := c.ClientConnInterface.Invoke(ctx, method, t.req, reply, opts...); err != nil {
+	invoke := func() error { return c.ClientConnInterface.Invoke(ctx, method, t.req, reply, opts...) }
+	if err := c.m.invokeUnderTrust(t.req, reply, invoke); err != nil {
 		t.failed(err)
 		return err
 	}

@@ -102,6 +102,8 @@ type Cache interface {
 	Trusted(asked boottime.Instant) bool
 	// Distrust ends trust at once.
 	Distrust()
+	// Trust reports whether trust lasts now. It has had no gap while period stays the same.
+	Trust() (period uint64, ok bool)
 
 	// Recall invalidates inodes that another session is about to change. forget waits until
 	// external copies of their attributes are no longer in use.
@@ -157,6 +159,7 @@ type Conn struct {
 	opening     chan struct{}                    // held while a session is being opened
 	busy        chan struct{}                    // signals that the cache is about to be used
 	asksNames   atomic.Bool                      // the leader sends ForgetName before a directory loses its name
+	speculates  atomic.Bool                      // the leader knows speculative requests
 	idle        atomic.Bool                      // the next keep-alive message may be seconds away
 	silentSince atomic.Pointer[boottime.Instant] // since when a keep-alive reply is outstanding; nil if none is
 

@@ -35,6 +35,10 @@ func (m *Conn) Stream() uint64 { return m.stream.Load() }
 // AsksNames reports whether the leader triggers Cache.ForgetName before a directory loses its name.
 func (m *Conn) AsksNames() bool { return m.asksNames.Load() }
 
+// Speculates reports whether the leader answers a speculative request without disturbing other
+// clients.
+func (m *Conn) Speculates() bool { return m.speculates.Load() }
+
 // Silence returns how long a keep-alive reply has been outstanding, or 0.
 func (m *Conn) Silence() time.Duration {
 	if since := m.silentSince.Load(); since != nil {
@@ -415,6 +419,7 @@ func (st *stream) answer(r *dfsv1.KeepAliveReply) error {
 	}
 	st.slowly.Store(r.GetRenewSlowly())
 	st.m.asksNames.Store(r.GetAsksNames())
+	st.m.speculates.Store(r.GetSpeculates())
 	number := r.GetNumber()
 	st.mu.Lock()
 	sentAt, ok := st.sent[number]

@@ -240,15 +240,20 @@ func (l *Log) grantDir(q *grantRequest, dir dfs.InodeID, g grant) {
 //  2. The leader replies with the old mode.
 //  3. The chmod is committed. Look finds nothing uncommitted, and its caller gets the old mode.
 func (l *Log) Look(ctx context.Context, dir dfs.InodeID, call masters.Call, found func() []uint64) error {
-	var uncommitted map[dfs.InodeID]uint64
-	if l.queue.uncommitted.Load() > 0 {
-		l.mu.Lock()
-		uncommitted = maps.Clone(l.queue.last)
-		l.mu.Unlock()
-	}
+	uncommitted := l.Changing()
 	err := l.cfg.Masters.Ask(ctx, masters.Committed, call, dir)
 	if err == nil && len(uncommitted) > 0 && slices.ContainsFunc(found(), func(inode uint64) bool { return uncommitted[dfs.InodeID(inode)] != 0 }) {
 		err = l.cfg.Masters.Ask(ctx, masters.Committed, call)
 	}
 	return err
+}
+
+// Changing returns a number other than 0 for each inode that has uncommitted changes.
+func (l *Log) Changing() map[dfs.InodeID]uint64 {
+	if l.queue.uncommitted.Load() == 0 {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.queue.last)
 }

@@ -136,6 +136,9 @@ func (l *Log) RecallDelegations(delegations []*dfsv1.BehindRight) {
 // Distrust implements masters.Cache.
 func (l *Log) Distrust() { l.cfg.Tree.Reset() }
 
+// Trust implements masters.Cache.
+func (l *Log) Trust() (period uint64, ok bool) { return l.cfg.Tree.Trusted() }
+
 // Recall implements masters.Cache.
 func (l *Log) Recall(inodes []dfs.InodeID) (forget func()) {
 	l.cfg.Tree.Drop(inodes...)

@@ -64,6 +64,9 @@ func (v *View) Seen() []dfs.InodeID { return v.seen }
 // delegated to a session other than asker (0: unknown).
 func (v *View) CheckDelegationsFor(asker dfs.SessionID) { v.checkHeld, v.requester = true, asker }
 
+// StopChecks undoes Track and CheckDelegationsFor for later reads.
+func (v *View) StopChecks() { v.track, v.checkHeld = false, false }
+
 // Conflicts returns the delegations that caused ErrNamesHeld, possibly with duplicates. The slice
 // stays valid after the view is closed.
 func (v *View) Conflicts() []*dfsv1.BehindRight { return v.held }

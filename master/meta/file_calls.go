@@ -52,6 +52,11 @@ func (s *Service) GetChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*df
 	if r.GetFirst() < 0 || r.GetFirst() > dfs.MaxFileLength/dfs.MinChunkSize {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunks of inode %d from %d", id, r.GetFirst())
 	}
+	if r.GetSpeculative() {
+		if err := s.checkIdle(id); err != nil {
+			return nil, err
+		}
+	}
 	if err := s.replicas.Unsynced.Await(ctx, id); err != nil {
 		return nil, err
 	}

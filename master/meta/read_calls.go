@@ -121,6 +121,9 @@ func (s *Service) grantAttr(session dfs.SessionID, a *dfsv1.Attr, index dfs.Inde
 
 // ReadDir returns a page of a directory.
 func (s *Service) ReadDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.ReadDirReply, error) {
+	if r.GetSpeculative() {
+		return s.readDirAhead(ctx, r)
+	}
 	v, err := s.Read(ctx, r.GetMinIndex())
 	if err != nil {
 		return nil, err

@@ -134,10 +134,12 @@ func (t *Term) AwaitCheck(ctx context.Context) error { return t.DB.AwaitCheck(ct
 
 // Read returns the state after a read barrier. The view reflects everything that any master
 // acknowledged before the call, and at least minIndex, an index that the client has seen. The
-// caller must close it.
+// caller must close it. See Deps.Unconfirmed for the exception.
 func (t *Term) Read(ctx context.Context, minIndex uint64) (*fsm.View, error) {
-	if _, err := t.ReadBarrier(ctx); err != nil {
-		return nil, err
+	if d := DepsOf(ctx); d == nil || !d.Unconfirmed {
+		if _, err := t.ReadBarrier(ctx); err != nil {
+			return nil, err
+		}
 	}
 	v, err := t.FSM.View()
 	if err != nil {
