@@ -30,7 +30,7 @@
 // # Locks
 //
 // This package holds no locks. Each service describes its own, and holds them only while it calls
-// packages below it, with one exception: group ends the intents of meta under the group lock.
+// packages below it, with one exception: group pauses the intents of meta under the group lock.
 //
 // # Goroutines
 //
@@ -81,6 +81,7 @@ type Master struct {
 	fsm       *fsm.FSM
 	node      *raftlog.Node
 	intents   *intents.Log
+	witnessed chan struct{} // signals that intents has grown
 	pool      *rpc.Pool
 	server    *rpc.Server
 	lis       net.Listener
@@ -229,6 +230,7 @@ func (m *Master) start(ctx context.Context) error {
 			}
 		})
 	})
+	m.wg.Go(m.dropDoneIntentsLoop)
 	m.wg.Go(func() { m.db.Scrub(m.ctx) })
 	m.wg.Go(func() { m.db.CheckLoop(m.ctx) })
 	m.wg.Go(func() {
@@ -494,7 +496,19 @@ func (m *Master) beginTerm(ctx context.Context) (*leader, error) {
 			return nil, err
 		}
 	}
-	return newLeader(ctx, m)
+	if err := m.collectIntents(ctx); err != nil {
+		return nil, err
+	}
+	l, err := newLeader(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	// After a failure, as on a full disk, the leader must still serve. It reveals nothing that
+	// depends on an intent before it has committed that.
+	if err := l.meta.CommitAllIntents(ctx); err != nil && ctx.Err() == nil {
+		m.log.Warn("cannot commit the intents of an earlier term yet", "error", err)
+	}
+	return l, nil
 }
 
 // ensureFormat creates the cluster if the log is empty, and otherwise checks that the log's cluster
@@ -685,6 +699,7 @@ func (m *Master) shut() error {
 
 // openIntents opens the intent log, which may hold intents from before a restart.
 func (m *Master) openIntents() error {
+	m.witnessed = make(chan struct{}, 1)
 	disk, err := m.logFS()
 	if err == nil {
 		m.intents, err = intents.Open(disk, meta.IntentsFile)

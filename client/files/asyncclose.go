@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// RecordAsync is Record for a close that does not wait for the cluster. It does nothing and returns
-// false if the close must wait: the file is not new and private, is locked, or has already failed.
-// Otherwise it records the length after the writes in flight, in the background if there are any,
-// and then calls recorded.
+// RecordAsync is Record for a close that does not wait for the replicas, because it is asynchronous
+// or witnessed. It does nothing and returns false if the close must wait: the file is not new and
+// private, is locked, or has already failed. Otherwise it records the length after the writes in
+// flight, in the background if there are any, and then calls recorded.
 func (f *File) RecordAsync(ctx context.Context, modifiedAt func() time.Time, recorded func()) (ok bool, err error) {
 	if !f.isWriter() || !f.Locks.None() || f.Failure() != nil {
 		return false, nil
 	}
 	c, ok := f.pending.BeginClose()
 	if !ok {
-		return false, nil
+		return f.recordWitnessed(ctx, modifiedAt, recorded)
 	}
 	if c == nil {
 		defer recorded()

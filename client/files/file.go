@@ -275,6 +275,11 @@ func (f *File) underLocks(ctx context.Context, do func(context.Context) error) e
 	}
 	f.changing.Add(1)
 	defer f.changing.Add(-1)
+	if c := f.witnessedClose(); c != nil {
+		if err := c.AwaitEnd(ctx); err != nil {
+			return err
+		}
+	}
 	return f.Locks.Change(ctx, do)
 }
 

@@ -157,7 +157,7 @@ func (f *File) follow(ctx context.Context, fr *frame, data []byte) error {
 			f.acked(fr.index, fr.w, fr.m.Off+fr.m.Len, res)
 			return nil
 		}
-		if !errors.Is(err, dfserr.ErrNotExist) {
+		if !errors.Is(err, dfserr.ErrNotExist) || fr.write.Witnessed() { // the leader's new chunk has the data
 			return err
 		}
 		f.forget(fr.index, fr.w)

@@ -114,8 +114,14 @@ func (f *File) move(m *pending.Move, moved func()) {
 	stays := chunk == nil && len(m.Held) <= dfs.InlineMax
 	if err == nil && stays {
 		_, err = f.writeInline(ctx, m.Held, 0, false)
+	} else if err == nil && m.Superseded() {
+		err = dfserr.Errorf(dfserr.ErrStaleVersion, "the leader has created inode %d from intents", f.id)
 	} else if err == nil && chunk == nil {
 		_, err = f.addChunk(ctx, 0)
+	}
+	guarded := false
+	if !stays && err == nil {
+		guarded, err = m.UseFileDelegation()
 	}
 	if stays || err != nil {
 		m.HeldWrite.Finish(err)
@@ -127,7 +133,7 @@ func (f *File) move(m *pending.Move, moved func()) {
 	f.writtenLocked()
 	f.mu.Unlock()
 	fr := newFrame(w, 0, 0, m.Held)
-	if fr.write, fr.waits = m.HeldWrite, context.Background(); m.UseFileDelegation() {
+	if fr.write, fr.waits = m.HeldWrite, context.Background(); guarded {
 		fr.m.Guard = m.HeldWrite
 	}
 	err = f.send(ctx, fr, mem.SliceBuffer(m.Held))
@@ -140,7 +146,7 @@ func (f *File) move(m *pending.Move, moved func()) {
 
 // Small files that are written at once (docs/design/delegations.md). The write returns while the
 // file is still being created, together with its chunk, and the client sends the bytes afterwards.
-// Close waits until the replicas have them, as it does for any write-back.
+// Close waits until the replicas have them, or until the masters do (witnessedclose.go).
 
 // wholeFile is a new small file whose bytes are waiting for their chunk. inode.mu guards it.
 type wholeFile struct {

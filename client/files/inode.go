@@ -29,24 +29,25 @@ type inode struct {
 	abandoned locks.Abandoned
 
 	mu          sync.Mutex
-	handles     map[*File]struct{}   // guarded by mu
-	inline      bool                 // guarded by mu: the file is inline, as far as the client knows
-	known       int64                // guarded by mu: highest chunk count seen
-	chunks      map[int64]*openChunk // guarded by mu: by index
-	tail        int64                // guarded by mu: index of the chunk to append to; -1 if unknown
-	tailAt      boottime.Instant     // guarded by mu: when tail was requested
-	tailMin     int64                // guarded by mu: lowest append offset in that chunk
-	maxWritten  written              // guarded by mu: end of the highest write
-	limit       writeLimit           // guarded by mu
-	share       share                // guarded by Table.quotas.mu
-	changes     uint64               // guarded by mu: grows with every write
-	modified    bool                 // guarded by mu: chunk data was written since the length was recorded
-	whole       *wholeFile           // guarded by mu: nil unless a small file's first write is in flight
-	recording   chan struct{}        // guarded by mu: closed when the length has been recorded; nil if no call records it
-	wasModified bool                 // guarded by mu: the recording in progress includes writes, and does not only finalize the tail
-	tailOpen    bool                 // guarded by mu: the tail stayed open when the length was last recorded (tail.go)
-	finalized   bool                 // guarded by mu: the tail was finalized with handles open, and not written since
-	rewrites    bool                 // guarded by mu: the file was written after such a finalization
+	handles     map[*File]struct{}      // guarded by mu
+	inline      bool                    // guarded by mu: the file is inline, as far as the client knows
+	known       int64                   // guarded by mu: highest chunk count seen
+	chunks      map[int64]*openChunk    // guarded by mu: by index
+	tail        int64                   // guarded by mu: index of the chunk to append to; -1 if unknown
+	tailAt      boottime.Instant        // guarded by mu: when tail was requested
+	tailMin     int64                   // guarded by mu: lowest append offset in that chunk
+	maxWritten  written                 // guarded by mu: end of the highest write
+	limit       writeLimit              // guarded by mu
+	share       share                   // guarded by Table.quotas.mu
+	changes     uint64                  // guarded by mu: grows with every write
+	modified    bool                    // guarded by mu: chunk data was written since the length was recorded
+	whole       *wholeFile              // guarded by mu: nil unless a small file's first write is in flight
+	witnessed   *pending.WitnessedClose // guarded by mu: nil unless one is in progress
+	recording   chan struct{}           // guarded by mu: closed when the length has been recorded; nil if no call records it
+	wasModified bool                    // guarded by mu: the recording in progress includes writes, and does not only finalize the tail
+	tailOpen    bool                    // guarded by mu: the tail stayed open when the length was last recorded (tail.go)
+	finalized   bool                    // guarded by mu: the tail was finalized with handles open, and not written since
+	rewrites    bool                    // guarded by mu: the file was written after such a finalization
 
 	// Sync state (sync.go), in addition to that in chunks.
 	predictor syncPredictor // guarded by mu

@@ -225,7 +225,7 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	}
 	f.changing.Add(1)
 	defer f.changing.Add(-1)
-	if !f.Locks.None() || f.pending.TimeSet() { // a write under locks must be bound to the session
+	if !f.Locks.None() || f.pending.TimeSet() || f.witnessedClose() != nil { // a write under locks must be bound to the session
 		return false, nil
 	}
 	if f.t.MayHaveLost(f.id) {

@@ -146,19 +146,21 @@ type Conn struct {
 	// RPC state (calls.go).
 	login         login
 	leader        *resolver.Resolver
-	recalled      dfs.ServerID          // the cluster of the addresses from Recall
-	cluster       atomic.Uint64         // cluster id from the first master that reported one
-	seen          async.Highest         // highest Raft index in any reply; later reads must reflect it
-	powerFailedAt async.Highest         // the latest power failure in any reply
-	failed        atomic.Pointer[error] // why the latest attempt got no answer; nil if it got one
-	reporting     atomic.Bool           // reportUnreachable is running
-	near          atomic.Pointer[near]  // nil before the first session
+	recalled      dfs.ServerID           // the cluster of the addresses from Recall
+	cluster       atomic.Uint64          // cluster id from the first master that reported one
+	seen          async.Highest          // highest Raft index in any reply; later reads must reflect it
+	powerFailedAt async.Highest          // the latest power failure in any reply
+	failed        atomic.Pointer[error]  // why the latest attempt got no answer; nil if it got one
+	reporting     atomic.Bool            // reportUnreachable is running
+	voters        atomic.Pointer[voters] // from the leader's latest reply to Witness
+	near          atomic.Pointer[near]   // nil before the first session
 
 	// Session and stream state (session.go, stream.go).
 	first       atomic.Uint64                    // written under mu: see FirstSession
 	opening     chan struct{}                    // held while a session is being opened
 	busy        chan struct{}                    // signals that the cache is about to be used
 	asksNames   atomic.Bool                      // the leader sends ForgetName before a directory loses its name
+	witnesses   atomic.Bool                      // the masters take intents through Witness
 	speculates  atomic.Bool                      // the leader knows speculative requests
 	idle        atomic.Bool                      // the next keep-alive message may be seconds away
 	silentSince atomic.Pointer[boottime.Instant] // since when a keep-alive reply is outstanding; nil if none is

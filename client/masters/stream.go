@@ -420,6 +420,7 @@ func (st *stream) answer(r *dfsv1.KeepAliveReply) error {
 	st.slowly.Store(r.GetRenewSlowly())
 	st.m.asksNames.Store(r.GetAsksNames())
 	st.m.speculates.Store(r.GetSpeculates())
+	st.m.witnesses.Store(r.GetWitnesses())
 	number := r.GetNumber()
 	st.mu.Lock()
 	sentAt, ok := st.sent[number]

@@ -26,6 +26,7 @@ const (
 type asyncCloses struct {
 	seq        uint64                // changes up to this seq may belong to closed files
 	running    int                   // closes that run in the background; each has a Write
+	witnessed  int                   // the same for witnessed closes, which the client's death would not lose
 	lost       int                   // closed files that have ever been lost
 	unreported map[dfs.InodeID]error // those of them that TakeLoss has not returned
 }
@@ -83,7 +84,10 @@ func (c *Close) Finish(err error) {
 
 // awaitCloses waits for the closes that run in the background.
 func (s *writeSet) awaitCloses(ctx context.Context) error {
-	if !s.cfg.AsyncClose {
+	s.mu.Lock()
+	none := s.queue.closes.running+s.queue.closes.witnessed == 0
+	s.mu.Unlock()
+	if none {
 		return nil
 	}
 	return s.await(ctx, slices.DeleteFunc(s.of(nil), func(w *Write) bool { return !w.closes }))
@@ -114,9 +118,6 @@ func (q *changeQueue) loseClosed(f *File, err error) {
 // TakeLoss returns the error by which a file was lost after its close had returned, once. It
 // returns nil for all other files.
 func (l *Log) TakeLoss(inode dfs.InodeID) error {
-	if !l.cfg.AsyncClose {
-		return nil
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	err := l.queue.closes.unreported[inode]

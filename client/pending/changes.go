@@ -82,7 +82,7 @@ type changeQueue struct {
 	seq        uint64                      // number of the latest change
 	named      uint64                      // number of the latest change of names or attributes
 	doneSeq    uint64                      // changes up to this seq are committed or lost
-	answer     async.Broadcast             // notified when doneSeq grows
+	answer     async.Broadcast             // notified when doneSeq grows, or intents make progress
 	last       map[dfs.InodeID]uint64      // seq of each inode's latest uncommitted change
 	queried    map[dfs.InodeID]*delegation // the usage queries of the batch in committing
 	intents    intents

@@ -77,10 +77,12 @@ func (q *changeQueue) delayLocked(now time.Time) time.Duration {
 	return max(wait, 0)
 }
 
-// mayWaitLocked reports whether a change may wait for longDelay. The leader must have it as an
-// intent, unless the user has accepted its loss with AsyncClose. No other session may be waiting
-// for its delegations.
+// mayWaitLocked reports whether a change may wait for longDelay. The masters must have it or its
+// effect as an intent, or be about to, unless the user has accepted its loss with AsyncClose. No
+// other session may be waiting for its delegations.
 func (q *changeQueue) mayWaitLocked(ch *change) bool {
 	recalled := slices.ContainsFunc(ch.delegations, func(d *delegation) bool { return d.recalled })
-	return !ch.urgent && !recalled && (ch.seq <= q.intents.logged || q.cfg.AsyncClose)
+	r := q.intents.round
+	covered := ch.seq <= q.intents.logged || r != nil && !r.failed && ch.seq <= r.upTo || ch.file != nil && ch.file.closing != nil && !ch.file.hurried
+	return !ch.urgent && !recalled && (covered || q.cfg.AsyncClose)
 }

@@ -227,7 +227,7 @@ func TestMoveBesideChanges(t *testing.T) {
 			t.Error("the file is not made together with a chunk")
 			break
 		}
-		b.queue.sendIntents(t.Context(), f.creation.seq) // there is no session, so nothing is sent
+		b.queue.awaitRounds(t.Context(), f.creation.seq, func() bool { return false }, func() {}) // there is no session, so nothing is sent
 	}
 	wg.Wait()
 }

@@ -39,6 +39,9 @@ type File struct {
 
 	timeSet atomic.Bool // write-back has set the modification time, and no write has followed
 
+	closing *WitnessedClose // nil unless one is in progress
+	hurried bool            // a call has waited for that
+
 	closedEarly bool // a close has returned without waiting for the cluster
 	lostClosed  bool // some of the file was lost after that
 }

@@ -103,6 +103,10 @@ type Move struct {
 	f     *File
 	whole bool // the application's write has returned without waiting for the chunk
 	grows bool // Extend may add to Held
+
+	gen       uint64 // of the Tree when the move began
+	unguarded bool   // the write of Held may outlast the delegations under which it returned
+
 	asked func(number uint64)
 }
 
@@ -118,6 +122,7 @@ func (f *File) Move(writeBack bool, p []byte, off int64) *Move {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := &Move{f: f, whole: len(p) > 0, grows: len(p) > 0}
+	m.gen, _ = l.cfg.Tree.Trusted()
 	if f.creation == nil || f.creation.sent && !m.whole || m.whole && !f.takesWholeLocked() {
 		return nil
 	}
@@ -212,18 +217,33 @@ func (m *Move) Chunk(ctx context.Context) (*dfsv1.ChunkConfig, error) {
 	return made.GetChunk(), err
 }
 
+// Superseded reports whether the file is in a witnessed close, and the leader may have committed
+// Held already. That is so if it has not given the file the chunk that its creation asked for.
+func (m *Move) Superseded() bool {
+	f := m.f
+	f.l.mu.Lock()
+	defer f.l.mu.Unlock()
+	return f.closing != nil && f.creation.msg.GetCreate().GetWantChunk() && f.creation.chunk == nil
+}
+
 // UseFileDelegation moves the write of Held to the file's delegation, and reports whether there is
 // one. From then on other sessions may find the file, and they wait for the write.
-func (m *Move) UseFileDelegation() bool {
+//
+// After an error, the caller must not send the write. A witnessed close then has the leader store
+// the bytes, because another session might have found them there and overwritten them.
+func (m *Move) UseFileDelegation() (guarded bool, _ error) {
 	l, w := m.f.l, m.HeldWrite
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	d := m.f.delegation
-	if !l.delegations.usableLocked(d) {
-		return false
+	usable := l.delegations.usableLocked(d)
+	if m.unguarded = !usable || d.gen != m.gen; m.unguarded && m.f.closing != nil {
+		return false, errLost(m.f.inode)
 	}
-	d.pending++
-	l.delegations.releaseLocked(w.delegations...)
-	w.delegations = []*delegation{d}
-	return true
+	if usable {
+		d.pending++
+		l.delegations.releaseLocked(w.delegations...)
+		w.delegations = []*delegation{d}
+	}
+	return usable, nil
 }

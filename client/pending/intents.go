@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -12,100 +13,187 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// intents tracks the changes that the client has logged at the leader, which commits them if the
-// client does not (docs/design/delegations.md).
+// A close need not wait for a commit if the masters have logged the changes as intents, because the
+// leader commits those if the client does not (docs/design/intents.md). The client sends them in
+// rounds, one at a time, and the closes that wait share a round.
+
+// After a round has failed or was slower than the commit, closes wait for their commits for a
+// while. That pause doubles each time, from firstPause to longestPause.
+const (
+	firstPause   = 10 * time.Millisecond
+	longestPause = 2 * time.Second
+)
+
+// intents tracks the changes that the masters have logged.
 type intents struct {
-	logged        uint64           // changes up to this seq are logged, committed or void
-	sent          uint64           // changes up to this seq may be logged
-	logging       chan struct{}    // closed when the logging RPC ends; nil if none is in flight
-	unsupportedIn *masters.Session // a session whose masters take no intents: they are older, or several
+	logged        uint64            // changes up to this seq are logged, committed or void
+	sent          uint64            // changes up to this seq may be logged
+	round         *round            // nil if none is in flight
+	contents      []*WitnessedClose // wait for the next round
+	unsupportedIn *masters.Session  // a session whose masters take no intents, because they are older
+
+	pause           time.Duration // the latest one; 0 after a good round
+	pausedUntil     time.Time
+	noContentsUntil time.Time // the leader has refused contents
+}
+
+// paused reports whether closes should not try intents now.
+func (in *intents) paused(now time.Time) bool {
+	return now.Before(in.pausedUntil) || in.round != nil && in.round.failed
+}
+
+// round is one attempt to log intents.
+type round struct {
+	after, upTo uint64 // the numbers of the change that precedes it, and of its last
+	names       *dfsv1.ChangeNamesRequest
+	contents    []*WitnessedClose
+	witnessed   bool // it goes to all voters, and not to a single master
+
+	late   bool // a voter is late, so the closes also hurry their commits
+	failed bool // it has failed, or a commit was faster
 }
 
 // awaitLogged waits until all changes up to seq would survive this client's death, because the
-// leader has committed them or logged them as intents.
+// leader has committed them or the masters have logged them.
 func (q *changeQueue) awaitLogged(ctx context.Context, seq uint64) error {
-	for {
-		q.mu.Lock()
-		logged, logging := max(q.doneSeq, q.intents.logged) >= seq, q.intents.logging
-		if !logged && logging == nil {
-			q.intents.logging = make(chan struct{})
-		}
-		q.mu.Unlock()
-		switch {
-		case logged:
-			return nil
-		case logging == nil:
-			ok := q.sendIntents(ctx, seq)
-			q.mu.Lock()
-			close(q.intents.logging)
-			q.intents.logging = nil
-			q.mu.Unlock()
-			if !ok {
-				return q.awaitCommitToClose(ctx, seq)
-			}
-			return nil
-		}
-		select {
-		case <-logging:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	if q.awaitRounds(ctx, seq, func() bool { return max(q.doneSeq, q.intents.logged) >= seq }, q.sendNow) {
+		return nil
 	}
+	return q.awaitCommitToClose(ctx, seq)
+}
+
+// awaitRounds logs the changes up to seq and any contents, until safe reports true. It returns
+// false if intents do not achieve that. It calls hurry if the commit might be faster. Both
+// functions run under mu.
+func (q *changeQueue) awaitRounds(ctx context.Context, seq uint64, safe func() bool, hurry func()) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	var r *round
+	for !safe() {
+		if ctx.Err() != nil || r != nil && r.failed || q.intents.paused(time.Now()) {
+			return false
+		}
+		if r = q.intents.round; r == nil {
+			if r = q.beginRoundLocked(seq); r == nil {
+				return false
+			}
+		}
+		if r.late {
+			hurry()
+		}
+		wake := q.answer.Next()
+		q.mu.Unlock()
+		select {
+		case <-wake:
+		case <-ctx.Done():
+		}
+		q.mu.Lock()
+	}
+	if r != nil && r == q.intents.round && r.late {
+		q.failLocked(r)
+	}
+	return true
+}
+
+// failLocked makes the closes give up a round, and pauses further ones.
+func (q *changeQueue) failLocked(r *round) {
+	if in := &q.intents; !r.failed && r.witnessed {
+		in.pause = min(max(2*in.pause, firstPause), longestPause)
+		in.pausedUntil = time.Now().Add(in.pause)
+	}
+	r.failed = true
+	q.answer.Notify()
 }
 
 // mayBeClosed reports whether a close that depends on an uncommitted change may have succeeded: the
-// close did not wait, or the master has accepted the change as an intent, or may be doing so now.
+// close did not wait, or the masters have accepted the change as an intent, or may be doing so now.
 func (q *changeQueue) mayBeClosed(ch *change) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return ch.seq <= max(q.intents.logged, q.closes.seq) || q.intents.logging != nil
+	return ch.seq <= max(q.intents.logged, q.closes.seq) || q.intents.round != nil
 }
 
-// sendIntents logs the changes up to seq at the leader, and reports whether that succeeded.
-func (q *changeQueue) sendIntents(ctx context.Context, seq uint64) bool {
-	s := q.cfg.Masters.Session()
-	req, upTo := q.intentsFor(s, seq)
-	if req == nil {
-		return false
+// beginRoundLocked starts a round with the changes that are neither committed nor logged, as many
+// as fit. It returns nil if the masters take no intents, or if the round would not reach seq.
+func (q *changeQueue) beginRoundLocked(seq uint64) *round {
+	in, s := &q.intents, q.cfg.Masters.Session()
+	r := &round{names: &dfsv1.ChangeNamesRequest{Intents: true}, witnessed: q.cfg.Masters.Witnesses()}
+	if s == nil || in.unsupportedIn == s && !r.witnessed {
+		return nil
 	}
-	req.Header = &dfsv1.MutationHeader{Session: s.ID}
-	err := q.cfg.Masters.NoBarrier().Once(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		_, err := m.ChangeNames(ctx, req)
-		return err
-	})
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if err == nil {
-		q.intents.logged = max(q.intents.logged, upTo)
-	} else if errors.Is(err, dfserr.ErrInvalid) {
-		q.intents.unsupportedIn = s
-	}
-	return err == nil
-}
-
-// intentsFor returns a request with the changes that are neither committed nor logged, as many as
-// fit, and the seq of the last. It returns nil if the leader takes no intents in this session, or
-// if the request would not reach seq.
-func (q *changeQueue) intentsFor(s *masters.Session, seq uint64) (req *dfsv1.ChangeNamesRequest, upTo uint64) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if s == nil || q.intents.unsupportedIn == s {
-		return nil, 0
-	}
-	req = &dfsv1.ChangeNamesRequest{Intents: true}
 	bytes := 0
 	for _, ch := range slices.Concat(q.committing, q.unsent) {
-		if ch.seq > q.intents.logged && !ch.void {
-			if bytes += proto.Size(ch.msg); full(req, len(req.GetChanges()), ch, bytes) {
+		if ch.seq > in.logged && !ch.void {
+			if bytes += proto.Size(ch.msg); full(r.names, len(r.names.GetChanges()), ch, bytes) {
 				break
 			}
-			q.carryLocked(req, ch)
+			q.carryLocked(r.names, ch)
+		} else if !ch.void {
+			r.after = ch.seq
 		}
-		upTo = ch.seq
+		r.upTo = ch.seq
 	}
-	if max(upTo, q.doneSeq, q.intents.logged) < seq {
-		return nil, 0
+	if max(r.upTo, q.doneSeq, in.logged) < seq {
+		return nil
 	}
-	q.intents.sent = max(q.intents.sent, upTo)
-	return req, upTo
+	if r.witnessed {
+		q.takeContentsLocked(r, bytes)
+	}
+	if len(r.names.GetChanges())+len(r.contents) == 0 && r.upTo <= in.logged {
+		return nil
+	}
+	in.sent, in.round = max(in.sent, r.upTo), r
+	q.cfg.Tasks.Go(func() { q.runRound(s, r) })
+	return r
+}
+
+// runRound sends a round, and records its outcome.
+func (q *changeQueue) runRound(s *masters.Session, r *round) {
+	var reply *dfsv1.WitnessReply
+	var err error
+	if r.witnessed {
+		reply, err = q.witness(s, r)
+	} else {
+		r.names.Header = &dfsv1.MutationHeader{Session: s.ID}
+		err = q.cfg.Masters.NoBarrier().Once(q.cfg.Tasks.Life, func(ctx context.Context, m dfsv1.MasterClient) error {
+			_, err := m.ChangeNames(ctx, r.names)
+			return err
+		})
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	in := &q.intents
+	in.round = nil
+	for _, c := range r.contents {
+		c.endRoundLocked(err == nil && !reply.GetNoContents())
+	}
+	if reply.GetNoContents() {
+		in.noContentsUntil = time.Now().Add(longestPause)
+	}
+	if err != nil {
+		q.cfg.Logger.Trace("the masters have not logged the intents", "error", err)
+		if !r.witnessed && errors.Is(err, dfserr.ErrInvalid) {
+			in.unsupportedIn = s
+		}
+		q.failLocked(r)
+		return
+	}
+	if in.logged = max(in.logged, r.upTo); !r.failed {
+		in.pause = 0
+	}
+	q.answer.Notify()
+}
+
+// witness sends a round to all voters.
+func (q *changeQueue) witness(s *masters.Session, r *round) (*dfsv1.WitnessReply, error) {
+	req := &dfsv1.WitnessRequest{Session: s.ID, Changes: r.names.GetChanges(), Rights: r.names.GetRights(), After: r.after}
+	for _, c := range r.contents {
+		req.Contents = append(req.Contents, c.content)
+	}
+	return q.cfg.Masters.Witness(q.cfg.Tasks.Life, req, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		r.late = true
+		q.answer.Notify()
+	})
 }

@@ -28,7 +28,7 @@
 // All types are safe for concurrent use. Log.mu guards all state of the package. It comes after
 // masters.Conn.mu and the mutex of a chunkio.Writer, and before masters.Permits, the Tree and
 // masters.Handles. It is therefore never held across an RPC or a call of User.Lost. One goroutine,
-// send, runs while changes are queued.
+// send, runs while changes are queued, and another while a round of intents is in flight.
 package pending
 
 import (

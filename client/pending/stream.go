@@ -46,7 +46,7 @@ func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRigh
 		// change under a directory delegation gets its own result, so only file delegations fail
 		// here.
 		if d := l.delegations.findLocked(m); d != nil && !d.dir {
-			if d.state = lost; d.pending > 0 {
+			if d.state = lost; d.pending > 0 && l.writes.files[d.inode].closing == nil {
 				failed = append(failed, l.writes.files[d.inode])
 			}
 		}
@@ -66,7 +66,7 @@ func (l *Log) Lose() {
 	}
 	var failed []*File
 	for _, f := range l.writes.files {
-		if len(f.inFlight) > 0 {
+		if len(f.inFlight) > 0 && f.closing == nil { // a witnessed close asks the leader for its outcome
 			failed = append(failed, f)
 		}
 	}

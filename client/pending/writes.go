@@ -58,6 +58,7 @@ type Write struct {
 	sparse      bool          // it may leave a hole before it
 	awaited     bool          // Accept refused it: its writer waits, and alone gets the error
 	closes      bool          // it is no write, but the rest of a close (see Close)
+	ending      bool          // Finish has begun
 	done        chan struct{}
 	err         error // valid once done is closed
 
@@ -176,7 +177,11 @@ func (w *Write) MaySend() (wake <-chan struct{}, err error) {
 //  3. The error arrives when no handle is left to report it.
 func (w *Write) Finish(err error) {
 	f, l := w.f, w.f.l
-	if err != nil && !w.awaited { // before a waiting call proceeds
+	l.mu.Lock()
+	w.ending = true
+	lost := err != nil && !w.awaited
+	l.mu.Unlock()
+	if lost { // before a waiting call proceeds
 		l.cfg.Tree.Drop(f.inode)
 		l.cfg.Copies.Forget(f.inode)
 		f.User.Lost(err)
@@ -274,11 +279,34 @@ func hurry(list []*Write) {
 
 // await waits until the given writes have ended.
 func (s *writeSet) await(ctx context.Context, list []*Write) error {
-	if len(list) > 0 {
-		s.queue.sendNow() // an uncommitted change may create their chunk
+	if len(list) == 0 {
+		return nil
 	}
+	s.queue.sendNow() // an uncommitted change may create their chunk
 	hurry(list)
-	return awaitDone(ctx, list)
+	if !s.hurryWitnessed(list) {
+		return awaitDone(ctx, list)
+	}
+	ctx, cancel := s.cfg.Tasks.Op(ctx) // Other writes have timeouts of their own.
+	defer cancel()
+	if err := awaitDone(ctx, list); err != nil {
+		return s.cfg.Masters.GaveUp(err, dfserr.Errorf(dfserr.ErrUnavailable, "a closed file has reached neither its chunk nor a master yet"))
+	}
+	return nil
+}
+
+// hurryWitnessed hurries the witnessed closes of the files of some writes, and reports whether
+// there are any.
+func (s *writeSet) hurryWitnessed(list []*Write) (found bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, w := range list {
+		if w.f.closing != nil {
+			s.queue.hurryLocked(w.f)
+			found = true
+		}
+	}
+	return found
 }
 
 // awaitDone is writeSet.await without hurrying them.

@@ -29,6 +29,17 @@ type Peer struct {
 	until       time.Time
 }
 
+// PeerNamed returns the limits of the peer whose Member this was, for a request that outlives its
+// connection. A Guard admits no call from the result.
+func PeerNamed(member string) (*Peer, error) {
+	identity, err := ParseIdentity(member)
+	if err != nil {
+		return nil, err
+	}
+	users, err := ParseUsers(identity.Users)
+	return &Peer{Identity: identity, Member: member, Users: users}, err
+}
+
 // Limited reports whether the peer is restricted to some users, to reading, or to a subtree. Such a
 // peer needs a permit to name an inode or chunk by number. A nil Peer, as in a cluster without
 // certificates, is not limited.

@@ -6,6 +6,7 @@ package claim
 
 import (
 	"encoding/binary"
+	"slices"
 	"strconv"
 
 	"google.golang.org/protobuf/proto"
@@ -102,6 +103,24 @@ func Refuse(c *dfsv1.NameChange) {
 	case *dfsv1.LinkRequest:
 		r.Parent = nil
 	}
+}
+
+// Refused reports whether a write-back change lacks a directory, as it does after Refuse.
+func Refused(c *dfsv1.NameChange) bool { return slices.Contains(Dirs(c), 0) }
+
+// Dirs returns the directories that a write-back change names, and whose delegations it needs.
+func Dirs(c *dfsv1.NameChange) []uint64 {
+	switch r := Change(c).(type) {
+	case *dfsv1.CreateRequest:
+		return []uint64{r.GetParent().GetInode()}
+	case *dfsv1.RemoveRequest:
+		return []uint64{r.GetParent().GetInode()}
+	case *dfsv1.RenameRequest:
+		return []uint64{r.GetOldParent().GetInode(), r.GetNewParent().GetInode()}
+	case *dfsv1.LinkRequest:
+		return []uint64{r.GetParent().GetInode(), c.GetHome()}
+	}
+	return []uint64{c.GetHome()}
 }
 
 // Attrs calls fn with the attributes of each inode in a reply.

@@ -115,6 +115,10 @@ func writeBackParts(r *dfsv1.ChangeNamesRequest) []any {
 	return parts
 }
 
+func witnessParts(r *dfsv1.WitnessRequest) []any {
+	return writeBackParts(&dfsv1.ChangeNamesRequest{Changes: r.GetChanges()})
+}
+
 func writeBackWritten(r *dfsv1.ChangeNamesRequest) (n int) {
 	if r.GetIntents() { // they are counted when the client commits them
 		return 0

@@ -71,6 +71,9 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Master_ChangeNames_FullMethodName: { // refused and audited change by change
 			roles: clients, needs: reads, mutates: always, parts: of(writeBackParts), written: of(writeBackWritten),
 		},
+		// The leader authorizes and audits intents when it commits them.
+		dfsv1.Master_Witness_FullMethodName:      {roles: clients, mutates: always, parts: of(witnessParts)},
+		dfsv1.Master_StoreContent_FullMethodName: {roles: clients, mutates: always},
 		dfsv1.Master_Accessed_FullMethodName: { // a read-only client's access times are dropped
 			roles: clients, needs: reads, mutates: always, inodes: walks(accessedInodes),
 		},
@@ -199,6 +202,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Cluster_Ping_FullMethodName:          {roles: chunkservers, slot: NoSlot},
 		dfsv1.Cluster_Survey_FullMethodName:        {roles: masters, slot: NoSlot},
 
+		dfsv1.Cluster_CollectIntents_FullMethodName:    {roles: masters, slot: NoSlot},
 		dfsv1.Cluster_ReportUnreachable_FullMethodName: {roles: clients, slot: NoSlot},
 
 		dfsv1.Chunk_Write_FullMethodName:           {roles: clients},

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/method"
 	"dfs/internal/namespace"
+	"dfs/master/fsm"
 	"dfs/master/keys"
 	"dfs/master/pki"
 	"dfs/master/session"
@@ -190,9 +191,7 @@ func (az *Authorizer) ReservedInodes(session dfs.SessionID) (own func(dfs.InodeI
 	if errors.Is(err, dfserr.ErrUnknownSession) {
 		s, err = nil, nil
 	}
-	return func(id dfs.InodeID) bool {
-		return slices.ContainsFunc(s.GetReserved(), func(first uint64) bool { return uint64(id)-first < dfs.InodeSpan })
-	}, err
+	return func(id dfs.InodeID) bool { return fsm.Reserves(s, id) }, err
 }
 
 // AuthorizeHandles removes from a keep-alive message the handles that its sender cannot hold: those

@@ -27,6 +27,12 @@ const MaxNameChanges = 256
 // while it still uses the previous one.
 const keptSpans = 2
 
+// Reserves reports whether a session may give an inode number to a new file, or has recently done
+// so.
+func Reserves(s *dfsv1.SessionRecord, id dfs.InodeID) bool {
+	return slices.ContainsFunc(s.GetReserved(), func(first uint64) bool { return uint64(id)-first < dfs.InodeSpan })
+}
+
 // delegateDir grants the command's session a delegation on a directory, if the request asks for
 // one.
 func (o op) delegateDir(id dfs.InodeID, res *dfsv1.Result) error {
@@ -283,7 +289,7 @@ func (o op) createWriteBack(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChang
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(s.GetReserved(), func(first uint64) bool { return uint64(id)-first < dfs.InodeSpan }) {
+	if !Reserves(s, id) {
 		return dfserr.Errorf(dfserr.ErrInvalid, "create %q: inode number %d is not reserved", q.GetName(), id)
 	}
 	if _, ok, err := o.t.Inode(id); err != nil {

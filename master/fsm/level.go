@@ -87,8 +87,11 @@ const (
 	LevelPowerFailures = 24
 	// LevelPartialRounds added MirrorStep.partial and knows_partial, which no older log contains.
 	LevelPartialRounds = dfs.LevelPartialRounds
+	// LevelWitnesses changes no command. It keeps out masters that would lead without the intents
+	// that the voters have witnessed.
+	LevelWitnesses = 26
 	// Level is the highest apply level that this version supports.
-	Level = 25
+	Level = 26
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.

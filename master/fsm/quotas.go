@@ -52,7 +52,7 @@ func (t *txn) awaitsWriteBack(cmd *dfsv1.Command, id dfs.InodeID) bool {
 		return false
 	}
 	s, _ := t.Session(dfs.SessionID(cmd.GetHeader().GetSession()))
-	return slices.ContainsFunc(s.GetReserved(), func(first uint64) bool { return uint64(id)-first < dfs.InodeSpan })
+	return Reserves(s, id)
 }
 
 // dispatchAndAccount runs a command, updates the sums and checks the quotas.

@@ -143,7 +143,7 @@ func (l *Leader) RemoveMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 	ctx, release := l.Detach(ctx)
 	defer release()
 	if err = l.dismiss(ctx, id); err == nil && left == 2 && spare != "" {
-		err = l.Raft.Promote(ctx, spare)
+		err = l.promote(ctx, spare)
 	}
 	return &dfsv1.RemoveMasterReply{}, err
 }
@@ -197,8 +197,5 @@ func (l *Leader) prepareSuccessor(ctx context.Context, id string) (refusal strin
 	case !l.keepsUp(successor):
 		return "it is unreachable or not up to date yet; see 'dfs admin masters'", nil
 	}
-	if err := l.endIntents(ctx); err != nil {
-		return "", err
-	}
-	return "", l.Raft.Promote(ctx, id)
+	return "", l.promote(ctx, id)
 }

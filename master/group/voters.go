@@ -380,21 +380,42 @@ func (l *Leader) adjustVoters(ctx context.Context, seen upToDate) error {
 	}
 	switch {
 	case len(voters) == 0 && len(ready) >= 2:
-		if err := l.endIntents(ctx); err != nil {
+		if err := l.promote(ctx, ready[:2]...); err != nil {
 			return err
-		}
-		for _, id := range ready[:2] {
-			if err := l.Raft.Promote(ctx, id); err != nil {
-				return err
-			}
 		}
 		l.Log.Info("the cluster has three voting masters and tolerates the failure of one")
 	case len(voters) == 1 && len(ready) > 0:
-		return l.Raft.Promote(ctx, ready[0])
+		return l.promote(ctx, ready[0])
 	case len(voters) == 1:
 		return l.Raft.Demote(ctx, voters[0])
 	}
 	return nil
+}
+
+// promote gives members a vote. They have not witnessed the present intents, so it commits those
+// first.
+func (l *Leader) promote(ctx context.Context, members ...string) error {
+	resume, err := l.pauseIntents(ctx)
+	if err != nil {
+		return err
+	}
+	defer resume()
+	for _, id := range members {
+		if err := l.Raft.Promote(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Voters returns the masters that vote. The address of one that has no record is empty.
+func (n *Node) Voters() (list []*dfsv1.Voter) {
+	records := n.Addresses()
+	for _, m := range n.voters() {
+		id, _ := strconv.ParseUint(m.ID, 16, 64) // FormatID has made it
+		list = append(list, &dfsv1.Voter{Master: id, Addr: records[id].GetAddr()})
+	}
+	return list
 }
 
 // voters returns the members that vote.

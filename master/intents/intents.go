@@ -1,5 +1,5 @@
 // Package intents logs write-back changes that are not committed yet, so that the master can commit
-// them if the client dies (docs/design/delegations.md). It treats their contents as opaque. It is
+// them if the client dies (docs/design/intents.md). It treats their contents as opaque. It is
 // part of the master's implementation and may change.
 //
 // Intents are held in memory and in an append-only file, which is compacted when it has grown
@@ -9,10 +9,12 @@
 package intents
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -24,14 +26,17 @@ import (
 )
 
 const (
-	// maxBytes bounds the intents of all sessions together. Sessions commit their changes within
-	// milliseconds.
-	maxBytes = 64 * dfs.MiB
+	// maxBytes bounds the intents of all sessions together, and memberBytes those of one member.
+	// Sessions commit their changes within a fraction of a second.
+	maxBytes    = 64 * dfs.MiB
+	memberBytes = maxBytes / 4
 	// fileBytes is the smallest size at which the file is compacted.
 	fileBytes = 8 * dfs.MiB
 
 	headSize = 8  // length and CRC of the body
 	bodySize = 24 // session, number and inode, which precede the data
+
+	witnessedBit = 1 << 31 // in the length
 )
 
 // Intent is one logged item of a session: a request, or the content of a file.
@@ -40,8 +45,15 @@ type Intent struct {
 	Number  uint64      // number of the last change in the request
 	Inode   dfs.InodeID // the file whose content this is; 0: it is a request
 	Data    []byte
-	At      time.Time // when it was added, or loaded from the file
+	// Witnessed says that all voters were sent the intent, and that Data is a WitnessedIntent.
+	Witnessed bool
+
+	At     time.Time // when it was added, or loaded from the file
+	Member string    // whose budget it counts against, if any; the file does not have it
 }
+
+// size returns about how much memory the intent takes.
+func (in *Intent) size() int64 { return int64(len(in.Data)) + headSize + bodySize }
 
 // Log holds the intents of all sessions.
 type Log struct {
@@ -52,8 +64,9 @@ type Log struct {
 	file   vfs.File
 	end    int64                      // guarded by mu: end offset of the last record
 	sum    uint32                     // guarded by mu: CRC of the last record, which seeds the next
-	list   map[dfs.SessionID][]Intent // guarded by mu: ordered by number
-	bytes  int64                      // guarded by mu: total size of the data in list
+	list   map[dfs.SessionID][]Intent // guarded by mu: the oldest first
+	bytes  int64                      // guarded by mu: total size of list
+	spent  map[string]int64           // guarded by mu: the same, by member
 	frozen map[dfs.SessionID]int      // guarded by mu: sessions that may not add intents at present
 }
 
@@ -64,7 +77,7 @@ func Open(fsys vfs.FS, name string) (*Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("intents: %w", err)
 	}
-	l := &Log{fs: fsys, name: name, file: f, list: map[dfs.SessionID][]Intent{}, frozen: map[dfs.SessionID]int{}}
+	l := &Log{fs: fsys, name: name, file: f, list: map[dfs.SessionID][]Intent{}, spent: map[string]int64{}, frozen: map[dfs.SessionID]int{}}
 	if err := l.load(); err != nil {
 		return nil, fmt.Errorf("intents: read %s: %w", name, errors.Join(err, f.Close()))
 	}
@@ -76,7 +89,7 @@ func (l *Log) load() error {
 	if err != nil {
 		return err
 	}
-	b := make([]byte, min(size, 2*maxBytes+fileBytes)) // Add never lets the file grow longer
+	b := make([]byte, size)
 	if n, err := l.file.ReadAt(b, 0); err != nil && err != io.EOF {
 		return err
 	} else if b = b[:n]; n == 0 {
@@ -104,7 +117,11 @@ func appendRecords(b []byte, list []Intent, sum uint32) ([]byte, uint32) {
 		b = binary.LittleEndian.AppendUint64(b, uint64(in.Inode))
 		b = append(b, in.Data...)
 		sum = dfs.UpdateCRC(sum, b[start+headSize:])
-		binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start-headSize))
+		length := uint32(len(b) - start - headSize)
+		if in.Witnessed {
+			length |= witnessedBit
+		}
+		binary.LittleEndian.PutUint32(b[start:], length)
 		binary.LittleEndian.PutUint32(b[start+4:], sum)
 	}
 	return b, sum
@@ -115,7 +132,8 @@ func parse(b []byte, before uint32) (in Intent, size int, sum uint32) {
 	if len(b) < headSize+bodySize {
 		return in, 0, 0
 	}
-	n := binary.LittleEndian.Uint32(b)
+	length := binary.LittleEndian.Uint32(b)
+	n := length &^ witnessedBit
 	if n < bodySize || int64(n) > int64(len(b)-headSize) {
 		return in, 0, 0
 	}
@@ -127,13 +145,20 @@ func parse(b []byte, before uint32) (in Intent, size int, sum uint32) {
 	return Intent{
 		Session: dfs.SessionID(binary.LittleEndian.Uint64(body)), Number: binary.LittleEndian.Uint64(body[8:]),
 		Inode: dfs.InodeID(binary.LittleEndian.Uint64(body[16:])),
-		Data:  slices.Clone(body[bodySize:]),
+		Data:  slices.Clone(body[bodySize:]), Witnessed: length&witnessedBit != 0,
 	}, headSize + int(n), sum
 }
 
 func (l *Log) insertLocked(in Intent) {
 	l.list[in.Session] = append(l.list[in.Session], in)
-	l.bytes += int64(len(in.Data))
+	l.countLocked(in.Member, in.size())
+}
+
+func (l *Log) countLocked(member string, bytes int64) {
+	l.bytes += bytes
+	if l.spent[member] += bytes; l.spent[member] == 0 {
+		delete(l.spent, member)
+	}
 }
 
 // Add logs the intents of one call, either all or none. When it returns, they survive a crash of
@@ -143,10 +168,10 @@ func (l *Log) insertLocked(in Intent) {
 func (l *Log) Add(check func() error, list ...Intent) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	bytes := int64(0)
+	size := int64(0)
 	for _, in := range list {
-		bytes += int64(len(in.Data))
-		if l.frozen[in.Session] > 0 || l.bytes+bytes > maxBytes {
+		size += in.size()
+		if l.frozen[in.Session] > 0 || l.bytes+size > maxBytes || in.Member != "" && l.spent[in.Member]+size > memberBytes {
 			return dfserr.Errorf(dfserr.ErrBusy, "session %d cannot log intents at the moment", in.Session)
 		}
 	}
@@ -155,6 +180,28 @@ func (l *Log) Add(check func() error, list ...Intent) error {
 			return err
 		}
 	}
+	return l.appendLocked(list)
+}
+
+// Merge adds an intent of another master, unless this one has it. It ignores the limits. The intent
+// is in memory even after an error.
+func (l *Log) Merge(in Intent) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if slices.ContainsFunc(l.list[in.Session], func(own Intent) bool {
+		return own.Number == in.Number && own.Inode == in.Inode && bytes.Equal(own.Data, in.Data)
+	}) {
+		return nil
+	}
+	err := l.appendLocked([]Intent{in})
+	if err != nil {
+		in.At = time.Now()
+		l.insertLocked(in)
+	}
+	return err
+}
+
+func (l *Log) appendLocked(list []Intent) error {
 	if l.end > max(fileBytes, 2*l.bytes) {
 		if err := l.compactLocked(); err != nil {
 			return fmt.Errorf("intents: re-create %s: %w", l.name, err)
@@ -214,12 +261,33 @@ func (l *Log) dropLocked(session dfs.SessionID, committed func(Intent) bool) {
 		if !committed(in) {
 			return false
 		}
-		l.bytes -= int64(len(in.Data))
+		l.countLocked(in.Member, -in.size())
 		return true
 	})
 	if l.list[session] = list; len(list) == 0 {
 		delete(l.list, session)
 	}
+}
+
+// Reaches reports whether a session has a request that ends with a number or a later one.
+func (l *Log) Reaches(session dfs.SessionID, number uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.list[session], func(in Intent) bool { return in.Inode == 0 && in.Number >= number })
+}
+
+// Of returns a session's intents, the oldest first.
+func (l *Log) Of(session dfs.SessionID) []Intent {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.list[session])
+}
+
+// Sessions returns the sessions that have intents.
+func (l *Log) Sessions() []dfs.SessionID {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Sorted(maps.Keys(l.list))
 }
 
 // Retain drops the intents of all sessions for which known returns false.
@@ -234,7 +302,7 @@ func (l *Log) Retain(known func(dfs.SessionID) bool) {
 }
 
 // Freeze freezes a session, so that it cannot add intents until the caller calls open. It returns
-// the session's intents in order.
+// the session's intents, the oldest first.
 func (l *Log) Freeze(session dfs.SessionID) (left []Intent, open func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

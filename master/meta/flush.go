@@ -142,14 +142,7 @@ func (s *Service) FlushSessions(ctx context.Context) error {
 	if _, err := s.flushers.flush(ctx); err != nil {
 		return err
 	}
-	for _, session := range s.intents.Older(time.Now().Add(time.Hour)) {
-		list, reopen := s.intents.Freeze(session)
-		err := s.commitChanges(ctx, list)
-		if reopen(); err != nil {
-			return err
-		}
-	}
-	return nil
+	return s.CommitAllIntents(ctx)
 }
 
 // RecallSnapshotNames returns once no client relies on what it had learned about snapshots before

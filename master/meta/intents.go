@@ -1,12 +1,14 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/claim"
@@ -18,11 +20,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Intents (docs/design/delegations.md). A session commits its write-back changes within
+// Intents (docs/design/intents.md). A session commits its write-back changes within
 // milliseconds (dir_delegation.go). Before a file's close returns, the session logs them here as
 // intents, which needs no Raft commit. The leader commits the intents itself before the session
 // ends or loses a directory delegation that they need. The state machine uses their numbers to
-// apply each change only once.
+// apply each change only once. With several masters, every voter logs them (witness.go).
 
 const (
 	// IntentsFile is in the data directory.
@@ -30,9 +32,11 @@ const (
 	// intentsTimeout is the age at which the leader commits intents even though their session is
 	// alive. A power loss drops younger ones.
 	intentsTimeout = 500 * time.Millisecond
-	// contentTimeout is the same for file data, which only masters of earlier releases stored as
-	// intents. While the client lives, it keeps sending the data to the chunk itself.
+	// contentTimeout is the same for the file data that single masters of earlier releases stored
+	// as intents. While the client lives, it keeps sending the data to the chunk itself.
 	contentTimeout = time.Minute
+	// commitsAtOnce is how many commands for intents may wait for Raft, so that they share syncs.
+	commitsAtOnce = 64
 )
 
 // LogIntents logs the changes that a session is about to commit, if they would be accepted now.
@@ -50,40 +54,15 @@ func (s *Service) LogIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*d
 		// for the replicas; after ErrInvalid it would send no intents at all.
 		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "the master does not log intents with data for chunks")
 	}
-	number := uint64(0)
-	for _, c := range r.GetChanges() {
-		if c.GetNumber() <= number {
-			return nil, dfserr.Errorf(dfserr.ErrInvalid, "directory operation %d after %d", c.GetNumber(), number)
-		}
-		number = c.GetNumber()
+	number, err := lastNumber(r.GetChanges())
+	if err != nil {
+		return nil, err
 	}
-	own := func(dfs.InodeID) bool { return false }
-	if slices.ContainsFunc(r.GetRights(), (*dfsv1.BehindRight).GetUntold) {
-		var err error
-		if own, err = s.authz.ReservedInodes(session); err != nil {
-			return nil, err
-		}
-	}
-	// The check runs atomically with adding the intents, so that whatever ends the session or a
-	// delegation afterwards finds them. An intent added later would be rejected at commit, while
-	// the client, which may send the changes only after that, would believe them committed.
 	check := func() error {
 		if s.MultiMaster.Load() { // the client then waits for the commit
 			return dfserr.Errorf(dfserr.ErrInvalid, "intents are not supported with several masters")
 		}
-		if !s.sessions.Alive(session) {
-			return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", session)
-		}
-		for _, b := range r.GetRights() {
-			n, err := s.Inode(dfs.InodeID(b.GetInode()))
-			if b.GetUntold() && errors.Is(err, dfserr.ErrStaleInode) && own(dfs.InodeID(b.GetInode())) {
-				continue // it will exist by then, because the delegation on its parent is valid
-			}
-			if err != nil || n.DelegatedTo != session || uint64(n.DelegationIndex) != b.GetNumber() {
-				return dfserr.Errorf(dfserr.ErrBehindLost, "directory %d", b.GetInode())
-			}
-		}
-		return nil
+		return s.checkIntents(session, r.GetRights())
 	}
 	var list []intents.Intent
 	if number > 0 {
@@ -99,18 +78,46 @@ func (s *Service) LogIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*d
 	return &dfsv1.ChangeNamesReply{}, nil
 }
 
+// lastNumber returns the number of the last change, or ErrInvalid unless the numbers ascend.
+func lastNumber(changes []*dfsv1.NameChange) (number uint64, _ error) {
+	for _, c := range changes {
+		if c.GetNumber() <= number {
+			return 0, dfserr.Errorf(dfserr.ErrInvalid, "directory operation %d after %d", c.GetNumber(), number)
+		}
+		number = c.GetNumber()
+	}
+	return number, nil
+}
+
+// checkIntents returns an error unless a session may log intents under some delegations.
+//
+// It must run atomically with adding the intents, so that whatever ends the session or a delegation
+// afterwards finds them. An intent added later would be rejected at commit, while the client, which
+// may send the changes only after that, would believe them committed.
+func (s *Service) checkIntents(session dfs.SessionID, delegations []*dfsv1.BehindRight) error {
+	if !s.sessions.Alive(session) {
+		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", session)
+	}
+	for _, b := range delegations {
+		n, err := s.Inode(dfs.InodeID(b.GetInode()))
+		if b.GetUntold() && errors.Is(err, dfserr.ErrStaleInode) {
+			if own, err := s.authz.ReservedInodes(session); err == nil && own(dfs.InodeID(b.GetInode())) {
+				continue // it will exist by then, because the delegation on its parent is valid
+			}
+		}
+		if err != nil || n.DelegatedTo != session || uint64(n.DelegationIndex) != b.GetNumber() {
+			return dfserr.Errorf(dfserr.ErrBehindLost, "directory %d", b.GetInode())
+		}
+	}
+	return nil
+}
+
 // commitIntents commits the pending changes and file data of a session that is about to end or lose
 // a delegation. The session can log no more intents until the caller calls reopen.
 func (s *Service) commitIntents(ctx context.Context, session dfs.SessionID) (reopen func(), err error) {
 	list, reopen := s.intents.Freeze(session)
-	err = s.commitChanges(ctx, list)
-	for _, in := range list { // now that the files exist
-		if in.Inode == 0 || err != nil {
-			continue
-		}
-		if err = s.commitContent(ctx, in); err == nil {
-			s.intents.DropContent(session, in.Inode)
-		}
+	if err = s.commitChanges(ctx, list); err == nil { // now that the files exist
+		err = s.commitContents(ctx, list)
 	}
 	if err != nil {
 		reopen()
@@ -119,18 +126,61 @@ func (s *Service) commitIntents(ctx context.Context, session dfs.SessionID) (reo
 	return reopen, nil
 }
 
+// CommitAllIntents is commitIntents for all sessions, which can log more afterwards.
+func (s *Service) CommitAllIntents(ctx context.Context) error {
+	var g errgroup.Group
+	g.SetLimit(commitsAtOnce)
+	for _, session := range s.intents.Sessions() {
+		g.Go(func() error {
+			reopen, err := s.commitIntents(ctx, session)
+			if err == nil {
+				reopen()
+			}
+			return err
+		})
+	}
+	return g.Wait()
+}
+
 // commitChanges commits the namespace changes among a session's intents.
 func (s *Service) commitChanges(ctx context.Context, list []intents.Intent) error {
-	for _, in := range list {
-		if in.Inode != 0 {
-			continue
+	requests := slices.DeleteFunc(slices.Clone(list), func(in intents.Intent) bool { return in.Inode != 0 })
+	slices.SortStableFunc(requests, func(a, b intents.Intent) int { return cmp.Compare(a.Number, b.Number) })
+	for len(requests) > 0 {
+		r, used, err := s.nextChanges(ctx, requests)
+		if err == nil && len(r.GetChanges()) > 0 {
+			err = s.commitIntent(ctx, requests[0].Session, r)
 		}
-		if err := s.commitIntent(ctx, in); err != nil {
+		if err != nil {
 			return err
 		}
-		s.intents.DropRequests(in.Session, in.Number)
+		s.intents.DropRequests(requests[0].Session, requests[used-1].Number)
+		requests = requests[used:]
 	}
 	return nil
+}
+
+// commitContents commits the file data among a session's intents.
+func (s *Service) commitContents(ctx context.Context, list []intents.Intent) error {
+	var g errgroup.Group
+	g.SetLimit(commitsAtOnce)
+	for _, in := range list {
+		if in.Inode == 0 {
+			continue
+		}
+		commit := s.commitContent
+		if in.Witnessed {
+			commit = s.commitWitnessedContent
+		}
+		g.Go(func() error {
+			err := commit(ctx, in)
+			if err == nil {
+				s.intents.DropContent(in.Session, in.Inode)
+			}
+			return err
+		})
+	}
+	return g.Wait()
 }
 
 // awaitsContent reports whether a file still waits for its first bytes.
@@ -176,11 +226,8 @@ func (s *Service) commitContent(ctx context.Context, in intents.Intent) error {
 	}
 }
 
-func (s *Service) commitIntent(ctx context.Context, in intents.Intent) error {
-	r := &dfsv1.ChangeNamesRequest{}
-	if err := proto.Unmarshal(in.Data, r); err != nil {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "intents of session %d: %v", in.Session, err)
-	}
+// commitIntent commits changes that a session has logged.
+func (s *Service) commitIntent(ctx context.Context, session dfs.SessionID, r *dfsv1.ChangeNamesRequest) error {
 	for _, c := range r.GetChanges() { // drop the parts that only a live session could use
 		if c := c.GetCreate(); c != nil {
 			c.Open, c.Handle, c.WantChunk = false, 0, false
@@ -191,17 +238,17 @@ func (s *Service) commitIntent(ctx context.Context, in intents.Intent) error {
 		c.Placement, c.Behind = nil, false
 	}
 	r.Header = nil
-	res, err := s.proposeChanges(ctx, &dfsv1.MutationHeader{Session: uint64(in.Session)}, r)
+	res, err := s.proposeChanges(ctx, &dfsv1.MutationHeader{Session: uint64(session)}, r)
 	if res == nil || errors.Is(err, dfserr.ErrNamesHeld) { // the caller may retry later
 		return err
 	}
-	s.audit.Intents(s.sessions.MemberOf(in.Session), r, res)
+	s.audit.Intents(s.sessions.MemberOf(session), r, res)
 	const lost = "write-back directory operations that a client had logged as intents failed and are lost"
 	if refused := res.GetRefused(); err != nil {
-		s.Log.Warn(lost, "session", uint64(in.Session), "changes", len(r.GetChanges()), "error", err)
+		s.Log.Warn(lost, "session", uint64(session), "changes", len(r.GetChanges()), "error", err)
 	} else if len(refused) > 0 { // the audit log lists each one
 		kind, inode, name := nameOf(r.GetChanges()[refused[0].GetAt()])
-		s.Log.Warn(lost, "session", uint64(in.Session), "changes", len(refused),
+		s.Log.Warn(lost, "session", uint64(session), "changes", len(refused),
 			"first", kind, "inode", inode, "name", name, "error", refused[0].GetErrorText())
 	}
 	return nil
@@ -229,8 +276,7 @@ func nameOf(c *dfsv1.NameChange) (kind string, inode uint64, name string) {
 	return kind, inode, fmt.Sprintf("%q", b)
 }
 
-// intentsLoop commits the intents that sessions are slow to commit, and drops those whose data has
-// arrived.
+// intentsLoop commits the intents that sessions are slow to commit.
 func (s *Service) intentsLoop(ctx context.Context) {
 	tick := time.NewTicker(intentsTimeout / 2)
 	defer tick.Stop()
@@ -240,38 +286,48 @@ func (s *Service) intentsLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for _, session := range s.intents.Older(time.Now().Add(-intentsTimeout)) {
-			list, reopen := s.intents.Freeze(session)
-			if err := s.commitChanges(ctx, list); err != nil && ctx.Err() == nil {
-				s.Log.Warn("cannot commit a client's intents yet", "session", uint64(session), "error", err)
-			}
-			reopen()
-			for _, in := range list {
-				if in.Inode == 0 {
-					continue
-				}
-				_, ok, err := s.awaitsContent(in.Inode)
-				if ok && time.Since(in.At) > contentTimeout {
-					ok, err = false, s.commitContent(ctx, in)
-				}
-				if err == nil && !ok {
-					s.intents.DropContent(session, in.Inode)
-				}
-			}
+		if len(s.intents.Older(time.Now().Add(-intentsTimeout))) == 0 {
+			continue
 		}
+		if v, err := s.View(); err == nil { // a failure of the store is handled elsewhere
+			DropDoneIntents(s.intents, v)
+			v.Close()
+		}
+		var g errgroup.Group
+		g.SetLimit(commitsAtOnce)
+		for _, session := range s.intents.Older(time.Now().Add(-intentsTimeout)) {
+			g.Go(func() error {
+				if err := s.commitOverdue(ctx, session); err != nil && ctx.Err() == nil {
+					s.Log.Warn("cannot commit a client's intents yet", "session", uint64(session), "error", err)
+				}
+				return nil
+			})
+		}
+		_ = g.Wait() // its functions return no errors
 	}
 }
 
-// EndIntents stops accepting intents and commits the pending ones, because another leader would not
-// have them.
-func (s *Service) EndIntents(ctx context.Context) error {
-	s.MultiMaster.Store(true)
-	for _, session := range s.intents.Older(time.Now().Add(time.Hour)) {
-		open, err := s.commitIntents(ctx, session)
-		if err != nil {
-			return err
-		}
-		open()
+// commitOverdue commits all changes of a session, and the file data that has waited for too long.
+func (s *Service) commitOverdue(ctx context.Context, session dfs.SessionID) error {
+	list, reopen := s.intents.Freeze(session)
+	defer reopen()
+	if err := s.commitChanges(ctx, list); err != nil {
+		return err
 	}
-	return nil
+	return s.commitContents(ctx, slices.DeleteFunc(list, func(in intents.Intent) bool {
+		return time.Since(in.At) < intentsTimeout || !in.Witnessed && time.Since(in.At) < contentTimeout
+	}))
+}
+
+// PauseIntents commits all intents, and accepts no more until the caller calls resume. The leader
+// does so before another master gets a vote, because that one has not logged them.
+func (s *Service) PauseIntents(ctx context.Context) (resume func(), err error) {
+	s.MultiMaster.Store(true)
+	s.intentsPaused.Add(1)
+	resume = func() { s.intentsPaused.Add(-1) }
+	if err := s.CommitAllIntents(ctx); err != nil {
+		resume()
+		return nil, err
+	}
+	return resume, nil
 }

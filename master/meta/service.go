@@ -49,10 +49,12 @@ type Service struct {
 	watchers         watchers
 	fates            tailFates
 	flushers         flushers
-	formerRecalledAt dfs.Index   // the index in recalledFile when the term began
-	truncations      []dfs.Index // those unfinished when the term began
-	beganNs          int64       // when the term began
-	endedUnheard     atomic.Bool // a session may have ended without announcing its handles
+	seeds            seeds
+	intentsPaused    atomic.Int64 // calls of PauseIntents that have not resumed
+	formerRecalledAt dfs.Index    // the index in recalledFile when the term began
+	truncations      []dfs.Index  // those unfinished when the term began
+	beganNs          int64        // when the term began
+	endedUnheard     atomic.Bool  // a session may have ended without announcing its handles
 }
 
 // New returns the service for a term that begins at the state v.
@@ -76,7 +78,7 @@ func New(t *term.Term, cfg Config, v *fsm.View) (*Service, error) {
 func (s *Service) Start() {
 	for _, loop := range []func(context.Context){
 		s.waitOutOldLeases, s.recordRecalledLoop, s.waitOutOldTruncations,
-		s.sessionLoop, s.lockLoop, s.finalizeLoop, s.gc.Run, s.intentsLoop, s.countNames,
+		s.sessionLoop, s.lockLoop, s.finalizeLoop, s.gc.Run, s.intentsLoop, s.seedsLoop, s.countNames,
 	} {
 		s.Go(loop)
 	}

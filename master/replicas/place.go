@@ -37,6 +37,19 @@ func (rs *Replicas) Place(ctx context.Context, class string, replication uint32,
 		c.Live, c.Known, need)
 }
 
+// PlaceSeed is Place for a chunk whose bytes are in the metadata, so that it needs no server yet.
+// It fails only if the cluster has no chunkserver at all. Repair corrects a poor choice later.
+func (rs *Replicas) PlaceSeed(ctx context.Context, class string, replication uint32) ([]uint64, error) {
+	placed, err := rs.Place(ctx, class, replication, 0, dfs.MinChunkSize)
+	if err == nil {
+		return placed, nil
+	}
+	if known := rs.Fleet.PlaceOnKnown(class, int(max(1, replication))); len(known) > 0 {
+		return dfs.Recast[uint64](known), nil
+	}
+	return nil, err
+}
+
 // Created tells repair of a new chunk, which may have too few replicas or too many, or have them in
 // the wrong places. policies says whether the cluster may have storage policies.
 func (rs *Replicas) Created(c *dfsv1.ChunkConfig, policies bool) {

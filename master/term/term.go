@@ -50,7 +50,7 @@ type Term struct {
 	// Package group keeps these up to date.
 	Masters     atomic.Pointer[[]string]   // their addresses; nil for a single master
 	Disks       atomic.Pointer[DiskStatus] // nil for a single master, or before the first check
-	MultiMaster atomic.Bool                // another master could become leader, so intents are refused
+	MultiMaster atomic.Bool                // another master could become leader, so intents need witnesses
 	CutOff      atomic.Bool                // this leader seems cut off and may soon hand over, so no session expires
 
 	number uint64 // Raft's term

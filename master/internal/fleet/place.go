@@ -1,6 +1,8 @@
 package fleet
 
 import (
+	"maps"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -150,6 +152,28 @@ func (p *placing) choose(req placement.Request, need int) placement.Choice {
 		got = p.placer.Choose(req)
 	}
 	return got
+}
+
+// PlaceOnKnown chooses up to n servers at random, whether or not they can take a replica now. It
+// prefers those that are neither dead nor draining, then those of the class, and then different
+// machines.
+func (f *Fleet) PlaceOnKnown(class string, n int) (chosen []dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.syncLocked(time.Now())
+	left := slices.Sorted(maps.Keys(f.census.servers))
+	rand.Shuffle(len(left), func(i, j int) { left[i], left[j] = left[j], left[i] })
+	machines := map[string]bool{}
+	penalty := func(id dfs.ServerID) int {
+		s := f.census.servers[id]
+		return 4*btoi(s.Draining || s.State == cluster.Dead) + 2*btoi(s.Class != class) + btoi(machines[s.Machine])
+	}
+	for len(chosen) < n && len(left) > 0 {
+		best := slices.MinFunc(left, func(a, b dfs.ServerID) int { return penalty(a) - penalty(b) })
+		chosen, machines[f.census.servers[best].Machine] = append(chosen, best), true
+		left = slices.DeleteFunc(left, func(id dfs.ServerID) bool { return id == best })
+	}
+	return chosen
 }
 
 // Ring returns the present ring.

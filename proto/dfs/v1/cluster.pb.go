@@ -257,6 +257,127 @@ func (*PingReply) Descriptor() ([]byte, []int) {
 	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{3}
 }
 
+type CollectIntentsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"` // the caller's; a master refuses the call while it may still witness intents for an earlier one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CollectIntentsRequest) Reset() {
+	*x = CollectIntentsRequest{}
+	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CollectIntentsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CollectIntentsRequest) ProtoMessage() {}
+
+func (x *CollectIntentsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CollectIntentsRequest.ProtoReflect.Descriptor instead.
+func (*CollectIntentsRequest) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *CollectIntentsRequest) GetClusterId() uint64 {
+	if x != nil {
+		return x.ClusterId
+	}
+	return 0
+}
+
+func (x *CollectIntentsRequest) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+// CollectedIntent has the fields of a record in docs/format/intents.md.
+type CollectedIntent struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	Inode         uint64                 `protobuf:"varint,3,opt,name=inode,proto3" json:"inode,omitempty"`
+	Data          []byte                 `protobuf:"bytes,4,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CollectedIntent) Reset() {
+	*x = CollectedIntent{}
+	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CollectedIntent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CollectedIntent) ProtoMessage() {}
+
+func (x *CollectedIntent) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CollectedIntent.ProtoReflect.Descriptor instead.
+func (*CollectedIntent) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *CollectedIntent) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *CollectedIntent) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *CollectedIntent) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *CollectedIntent) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 type ReportUnreachableRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -265,7 +386,7 @@ type ReportUnreachableRequest struct {
 
 func (x *ReportUnreachableRequest) Reset() {
 	*x = ReportUnreachableRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -277,7 +398,7 @@ func (x *ReportUnreachableRequest) String() string {
 func (*ReportUnreachableRequest) ProtoMessage() {}
 
 func (x *ReportUnreachableRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[4]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -290,7 +411,7 @@ func (x *ReportUnreachableRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportUnreachableRequest.ProtoReflect.Descriptor instead.
 func (*ReportUnreachableRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 type ReportUnreachableReply struct {
@@ -301,7 +422,7 @@ type ReportUnreachableReply struct {
 
 func (x *ReportUnreachableReply) Reset() {
 	*x = ReportUnreachableReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -313,7 +434,7 @@ func (x *ReportUnreachableReply) String() string {
 func (*ReportUnreachableReply) ProtoMessage() {}
 
 func (x *ReportUnreachableReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[5]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -326,7 +447,7 @@ func (x *ReportUnreachableReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportUnreachableReply.ProtoReflect.Descriptor instead.
 func (*ReportUnreachableReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 type SurveyRequest struct {
@@ -339,7 +460,7 @@ type SurveyRequest struct {
 
 func (x *SurveyRequest) Reset() {
 	*x = SurveyRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -351,7 +472,7 @@ func (x *SurveyRequest) String() string {
 func (*SurveyRequest) ProtoMessage() {}
 
 func (x *SurveyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[6]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -364,7 +485,7 @@ func (x *SurveyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyRequest.ProtoReflect.Descriptor instead.
 func (*SurveyRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SurveyRequest) GetClusterId() uint64 {
@@ -390,7 +511,7 @@ type SurveyReply struct {
 
 func (x *SurveyReply) Reset() {
 	*x = SurveyReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -402,7 +523,7 @@ func (x *SurveyReply) String() string {
 func (*SurveyReply) ProtoMessage() {}
 
 func (x *SurveyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[7]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -415,7 +536,7 @@ func (x *SurveyReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyReply.ProtoReflect.Descriptor instead.
 func (*SurveyReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SurveyReply) GetVitals() *MasterVitals {
@@ -444,7 +565,7 @@ type MasterVitals struct {
 
 func (x *MasterVitals) Reset() {
 	*x = MasterVitals{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -456,7 +577,7 @@ func (x *MasterVitals) String() string {
 func (*MasterVitals) ProtoMessage() {}
 
 func (x *MasterVitals) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[8]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -469,7 +590,7 @@ func (x *MasterVitals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterVitals.ProtoReflect.Descriptor instead.
 func (*MasterVitals) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *MasterVitals) GetMaster() uint64 {
@@ -552,7 +673,7 @@ type ReportListingRequest struct {
 
 func (x *ReportListingRequest) Reset() {
 	*x = ReportListingRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -564,7 +685,7 @@ func (x *ReportListingRequest) String() string {
 func (*ReportListingRequest) ProtoMessage() {}
 
 func (x *ReportListingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[9]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -577,7 +698,7 @@ func (x *ReportListingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportListingRequest.ProtoReflect.Descriptor instead.
 func (*ReportListingRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReportListingRequest) GetServer() uint64 {
@@ -602,7 +723,7 @@ type ReportListingReply struct {
 
 func (x *ReportListingReply) Reset() {
 	*x = ReportListingReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -614,7 +735,7 @@ func (x *ReportListingReply) String() string {
 func (*ReportListingReply) ProtoMessage() {}
 
 func (x *ReportListingReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[10]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -627,7 +748,7 @@ func (x *ReportListingReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportListingReply.ProtoReflect.Descriptor instead.
 func (*ReportListingReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 type DiskUsage struct {
@@ -654,7 +775,7 @@ type DiskUsage struct {
 
 func (x *DiskUsage) Reset() {
 	*x = DiskUsage{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -666,7 +787,7 @@ func (x *DiskUsage) String() string {
 func (*DiskUsage) ProtoMessage() {}
 
 func (x *DiskUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[11]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -679,7 +800,7 @@ func (x *DiskUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskUsage.ProtoReflect.Descriptor instead.
 func (*DiskUsage) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DiskUsage) GetDir() string {
@@ -792,7 +913,7 @@ type LinkUsage struct {
 
 func (x *LinkUsage) Reset() {
 	*x = LinkUsage{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -804,7 +925,7 @@ func (x *LinkUsage) String() string {
 func (*LinkUsage) ProtoMessage() {}
 
 func (x *LinkUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[12]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -817,7 +938,7 @@ func (x *LinkUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkUsage.ProtoReflect.Descriptor instead.
 func (*LinkUsage) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LinkUsage) GetTakesUs() int64 {
@@ -896,7 +1017,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[13]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -908,7 +1029,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[13]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -921,7 +1042,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HeartbeatRequest) GetServer() uint64 {
@@ -1181,7 +1302,7 @@ type Admission struct {
 
 func (x *Admission) Reset() {
 	*x = Admission{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[14]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1193,7 +1314,7 @@ func (x *Admission) String() string {
 func (*Admission) ProtoMessage() {}
 
 func (x *Admission) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[14]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1206,7 +1327,7 @@ func (x *Admission) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admission.ProtoReflect.Descriptor instead.
 func (*Admission) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Admission) GetRole() string {
@@ -1241,7 +1362,7 @@ type PermitKey struct {
 
 func (x *PermitKey) Reset() {
 	*x = PermitKey{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[15]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1253,7 +1374,7 @@ func (x *PermitKey) String() string {
 func (*PermitKey) ProtoMessage() {}
 
 func (x *PermitKey) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[15]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1266,7 +1387,7 @@ func (x *PermitKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermitKey.ProtoReflect.Descriptor instead.
 func (*PermitKey) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PermitKey) GetPeriod() uint64 {
@@ -1329,7 +1450,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[16]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1341,7 +1462,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[16]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1354,7 +1475,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *HeartbeatReply) GetClusterId() uint64 {
@@ -1554,7 +1675,7 @@ type ChunkReport struct {
 
 func (x *ChunkReport) Reset() {
 	*x = ChunkReport{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[17]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1566,7 +1687,7 @@ func (x *ChunkReport) String() string {
 func (*ChunkReport) ProtoMessage() {}
 
 func (x *ChunkReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[17]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1579,7 +1700,7 @@ func (x *ChunkReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkReport.ProtoReflect.Descriptor instead.
 func (*ChunkReport) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ChunkReport) GetServer() uint64 {
@@ -1639,7 +1760,7 @@ type ChunkReportReply struct {
 
 func (x *ChunkReportReply) Reset() {
 	*x = ChunkReportReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[18]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1651,7 +1772,7 @@ func (x *ChunkReportReply) String() string {
 func (*ChunkReportReply) ProtoMessage() {}
 
 func (x *ChunkReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[18]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1664,7 +1785,7 @@ func (x *ChunkReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkReportReply.ProtoReflect.Descriptor instead.
 func (*ChunkReportReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 type AcquireLeaseRequest struct {
@@ -1684,7 +1805,7 @@ type AcquireLeaseRequest struct {
 
 func (x *AcquireLeaseRequest) Reset() {
 	*x = AcquireLeaseRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[19]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1696,7 +1817,7 @@ func (x *AcquireLeaseRequest) String() string {
 func (*AcquireLeaseRequest) ProtoMessage() {}
 
 func (x *AcquireLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[19]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1709,7 +1830,7 @@ func (x *AcquireLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireLeaseRequest.ProtoReflect.Descriptor instead.
 func (*AcquireLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AcquireLeaseRequest) GetServer() uint64 {
@@ -1764,7 +1885,7 @@ type AcquireLeaseReply struct {
 
 func (x *AcquireLeaseReply) Reset() {
 	*x = AcquireLeaseReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[20]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1776,7 +1897,7 @@ func (x *AcquireLeaseReply) String() string {
 func (*AcquireLeaseReply) ProtoMessage() {}
 
 func (x *AcquireLeaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[20]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1789,7 +1910,7 @@ func (x *AcquireLeaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireLeaseReply.ProtoReflect.Descriptor instead.
 func (*AcquireLeaseReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AcquireLeaseReply) GetConfig() *ChunkConfig {
@@ -1876,7 +1997,7 @@ type ReplicaCopiedRequest struct {
 
 func (x *ReplicaCopiedRequest) Reset() {
 	*x = ReplicaCopiedRequest{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[21]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1888,7 +2009,7 @@ func (x *ReplicaCopiedRequest) String() string {
 func (*ReplicaCopiedRequest) ProtoMessage() {}
 
 func (x *ReplicaCopiedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[21]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1901,7 +2022,7 @@ func (x *ReplicaCopiedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaCopiedRequest.ProtoReflect.Descriptor instead.
 func (*ReplicaCopiedRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReplicaCopiedRequest) GetServer() uint64 {
@@ -1954,7 +2075,7 @@ type ReplicaCopiedReply struct {
 
 func (x *ReplicaCopiedReply) Reset() {
 	*x = ReplicaCopiedReply{}
-	mi := &file_dfs_v1_cluster_proto_msgTypes[22]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1966,7 +2087,7 @@ func (x *ReplicaCopiedReply) String() string {
 func (*ReplicaCopiedReply) ProtoMessage() {}
 
 func (x *ReplicaCopiedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_cluster_proto_msgTypes[22]
+	mi := &file_dfs_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1979,7 +2100,7 @@ func (x *ReplicaCopiedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaCopiedReply.ProtoReflect.Descriptor instead.
 func (*ReplicaCopiedReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 var File_dfs_v1_cluster_proto protoreflect.FileDescriptor
@@ -2004,7 +2125,16 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\x04R\tclusterId\"\v\n" +
-	"\tPingReply\"\x1a\n" +
+	"\tPingReply\"J\n" +
+	"\x15CollectIntentsRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x12\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\"m\n" +
+	"\x0fCollectedIntent\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x14\n" +
+	"\x05inode\x18\x03 \x01(\x04R\x05inode\x12\x12\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\"\x1a\n" +
 	"\x18ReportUnreachableRequest\"\x18\n" +
 	"\x16ReportUnreachableReply\"\\\n" +
 	"\rSurveyRequest\x12\x1d\n" +
@@ -2168,7 +2298,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x03seq\x18\x04 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12!\n" +
 	"\ferror_reason\x18\x06 \x01(\tR\verrorReason\"\x14\n" +
-	"\x12ReplicaCopiedReply2\xe4\x04\n" +
+	"\x12ReplicaCopiedReply2\xb0\x05\n" +
 	"\aCluster\x12A\n" +
 	"\tHeartbeat\x12\x18.dfs.v1.HeartbeatRequest\x1a\x16.dfs.v1.HeartbeatReply(\x010\x01\x12?\n" +
 	"\fReportChunks\x12\x13.dfs.v1.ChunkReport\x1a\x18.dfs.v1.ChunkReportReply(\x01\x12I\n" +
@@ -2177,7 +2307,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\rReplicaCopied\x12\x1c.dfs.v1.ReplicaCopiedRequest\x1a\x1a.dfs.v1.ReplicaCopiedReply\x12:\n" +
 	"\bAnnounce\x12\x17.dfs.v1.AnnounceRequest\x1a\x15.dfs.v1.AnnounceReply\x12.\n" +
 	"\x04Ping\x12\x13.dfs.v1.PingRequest\x1a\x11.dfs.v1.PingReply\x124\n" +
-	"\x06Survey\x12\x15.dfs.v1.SurveyRequest\x1a\x13.dfs.v1.SurveyReply\x12U\n" +
+	"\x06Survey\x12\x15.dfs.v1.SurveyRequest\x1a\x13.dfs.v1.SurveyReply\x12J\n" +
+	"\x0eCollectIntents\x12\x1d.dfs.v1.CollectIntentsRequest\x1a\x17.dfs.v1.CollectedIntent0\x01\x12U\n" +
 	"\x11ReportUnreachable\x12 .dfs.v1.ReportUnreachableRequest\x1a\x1e.dfs.v1.ReportUnreachableReplyB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
@@ -2192,75 +2323,79 @@ func file_dfs_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_cluster_proto_rawDescData
 }
 
-var file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_dfs_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_dfs_v1_cluster_proto_goTypes = []any{
 	(*AnnounceRequest)(nil),          // 0: dfs.v1.AnnounceRequest
 	(*AnnounceReply)(nil),            // 1: dfs.v1.AnnounceReply
 	(*PingRequest)(nil),              // 2: dfs.v1.PingRequest
 	(*PingReply)(nil),                // 3: dfs.v1.PingReply
-	(*ReportUnreachableRequest)(nil), // 4: dfs.v1.ReportUnreachableRequest
-	(*ReportUnreachableReply)(nil),   // 5: dfs.v1.ReportUnreachableReply
-	(*SurveyRequest)(nil),            // 6: dfs.v1.SurveyRequest
-	(*SurveyReply)(nil),              // 7: dfs.v1.SurveyReply
-	(*MasterVitals)(nil),             // 8: dfs.v1.MasterVitals
-	(*ReportListingRequest)(nil),     // 9: dfs.v1.ReportListingRequest
-	(*ReportListingReply)(nil),       // 10: dfs.v1.ReportListingReply
-	(*DiskUsage)(nil),                // 11: dfs.v1.DiskUsage
-	(*LinkUsage)(nil),                // 12: dfs.v1.LinkUsage
-	(*HeartbeatRequest)(nil),         // 13: dfs.v1.HeartbeatRequest
-	(*Admission)(nil),                // 14: dfs.v1.Admission
-	(*PermitKey)(nil),                // 15: dfs.v1.PermitKey
-	(*HeartbeatReply)(nil),           // 16: dfs.v1.HeartbeatReply
-	(*ChunkReport)(nil),              // 17: dfs.v1.ChunkReport
-	(*ChunkReportReply)(nil),         // 18: dfs.v1.ChunkReportReply
-	(*AcquireLeaseRequest)(nil),      // 19: dfs.v1.AcquireLeaseRequest
-	(*AcquireLeaseReply)(nil),        // 20: dfs.v1.AcquireLeaseReply
-	(*ReplicaCopiedRequest)(nil),     // 21: dfs.v1.ReplicaCopiedRequest
-	(*ReplicaCopiedReply)(nil),       // 22: dfs.v1.ReplicaCopiedReply
-	(*MasterRecord)(nil),             // 23: dfs.v1.MasterRecord
-	(*ServerDirectory)(nil),          // 24: dfs.v1.ServerDirectory
-	(*Volume)(nil),                   // 25: dfs.v1.Volume
-	(*ServerAddr)(nil),               // 26: dfs.v1.ServerAddr
-	(*Load)(nil),                     // 27: dfs.v1.Load
-	(*ChunkConfig)(nil),              // 28: dfs.v1.ChunkConfig
+	(*CollectIntentsRequest)(nil),    // 4: dfs.v1.CollectIntentsRequest
+	(*CollectedIntent)(nil),          // 5: dfs.v1.CollectedIntent
+	(*ReportUnreachableRequest)(nil), // 6: dfs.v1.ReportUnreachableRequest
+	(*ReportUnreachableReply)(nil),   // 7: dfs.v1.ReportUnreachableReply
+	(*SurveyRequest)(nil),            // 8: dfs.v1.SurveyRequest
+	(*SurveyReply)(nil),              // 9: dfs.v1.SurveyReply
+	(*MasterVitals)(nil),             // 10: dfs.v1.MasterVitals
+	(*ReportListingRequest)(nil),     // 11: dfs.v1.ReportListingRequest
+	(*ReportListingReply)(nil),       // 12: dfs.v1.ReportListingReply
+	(*DiskUsage)(nil),                // 13: dfs.v1.DiskUsage
+	(*LinkUsage)(nil),                // 14: dfs.v1.LinkUsage
+	(*HeartbeatRequest)(nil),         // 15: dfs.v1.HeartbeatRequest
+	(*Admission)(nil),                // 16: dfs.v1.Admission
+	(*PermitKey)(nil),                // 17: dfs.v1.PermitKey
+	(*HeartbeatReply)(nil),           // 18: dfs.v1.HeartbeatReply
+	(*ChunkReport)(nil),              // 19: dfs.v1.ChunkReport
+	(*ChunkReportReply)(nil),         // 20: dfs.v1.ChunkReportReply
+	(*AcquireLeaseRequest)(nil),      // 21: dfs.v1.AcquireLeaseRequest
+	(*AcquireLeaseReply)(nil),        // 22: dfs.v1.AcquireLeaseReply
+	(*ReplicaCopiedRequest)(nil),     // 23: dfs.v1.ReplicaCopiedRequest
+	(*ReplicaCopiedReply)(nil),       // 24: dfs.v1.ReplicaCopiedReply
+	(*MasterRecord)(nil),             // 25: dfs.v1.MasterRecord
+	(*ServerDirectory)(nil),          // 26: dfs.v1.ServerDirectory
+	(*Volume)(nil),                   // 27: dfs.v1.Volume
+	(*ServerAddr)(nil),               // 28: dfs.v1.ServerAddr
+	(*Load)(nil),                     // 29: dfs.v1.Load
+	(*ChunkConfig)(nil),              // 30: dfs.v1.ChunkConfig
 }
 var file_dfs_v1_cluster_proto_depIdxs = []int32{
-	23, // 0: dfs.v1.AnnounceRequest.record:type_name -> dfs.v1.MasterRecord
-	24, // 1: dfs.v1.AnnounceRequest.directories:type_name -> dfs.v1.ServerDirectory
-	8,  // 2: dfs.v1.SurveyRequest.vitals:type_name -> dfs.v1.MasterVitals
-	8,  // 3: dfs.v1.SurveyReply.vitals:type_name -> dfs.v1.MasterVitals
-	25, // 4: dfs.v1.DiskUsage.volume:type_name -> dfs.v1.Volume
-	26, // 5: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr
-	11, // 6: dfs.v1.HeartbeatRequest.disks:type_name -> dfs.v1.DiskUsage
-	27, // 7: dfs.v1.HeartbeatRequest.load:type_name -> dfs.v1.Load
-	12, // 8: dfs.v1.HeartbeatRequest.link:type_name -> dfs.v1.LinkUsage
-	24, // 9: dfs.v1.HeartbeatRequest.directories:type_name -> dfs.v1.ServerDirectory
-	26, // 10: dfs.v1.HeartbeatReply.members:type_name -> dfs.v1.ServerAddr
-	14, // 11: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
-	15, // 12: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
-	26, // 13: dfs.v1.HeartbeatReply.member_changes:type_name -> dfs.v1.ServerAddr
-	28, // 14: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
-	20, // 15: dfs.v1.AcquireLeaseReply.granted:type_name -> dfs.v1.AcquireLeaseReply
-	13, // 16: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
-	17, // 17: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
-	9,  // 18: dfs.v1.Cluster.ReportListing:input_type -> dfs.v1.ReportListingRequest
-	19, // 19: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
-	21, // 20: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
+	25, // 0: dfs.v1.AnnounceRequest.record:type_name -> dfs.v1.MasterRecord
+	26, // 1: dfs.v1.AnnounceRequest.directories:type_name -> dfs.v1.ServerDirectory
+	10, // 2: dfs.v1.SurveyRequest.vitals:type_name -> dfs.v1.MasterVitals
+	10, // 3: dfs.v1.SurveyReply.vitals:type_name -> dfs.v1.MasterVitals
+	27, // 4: dfs.v1.DiskUsage.volume:type_name -> dfs.v1.Volume
+	28, // 5: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr
+	13, // 6: dfs.v1.HeartbeatRequest.disks:type_name -> dfs.v1.DiskUsage
+	29, // 7: dfs.v1.HeartbeatRequest.load:type_name -> dfs.v1.Load
+	14, // 8: dfs.v1.HeartbeatRequest.link:type_name -> dfs.v1.LinkUsage
+	26, // 9: dfs.v1.HeartbeatRequest.directories:type_name -> dfs.v1.ServerDirectory
+	28, // 10: dfs.v1.HeartbeatReply.members:type_name -> dfs.v1.ServerAddr
+	16, // 11: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
+	17, // 12: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
+	28, // 13: dfs.v1.HeartbeatReply.member_changes:type_name -> dfs.v1.ServerAddr
+	30, // 14: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
+	22, // 15: dfs.v1.AcquireLeaseReply.granted:type_name -> dfs.v1.AcquireLeaseReply
+	15, // 16: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
+	19, // 17: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
+	11, // 18: dfs.v1.Cluster.ReportListing:input_type -> dfs.v1.ReportListingRequest
+	21, // 19: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
+	23, // 20: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
 	0,  // 21: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
 	2,  // 22: dfs.v1.Cluster.Ping:input_type -> dfs.v1.PingRequest
-	6,  // 23: dfs.v1.Cluster.Survey:input_type -> dfs.v1.SurveyRequest
-	4,  // 24: dfs.v1.Cluster.ReportUnreachable:input_type -> dfs.v1.ReportUnreachableRequest
-	16, // 25: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
-	18, // 26: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
-	10, // 27: dfs.v1.Cluster.ReportListing:output_type -> dfs.v1.ReportListingReply
-	20, // 28: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
-	22, // 29: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
-	1,  // 30: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
-	3,  // 31: dfs.v1.Cluster.Ping:output_type -> dfs.v1.PingReply
-	7,  // 32: dfs.v1.Cluster.Survey:output_type -> dfs.v1.SurveyReply
-	5,  // 33: dfs.v1.Cluster.ReportUnreachable:output_type -> dfs.v1.ReportUnreachableReply
-	25, // [25:34] is the sub-list for method output_type
-	16, // [16:25] is the sub-list for method input_type
+	8,  // 23: dfs.v1.Cluster.Survey:input_type -> dfs.v1.SurveyRequest
+	4,  // 24: dfs.v1.Cluster.CollectIntents:input_type -> dfs.v1.CollectIntentsRequest
+	6,  // 25: dfs.v1.Cluster.ReportUnreachable:input_type -> dfs.v1.ReportUnreachableRequest
+	18, // 26: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
+	20, // 27: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
+	12, // 28: dfs.v1.Cluster.ReportListing:output_type -> dfs.v1.ReportListingReply
+	22, // 29: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
+	24, // 30: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
+	1,  // 31: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
+	3,  // 32: dfs.v1.Cluster.Ping:output_type -> dfs.v1.PingReply
+	9,  // 33: dfs.v1.Cluster.Survey:output_type -> dfs.v1.SurveyReply
+	5,  // 34: dfs.v1.Cluster.CollectIntents:output_type -> dfs.v1.CollectedIntent
+	7,  // 35: dfs.v1.Cluster.ReportUnreachable:output_type -> dfs.v1.ReportUnreachableReply
+	26, // [26:36] is the sub-list for method output_type
+	16, // [16:26] is the sub-list for method input_type
 	16, // [16:16] is the sub-list for extension type_name
 	16, // [16:16] is the sub-list for extension extendee
 	0,  // [0:16] is the sub-list for field type_name
@@ -2274,14 +2409,14 @@ func file_dfs_v1_cluster_proto_init() {
 	file_dfs_v1_common_proto_init()
 	file_dfs_v1_load_proto_init()
 	file_dfs_v1_state_proto_init()
-	file_dfs_v1_cluster_proto_msgTypes[11].OneofWrappers = []any{}
+	file_dfs_v1_cluster_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_cluster_proto_rawDesc), len(file_dfs_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -29,6 +29,7 @@ const (
 	Cluster_Announce_FullMethodName          = "/dfs.v1.Cluster/Announce"
 	Cluster_Ping_FullMethodName              = "/dfs.v1.Cluster/Ping"
 	Cluster_Survey_FullMethodName            = "/dfs.v1.Cluster/Survey"
+	Cluster_CollectIntents_FullMethodName    = "/dfs.v1.Cluster/CollectIntents"
 	Cluster_ReportUnreachable_FullMethodName = "/dfs.v1.Cluster/ReportUnreachable"
 )
 
@@ -54,6 +55,8 @@ type ClusterClient interface {
 	Ping(ctx context.Context, in *PingRequest, opts ...grpc.CallOption) (*PingReply, error)
 	// Survey exchanges the vitals of two masters, neither of which need lead.
 	Survey(ctx context.Context, in *SurveyRequest, opts ...grpc.CallOption) (*SurveyReply, error)
+	// CollectIntents gives a new leader the intents that another master has witnessed.
+	CollectIntents(ctx context.Context, in *CollectIntentsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CollectedIntent], error)
 	// ReportUnreachable tells a follower that a client cannot reach the leader.
 	ReportUnreachable(ctx context.Context, in *ReportUnreachableRequest, opts ...grpc.CallOption) (*ReportUnreachableReply, error)
 }
@@ -152,6 +155,25 @@ func (c *clusterClient) Survey(ctx context.Context, in *SurveyRequest, opts ...g
 	return out, nil
 }
 
+func (c *clusterClient) CollectIntents(ctx context.Context, in *CollectIntentsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CollectedIntent], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Cluster_ServiceDesc.Streams[2], Cluster_CollectIntents_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[CollectIntentsRequest, CollectedIntent]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_CollectIntentsClient = grpc.ServerStreamingClient[CollectedIntent]
+
 func (c *clusterClient) ReportUnreachable(ctx context.Context, in *ReportUnreachableRequest, opts ...grpc.CallOption) (*ReportUnreachableReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReportUnreachableReply)
@@ -184,6 +206,8 @@ type ClusterServer interface {
 	Ping(context.Context, *PingRequest) (*PingReply, error)
 	// Survey exchanges the vitals of two masters, neither of which need lead.
 	Survey(context.Context, *SurveyRequest) (*SurveyReply, error)
+	// CollectIntents gives a new leader the intents that another master has witnessed.
+	CollectIntents(*CollectIntentsRequest, grpc.ServerStreamingServer[CollectedIntent]) error
 	// ReportUnreachable tells a follower that a client cannot reach the leader.
 	ReportUnreachable(context.Context, *ReportUnreachableRequest) (*ReportUnreachableReply, error)
 	mustEmbedUnimplementedClusterServer()
@@ -219,6 +243,9 @@ func (UnimplementedClusterServer) Ping(context.Context, *PingRequest) (*PingRepl
 }
 func (UnimplementedClusterServer) Survey(context.Context, *SurveyRequest) (*SurveyReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Survey not implemented")
+}
+func (UnimplementedClusterServer) CollectIntents(*CollectIntentsRequest, grpc.ServerStreamingServer[CollectedIntent]) error {
+	return status.Error(codes.Unimplemented, "method CollectIntents not implemented")
 }
 func (UnimplementedClusterServer) ReportUnreachable(context.Context, *ReportUnreachableRequest) (*ReportUnreachableReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportUnreachable not implemented")
@@ -366,6 +393,17 @@ func _Cluster_Survey_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_CollectIntents_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(CollectIntentsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ClusterServer).CollectIntents(m, &grpc.GenericServerStream[CollectIntentsRequest, CollectedIntent]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_CollectIntentsServer = grpc.ServerStreamingServer[CollectedIntent]
+
 func _Cluster_ReportUnreachable_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ReportUnreachableRequest)
 	if err := dec(in); err != nil {
@@ -431,6 +469,11 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 			StreamName:    "ReportChunks",
 			Handler:       _Cluster_ReportChunks_Handler,
 			ClientStreams: true,
+		},
+		{
+			StreamName:    "CollectIntents",
+			Handler:       _Cluster_CollectIntents_Handler,
+			ServerStreams: true,
 		},
 	},
 	Metadata: "dfs/v1/cluster.proto",

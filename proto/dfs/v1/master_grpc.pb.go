@@ -42,6 +42,8 @@ const (
 	Master_RemoveXattr_FullMethodName       = "/dfs.v1.Master/RemoveXattr"
 	Master_Batch_FullMethodName             = "/dfs.v1.Master/Batch"
 	Master_ChangeNames_FullMethodName       = "/dfs.v1.Master/ChangeNames"
+	Master_Witness_FullMethodName           = "/dfs.v1.Master/Witness"
+	Master_StoreContent_FullMethodName      = "/dfs.v1.Master/StoreContent"
 	Master_Accessed_FullMethodName          = "/dfs.v1.Master/Accessed"
 	Master_Open_FullMethodName              = "/dfs.v1.Master/Open"
 	Master_Close_FullMethodName             = "/dfs.v1.Master/Close"
@@ -133,6 +135,10 @@ type MasterClient interface {
 	Batch(ctx context.Context, in *BatchRequest, opts ...grpc.CallOption) (*BatchReply, error)
 	// ChangeNames commits the write-back changes that a session has made locally in directories delegated to it.
 	ChangeNames(ctx context.Context, in *ChangeNamesRequest, opts ...grpc.CallOption) (*ChangeNamesReply, error)
+	// Witness logs intents on one of several masters, which need not lead. It needs apply level 26.
+	Witness(ctx context.Context, in *WitnessRequest, opts ...grpc.CallOption) (*WitnessReply, error)
+	// StoreContent commits the bytes of a new small file, unless the file has got them otherwise. It is idempotent.
+	StoreContent(ctx context.Context, in *StoreContentRequest, opts ...grpc.CallOption) (*StoreContentReply, error)
 	// Accessed advances access times. It is idempotent.
 	Accessed(ctx context.Context, in *AccessedRequest, opts ...grpc.CallOption) (*AccessedReply, error)
 	// File data: open handles, inline data and chunk locations.
@@ -435,6 +441,26 @@ func (c *masterClient) ChangeNames(ctx context.Context, in *ChangeNamesRequest, 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ChangeNamesReply)
 	err := c.cc.Invoke(ctx, Master_ChangeNames_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) Witness(ctx context.Context, in *WitnessRequest, opts ...grpc.CallOption) (*WitnessReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(WitnessReply)
+	err := c.cc.Invoke(ctx, Master_Witness_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) StoreContent(ctx context.Context, in *StoreContentRequest, opts ...grpc.CallOption) (*StoreContentReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StoreContentReply)
+	err := c.cc.Invoke(ctx, Master_StoreContent_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1070,6 +1096,10 @@ type MasterServer interface {
 	Batch(context.Context, *BatchRequest) (*BatchReply, error)
 	// ChangeNames commits the write-back changes that a session has made locally in directories delegated to it.
 	ChangeNames(context.Context, *ChangeNamesRequest) (*ChangeNamesReply, error)
+	// Witness logs intents on one of several masters, which need not lead. It needs apply level 26.
+	Witness(context.Context, *WitnessRequest) (*WitnessReply, error)
+	// StoreContent commits the bytes of a new small file, unless the file has got them otherwise. It is idempotent.
+	StoreContent(context.Context, *StoreContentRequest) (*StoreContentReply, error)
 	// Accessed advances access times. It is idempotent.
 	Accessed(context.Context, *AccessedRequest) (*AccessedReply, error)
 	// File data: open handles, inline data and chunk locations.
@@ -1234,6 +1264,12 @@ func (UnimplementedMasterServer) Batch(context.Context, *BatchRequest) (*BatchRe
 }
 func (UnimplementedMasterServer) ChangeNames(context.Context, *ChangeNamesRequest) (*ChangeNamesReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ChangeNames not implemented")
+}
+func (UnimplementedMasterServer) Witness(context.Context, *WitnessRequest) (*WitnessReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Witness not implemented")
+}
+func (UnimplementedMasterServer) StoreContent(context.Context, *StoreContentRequest) (*StoreContentReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method StoreContent not implemented")
 }
 func (UnimplementedMasterServer) Accessed(context.Context, *AccessedRequest) (*AccessedReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Accessed not implemented")
@@ -1772,6 +1808,42 @@ func _Master_ChangeNames_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(MasterServer).ChangeNames(ctx, req.(*ChangeNamesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_Witness_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(WitnessRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).Witness(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_Witness_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).Witness(ctx, req.(*WitnessRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_StoreContent_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StoreContentRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).StoreContent(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_StoreContent_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).StoreContent(ctx, req.(*StoreContentRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2863,6 +2935,14 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ChangeNames",
 			Handler:    _Master_ChangeNames_Handler,
+		},
+		{
+			MethodName: "Witness",
+			Handler:    _Master_Witness_Handler,
+		},
+		{
+			MethodName: "StoreContent",
+			Handler:    _Master_StoreContent_Handler,
 		},
 		{
 			MethodName: "Accessed",
