@@ -45,6 +45,7 @@ type row struct {
 	floor    func(loopCosts) float64 // of the CPU time per GiB; may be nil
 	rounds   int                     // if not 0, an upper limit for the -rounds flag
 	usesBase bool                    // the row runs the base's client against this build, so there is nothing to compare
+	onlyDFS  bool                    // with -peers, other systems skip the row
 }
 
 // errSkipped means that this build or this machine cannot run a row.
@@ -67,6 +68,7 @@ type result struct {
 	CPUPerGiB   float64     `json:"cpu_seconds_per_gib,omitempty"`
 	FloorPerGiB float64     `json:"floor_cpu_seconds_per_gib,omitempty"`
 	PerFile     *masterWork `json:"per_file,omitempty"`
+	Latencies   *latencies  `json:"latencies,omitempty"` // in a comparison with peers
 	// CPU time of all processes, for the row and for a baseline that also consists of calls.
 	CPUPerCall     float64 `json:"cpu_microseconds_per_call,omitempty"`
 	BaseCPUPerCall float64 `json:"base_cpu_microseconds_per_call,omitempty"`
@@ -92,16 +94,23 @@ func main() {
 	plain := flag.Bool("plain", false, "measure a cluster with one master and no TLS, and add the rows that need one")
 	peers := flag.Bool("peers", false, "compare mounts of dfs with MooseFS and SeaweedFS, if their programs are in PATH")
 	systems := flag.String("systems", ".", "with -peers, regular expression that selects the systems; -base-dfs adds the system \"base\"")
+	onLAN := flag.Bool("lan", false, "with -peers, make round trips take 0.4 ms, and the masters' syncs 5 ms")
+	subtree := flag.String("subtree", "", "with -peers, a directory in Go's src/crypto that replaces the whole, for shorter runs")
 	hardDisks := flag.Bool("hard-disks", false, "like -peers, but on simulated hard disks, and with rows for those")
 	closed := flag.Bool("closed-files", false, "measure programs that write many files on simulated hard disks, beside ext4 and the base")
 	serveDisk := flag.String("serve-disk", "", "used by -hard-disks: simulate a disk whose blocks are in this file")
+	delay := flag.String("serve-delay", "", "used by -lan: delay packets or syncs")
 	flag.Parse()
+	if (*onLAN || *subtree != "") && !*peers {
+		fmt.Fprintln(os.Stderr, "bench: -lan and -subtree need -peers")
+		os.Exit(2)
+	}
 	if *rounds < 1 || *mib < 4 || *mib%4 != 0 || *hardDisks && *mib%8 != 0 {
 		fmt.Fprintln(os.Stderr, "bench: -rounds must be positive, and -mib a positive multiple of 4, or of 8 with -hard-disks")
 		os.Exit(2)
 	}
 	e := &env{bin: *dfsBin, baseBin: *baseBin, dir: *dir, servers: defaultServers, streamBytes: int64(*mib) << 20, files: *files, changes: *changes, window: *window}
-	e.mostRounds = *mostRounds
+	e.mostRounds, e.onLAN, e.subtree = *mostRounds, *onLAN, *subtree
 	if !*plain {
 		e.setup = recommended
 	}
@@ -111,6 +120,9 @@ func main() {
 	err := profiled(*profile, func() error {
 		if *serveDisk != "" {
 			return serveHardDisk(*serveDisk)
+		}
+		if *delay != "" {
+			return serveDelay(*delay)
 		}
 		if *trials > 0 {
 			return stalls(ctx, e, *match, *jsonOut, *trials)

@@ -64,6 +64,9 @@ type env struct {
 	// These are used only with -peers.
 	root      string      // the directory in which workloads run
 	spawned   []*exec.Cmd // the processes of another file system
+	subtree   string      // of Go's src/crypto, or ""
+	onLAN     bool
+	lan       *lan // nil on loopback
 	hardDisks bool
 	disks     []mountedDisk
 }

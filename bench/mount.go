@@ -93,9 +93,18 @@ func (e *env) ensureMount(ctx context.Context) error {
 	return e.mountWith(ctx, "")
 }
 
-// mountWith mounts the cluster with additional options. The mount reads through sockets.
+// mountWith mounts the cluster with additional options.
 func (e *env) mountWith(ctx context.Context, options string) error {
 	dir := filepath.Join(e.dir, "mnt")
+	err := e.mountAt(ctx, dir, options)
+	if err == nil {
+		e.mount = dir
+	}
+	return err
+}
+
+// mountAt mounts the cluster on dir. The mount reads through sockets.
+func (e *env) mountAt(ctx context.Context, dir, options string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -108,7 +117,6 @@ func (e *env) mountWith(ctx context.Context, options string) error {
 		}
 		return err
 	}
-	e.mount = dir
 	return nil
 }
 

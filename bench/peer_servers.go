@@ -163,12 +163,15 @@ var mooseFSPrograms = []string{"mfsmaster", "mfschunkserver", "mfsmount", "mfsse
 func startMooseFS(ctx context.Context, e *env) (string, error) {
 	const common = "WORKING_USER = root\nWORKING_GROUP = root\nDATA_PATH = %[1]s\n"
 	dir, mnt := filepath.Join(e.dir, "master"), filepath.Join(e.dir, "mnt")
-	if err := e.spawn("master", map[string]string{
+	files := map[string]string{
 		"config":       fmt.Sprintf(common+"EXPORTS_FILENAME = %[1]s/exports\nTOPOLOGY_FILENAME = %[1]s/topology\n", dir),
 		"exports":      "* / rw,alldirs,admin,maproot=0:0\n",
 		"topology":     "",
 		"metadata.mfs": "MFSM NEW",
-	}, "mfsmaster", "-f", "-c", filepath.Join(dir, "config")); err != nil {
+	}
+	if err := e.lan.withSlowSyncs(func() error {
+		return e.spawn("master", files, "mfsmaster", "-f", "-c", filepath.Join(dir, "config"))
+	}); err != nil {
 		return "", err
 	}
 	if err := e.awaitPort(ctx, 9421); err != nil {

@@ -28,21 +28,25 @@ type contender struct {
 	// start starts the system in e.dir, and returns the directory in which workloads run.
 	start       func(ctx context.Context, e *env) (string, error)
 	onHardDisks bool // start obeys e.hardDisks
+	onLAN       bool // start obeys e.lan
 
 	env *env
 }
 
+// baseSystem is the name of the earlier build.
+const baseSystem = "base"
+
 // contenders returns the systems whose names match. The earlier build in baseBin may be one.
 func contenders(names *regexp.Regexp, baseBin string) []*contender {
 	all := []*contender{
-		{name: "dfs", start: startDFS(recommended), onHardDisks: true},
-		{name: "dfs without TLS", start: startDFS(setup{threeMasters: true}), onHardDisks: true},
-		{name: "MooseFS", peer: true, programs: mooseFSPrograms, start: startMooseFS, onHardDisks: true},
+		{name: "dfs", start: startDFS(recommended), onHardDisks: true, onLAN: true},
+		{name: "dfs without TLS", start: startDFS(setup{threeMasters: true}), onHardDisks: true, onLAN: true},
+		{name: "MooseFS", peer: true, programs: mooseFSPrograms, start: startMooseFS, onHardDisks: true, onLAN: true},
 		{name: "SeaweedFS", peer: true, programs: []string{"weed"}, start: startSeaweedFS},
 		{name: "local disk", start: func(_ context.Context, e *env) (string, error) { return e.dir, nil }},
 	}
 	if baseBin != "" {
-		all = append(all, &contender{name: "base", onHardDisks: true, start: func(ctx context.Context, e *env) (string, error) {
+		all = append(all, &contender{name: baseSystem, onHardDisks: true, onLAN: true, start: func(ctx context.Context, e *env) (string, error) {
 			e.bin = baseBin
 			return startDFS(recommended)(ctx, e)
 		}})
@@ -55,6 +59,11 @@ func startDFS(s setup) func(context.Context, *env) (string, error) {
 		e.setup, e.servers = s, replicas
 		if err := e.start(ctx); err != nil {
 			return "", err
+		}
+		if e.lan != nil {
+			if err := e.slowDownMasters(ctx); err != nil {
+				return "", err
+			}
 		}
 		if e.hardDisks {
 			if err := e.moveToHardDisks(ctx); err != nil {
@@ -70,9 +79,9 @@ func peerRow(name, unit string, w work) row {
 	return row{name: name, unit: unit, run: func(ctx context.Context, e *env) (float64, error) { return in(ctx, e, e.root, w) }}
 }
 
-// peerRows returns the rows of the comparison. Higher values are better in all of them.
+// peerRows returns the rows of the comparison. Higher values are better, except for CPU times.
 func peerRows() []row {
-	return append([]row{
+	return slices.Concat([]row{
 		peerRow("stream: write until fsync", "MiB/s", writeUntilFsync(1)),
 		peerRow("stream: write until fsync, 4 streams", "MiB/s", writeUntilFsync(4)),
 		peerRow("stream: write until sync", "MiB/s", writeUntilSync(1)),
@@ -90,7 +99,7 @@ func peerRows() []row {
 		peerRow("small: readdir, cold", "/s", listingCold),
 		peerRow("small: write a 4 KiB file", "/s", creating(4*dfs.KiB)),
 		peerRow("small: read a 4 KiB file, cold", "/s", readingCold),
-	}, treeRows()...)
+	}, treeRows(), masterRows())
 }
 
 // writeUntilFsync is writeStreams, and keeps its unwritten data out of the next system's turn.
@@ -136,16 +145,26 @@ func comparePeers(ctx context.Context, e *env, chosen []row, systems, jsonOut st
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if e.onLAN {
+		e.lan, err = startLAN(ctx, dir)
+		defer func() { err = errors.Join(err, e.lan.stop()) }()
+		if err != nil {
+			return fmt.Errorf("starting the LAN: %w", err)
+		}
+	}
 	var running []*contender
 	for i, c := range contenders(names, e.baseBin) {
-		if e.hardDisks && !c.onHardDisks {
+		if e.hardDisks && !c.onHardDisks || e.onLAN && !c.onLAN {
 			continue
 		}
 		if missing := slices.IndexFunc(c.programs, notInPath); missing >= 0 {
 			fmt.Fprintf(os.Stderr, "%s is skipped: %s is not in PATH\n", c.name, c.programs[missing])
 			continue
 		}
-		c.env = &env{bin: e.bin, tree: tree, dir: filepath.Join(dir, fmt.Sprint(i)), streamBytes: e.streamBytes, window: e.window, hardDisks: e.hardDisks}
+		c.env = &env{
+			bin: e.bin, tree: tree, subtree: e.subtree, dir: filepath.Join(dir, fmt.Sprint(i)),
+			streamBytes: e.streamBytes, window: e.window, hardDisks: e.hardDisks, lan: e.lan,
+		}
 		if err := os.Mkdir(c.env.dir, 0o755); err != nil {
 			return err
 		}
@@ -155,20 +174,36 @@ func comparePeers(ctx context.Context, e *env, chosen []row, systems, jsonOut st
 		}
 		running = append(running, c)
 	}
+	return e.measurePeers(ctx, running, chosen, jsonOut, rounds)
+}
+
+// measurePeers measures the rows on running systems, and the latencies before each row.
+func (e *env) measurePeers(ctx context.Context, running []*contender, chosen []row, jsonOut string, rounds int) error {
 	w := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
 	defer w.Flush()
 	for _, c := range running {
 		fmt.Fprintf(w, "\t%s", c.name)
 	}
-	fmt.Fprintln(w, "\tfirst / best peer")
+	fmt.Fprintln(w, "\tfirst / best peer\tfirst / base\tround trip\tsync")
 	var all []result
 	for _, r := range chosen {
-		results, err := measureInTurns(ctx, running, r, rounds, e.mostRounds)
+		systems := slices.DeleteFunc(slices.Clone(running), func(c *contender) bool { return r.onlyDFS && c.env.cluster == nil })
+		if len(systems) == 0 {
+			continue
+		}
+		got, err := e.lan.measure(systems[0].env.dir)
+		if err != nil {
+			return err
+		}
+		results, err := measureInTurns(ctx, systems, r, rounds, e.mostRounds)
 		if err != nil {
 			return fmt.Errorf("%s: %w", r.name, err)
 		}
-		all = append(all, results...)
-		cells := peerCells(running, results)
+		for _, res := range results {
+			res.Latencies = got
+			all = append(all, res)
+		}
+		cells := append(peerCells(running, results), fmt.Sprintf("%.2f ms", got.RoundTrip), fmt.Sprintf("%.1f ms", got.Sync))
 		fmt.Fprintf(w, "%s, %s\t%s\n", r.name, r.unit, strings.Join(cells, "\t"))
 		fmt.Fprintf(os.Stderr, "%-32s %s\n", r.name, strings.Join(cells, " | "))
 	}
@@ -214,10 +249,17 @@ func measureInTurns(ctx context.Context, all []*contender, r row, rounds, most i
 	return results, nil
 }
 
-// peerCells returns each system's median, and the ratio of the first system to the best peer.
+// peerCells returns each system's median, and the ratios of the first result to the best peer and
+// to the base. A system may lack a result.
 func peerCells(all []*contender, results []result) (cells []string) {
-	best := 0.0
-	for i, res := range results {
+	best, toPeer, toBase := 0.0, "–", "–"
+	for _, c := range all {
+		i := slices.IndexFunc(results, func(res result) bool { return res.System == c.name })
+		if i < 0 {
+			cells = append(cells, "–")
+			continue
+		}
+		res, first := results[i], results[0]
 		cell := fmt.Sprintf("%.0f", res.Value)
 		if res.CPUPerGiB > 0 {
 			cell += fmt.Sprintf(" (%.2f CPU s/GiB)", res.CPUPerGiB)
@@ -225,12 +267,11 @@ func peerCells(all []*contender, results []result) (cells []string) {
 			cell += fmt.Sprintf(" (%.1f CPU µs)", res.CPUPerCall)
 		}
 		cells = append(cells, cell)
-		if all[i].peer {
-			best = max(best, res.Value)
+		if c.peer && res.Value > best {
+			best, toPeer = res.Value, fmt.Sprintf("%.2f ±%.0f %%", first.Value/res.Value, 100*first.Spread)
+		} else if c.name == baseSystem {
+			toBase = fmt.Sprintf("%.2f ±%.0f %%", first.Value/res.Value, 100*stats.Spread(first.Values, res.Values))
 		}
 	}
-	if best == 0 {
-		return append(cells, "–")
-	}
-	return append(cells, fmt.Sprintf("%.2f ±%.0f %%", results[0].Value/best, 100*results[0].Spread))
+	return append(cells, toPeer, toBase)
 }

@@ -38,9 +38,10 @@ func after(first, timed string) work {
 	}
 }
 
-// script runs a script with Go's sources in $TREE, and a local $HOME. Seconds.
+// script runs a script with Go's sources in $TREE, e.crypto() in $CRYPTO, and a local $HOME.
+// Seconds.
 func (e *env) script(ctx context.Context, dir, text string) (float64, error) {
-	return script(ctx, dir, text, "TREE="+e.tree, "HOME="+e.dir)
+	return script(ctx, dir, text, "TREE="+e.tree, "CRYPTO="+e.crypto(), "HOME="+e.dir)
 }
 
 const initDBProgram = "/usr/lib/postgresql/*/bin/initdb"

@@ -28,7 +28,7 @@ func parts() []part {
 		{name: "reads", flags: peers + " -rounds 11", rows: "^stream: read, cold, 4"},
 		{name: "warm", flags: peers, rows: "^stream: read, warm"},
 		{name: "small", flags: peers + " -most-rounds 31", rows: "^small"},
-		{name: "programs", flags: "-peers -systems ^dfs$|MooseFS -rounds 11", rows: "^tree"},
+		{name: "programs", flags: "-peers -systems ^dfs$|MooseFS -rounds 11", rows: "^tree: (cp|tar|git clone|rm|find|cat|ls)"},
 		{name: "disks", flags: "-hard-disks"},
 		{name: "trees", flags: "-rounds 11 -most-rounds 31", rows: "^per file: (cp|cat)"},
 		{name: "coding", rows: "^coding"},
