@@ -194,10 +194,11 @@ func mayImport() map[string][]string {
 		"fusefs/internal/history": {},
 		"fusefs/internal/proc":    {"client", "internal/procstat"},
 
-		"fusefs":               {"internal/kernel", "internal/platform", "fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording", "internal/fdpass"},
-		"testcluster":          {"…"},
-		"testcluster/failslow": {},
-		"testcluster/patching": {},
+		"fusefs":                 {"internal/kernel", "internal/platform", "fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording", "internal/fdpass"},
+		"testcluster":            {"…"},
+		"testcluster/failslow":   {},
+		"testcluster/patching":   {},
+		"testcluster/smallfiles": {},
 
 		// Of the servers' subpackages, only those whose types appear in their Config.
 		"cmd/dfs": {"cmd/dfs/internal/…", "master/settings", "internal/…"},
