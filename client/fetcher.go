@@ -40,9 +40,12 @@ func (f fetcher) Size(inode dfs.InodeID) int64 {
 	return 0
 }
 
-// open opens a file for reading. It returns nil if that takes a call to the leader.
+// open opens a file for reading, as root or as its owner. It returns nil if that takes a call to
+// the leader. A program gets the prefetched bytes only after an open of its own.
 func (f fetcher) open(inode dfs.InodeID) *files.File {
-	file, _ := f.c.files.OpenLeased(inode, func(a *metacache.Attr) bool { return f.c.permits(Caller{}, a, namespace.Read) })
+	file, _ := f.c.files.OpenLeased(inode, func(a *metacache.Attr) bool {
+		return f.c.permits(Caller{}, a, namespace.Read) || f.c.permits(Caller{UID: a.UID, GID: a.GID}, a, namespace.Read)
+	})
 	return file
 }
 

@@ -2,12 +2,14 @@ package master
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -42,7 +44,9 @@ func (s masterService) getChunksOfMany(ctx context.Context, r *dfsv1.GetChunksRe
 	}
 	reply, err := s.GetChunks(ctx, r)
 	wg.Wait()
-	if err != nil {
+	if r.GetSpeculative() && errors.Is(err, dfserr.ErrInUse) { // the other files are wanted just as much
+		reply = &dfsv1.GetChunksReply{}
+	} else if err != nil {
 		return nil, err
 	}
 	free := dfs.PrefetchBytes

@@ -215,3 +215,38 @@ func TestPrefetchChecksEachFile(t *testing.T) {
 		t.Errorf("the audit log has %d refused prefetches (%v), want one:\n%s", n, err, text)
 	}
 }
+
+// TestPrefetchOfPrivateFiles: a machine on which root counts as nobody prefetches its users' files.
+func TestPrefetchOfPrivateFiles(t *testing.T) {
+	const files = 100
+	var calls atomic.Int64
+	cfg := Config{Certificates: true, Client: func(c *client.Config) { c.CacheNames = true }}
+	cfg.Faults = func(_ context.Context, _, method string) rpc.Fault {
+		if method == dfsv1.Master_GetChunks_FullMethodName {
+			calls.Add(1)
+		}
+		return rpc.Fault{}
+	}
+	withDirD(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster, writer *client.Client) {
+		for i := range files {
+			check(t, writer.WriteFile(ctx, fmt.Sprintf("/d/%03d", i), []byte("text"), 0o600))
+		}
+		reader, who := cl.dial(ctx, t), client.Caller{UID: 1000, GID: 1000}
+		defer reader.Close()
+		time.Sleep(time.Second) // Its cache is trusted by then.
+		dir, err := reader.Inodes().Lookup(ctx, who, dfs.RootInode, []byte("d"))
+		check(t, err)
+		page, err := reader.Inodes().ReadDir(ctx, who, dir.Inode, nil, files)
+		check(t, err)
+		calls.Store(0)
+		for _, e := range page.Entries {
+			f, _, err := reader.Inodes().OpenFile(ctx, who, e.Attr.Inode, true, false)
+			check(t, err)
+			check(t, second(f.ReadAt(make([]byte, 4), 0)))
+			check(t, f.Close())
+		}
+		if n := calls.Load(); n > files/4 {
+			t.Errorf("%d files take %d calls", len(page.Entries), n)
+		}
+	})
+}

@@ -10,7 +10,7 @@ const (
 	blockBits = 6
 	// blockMisses is how many reads must miss in a block before the rest of it is prefetched. A
 	// program that reads one file of 40 seldom gets that far.
-	blockMisses = 5
+	blockMisses = 6
 	// blocksMax bounds the blocks whose misses are counted.
 	blocksMax = 4096
 	// unreadMax bounds the prefetched bytes that no program has read. Each byte that misses writes

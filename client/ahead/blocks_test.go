@@ -13,11 +13,11 @@ func TestBlockIsDue(t *testing.T) {
 		missed []dfs.InodeID
 		due    []int // indexes into missed
 	}{
-		"four misses":            {missed: []dfs.InodeID{64, 70, 80, 127}},
-		"five misses":            {missed: []dfs.InodeID{127, 64, 80, 70, 90}, due: []int{4}},
-		"the adjacent blocks":    {missed: []dfs.InodeID{63, 64, 70, 80, 127, 128}},
-		"two blocks in turn":     {missed: []dfs.InodeID{1, 65, 2, 66, 3, 67, 4, 68, 5, 69}, due: []int{8, 9}},
-		"the count starts again": {missed: []dfs.InodeID{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}, due: []int{4, 9}},
+		"five misses":            {missed: []dfs.InodeID{64, 70, 80, 90, 127}},
+		"six misses":             {missed: []dfs.InodeID{127, 64, 80, 70, 90, 100}, due: []int{5}},
+		"the adjacent blocks":    {missed: []dfs.InodeID{63, 64, 70, 80, 90, 127, 128}},
+		"two blocks in turn":     {missed: []dfs.InodeID{1, 65, 2, 66, 3, 67, 4, 68, 5, 69, 6, 70}, due: []int{10, 11}},
+		"the count starts again": {missed: []dfs.InodeID{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12}, due: []int{5, 11}},
 	} {
 		var b blocks
 		for i, inode := range tc.missed {
@@ -143,6 +143,7 @@ func TestBytesFetchedAhead(t *testing.T) {
 		{"ten times the cache, shuffled", 10 * contentsMax, shuffled, 1.5, 0},
 		{"ten times the cache, two epochs", 10 * contentsMax, twice, 1.5, 0},
 		{"any one file of 40", 10 * contentsMax, sample, 3, 0},
+		{"any one file of 40, of a small set", contentsMax / 4, sample, 3, 0},
 		{"every 40th file", 10 * contentsMax, stride, 3, 0},
 	} {
 		for _, size := range []int{4 * dfs.KiB, 16 * dfs.KiB, 64 * dfs.KiB} {

@@ -69,8 +69,8 @@ func TestCostOfReads(t *testing.T) {
 		c.populate(append(data, source...))
 		files := shuffled(data.files())
 		c.wantCost("shuffled stat", data, cost{0.017, 0.017, 0.004}, func(m *mount) { m.statAll(files) })
-		c.wantCost("the day's first shuffled reads", data, cost{0.115, 0.14, 0.01}, func(m *mount) { m.readAll(files) })
-		c.wantCost("later shuffled reads", data, cost{0.115, 0.135, 0.004}, func(m *mount) { m.readAll(files) })
+		c.wantCost("the day's first shuffled reads", data, cost{0.13, 0.155, 0.01}, func(m *mount) { m.readAll(files) })
+		c.wantCost("later shuffled reads", data, cost{0.13, 0.15, 0.004}, func(m *mount) { m.readAll(files) })
 		c.wantCost("git status", source, cost{0.62, 0.68, 0.035}, func(m *mount) { m.gitStatus(source) })
 	})
 }

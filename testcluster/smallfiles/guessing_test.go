@@ -140,15 +140,20 @@ func TestGuessingPassesUnconfirmedRecall(t *testing.T) {
 // A client prefetches only leased files. So the leader meets an open file only if its writer has
 // come while the request was in flight.
 func TestPrefetchSkipsFileThatWasJustOpened(t *testing.T) {
+	t.Run("later in the batch", func(t *testing.T) { testPrefetchSkipsOpenFile(t, 16) })
+	t.Run("first in the batch", func(t *testing.T) { testPrefetchSkipsOpenFile(t, 17) })
+}
+
+func testPrefetchSkipsOpenFile(t *testing.T, first int) {
 	run(t, func(c *cluster) {
 		all, others := delegatedTree()
 		c.populate(all)
 		writer, reader := c.mount(), c.mount()
 		reader.list("d")
-		reader.readAll(others[16:18])
+		reader.readAll(others[first : first+2])
 		reader.inject("GetChunks", rpc.Fault{Delay: 200 * time.Millisecond})
 		var reading sync.WaitGroup
-		reading.Go(func() { reader.read(others[18]) }) // the third file starts the prefetch of d/log
+		reading.Go(func() { reader.read(others[first+2]) }) // the third file starts the prefetch of d/log
 		time.Sleep(time.Millisecond)
 		writeBacks["file"](writer)()
 		c.Net.Pause(writer.host)
@@ -156,7 +161,7 @@ func TestPrefetchSkipsFileThatWasJustOpened(t *testing.T) {
 			c.check(c.PauseChunkserver(c.ctx, i))
 		}
 		reading.Wait()
-		if wait := reader.waitOf(func() { reader.read(others[19]) }); wait > roundTrip {
+		if wait := reader.waitOf(func() { reader.read(others[first+3]) }); wait > roundTrip {
 			c.t.Errorf("the neighbour of the open file takes %v", wait)
 		}
 	})
