@@ -32,7 +32,7 @@ type Pending struct {
 	Lost    int   // directories with lost changes that Inodes.SyncDir has not reported
 	Bytes   int64 // bytes in flight to chunkservers
 
-	LostFiles int // files that have ever been lost after their close, with Config.AsyncClose
+	LostFiles int // files that have ever been lost after their close had returned
 }
 
 // None reports whether no write-back is pending.

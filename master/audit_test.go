@@ -242,9 +242,9 @@ func TestEveryCallDecided(t *testing.T) {
 		"ChangeMirror": "mirror", "ListMirrors": "",
 		"ClearLosses": "clearlosses", "ListLosses": "",
 		"SetPolicy": "setpolicy", "GetPolicy": "getpolicy", "ListPolicies": "", "PolicyStatus": "",
-		"ChangeNames": "", "Batch": "", // a line for each change
+		"ChangeNames": "", "Batch": "", "Witness": "", // a line for each change, once it is committed
 	}
-	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListQuotas ListSnapshotDirs ListSettings ListMasters ListKeys CheckKey KeepKeys CheckSignature") {
+	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline StoreContent GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListQuotas ListSnapshotDirs ListSettings ListMasters ListKeys CheckKey KeepKeys CheckSignature") {
 		ops[m] = "" // it carries data, leases or metrics
 	}
 	methods := dfsv1.File_dfs_v1_master_proto.Services().ByName("Master").Methods()
@@ -381,6 +381,7 @@ func requests() map[string]proto.Message {
 		"AllowSnapshots": &dfsv1.AllowSnapshotsRequest{Ref: ref}, "ScheduleSnapshots": &dfsv1.ScheduleSnapshotsRequest{Ref: ref},
 		"AdoptChunks": &dfsv1.AdoptChunksRequest{Source: ref},
 		"MakeToken":   &dfsv1.MakeTokenRequest{}, "Expel": &dfsv1.ExpelRequest{},
+		"Witness": &dfsv1.WitnessRequest{}, "StoreContent": &dfsv1.StoreContentRequest{},
 		"ChangeNames": &dfsv1.ChangeNamesRequest{}, "OpenSession": &dfsv1.OpenSessionRequest{},
 		"CloseSession": &dfsv1.CloseSessionRequest{}, "KeepAlive": &dfsv1.KeepAliveRequest{},
 		"StatFs": &dfsv1.StatFsRequest{}, "Accessed": &dfsv1.AccessedRequest{},

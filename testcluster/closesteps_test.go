@@ -37,6 +37,7 @@ type stepCluster struct {
 
 	masterCalls, leaseCalls atomic.Int64
 	dropLeases              atomic.Int64 // how many of the next replies with leases are lost
+	noWitnesses             atomic.Bool  // all intents are lost, and do not count as calls
 }
 
 func withSteps(t *testing.T, async bool, f func(w *stepCluster)) {
@@ -47,6 +48,9 @@ func withSteps(t *testing.T, async bool, f func(w *stepCluster)) {
 		Master: func(c *master.Config) { c.LogFS = slowRaftLog(vfstest.NewMem(), &syncTakes) },
 		Client: func(c *client.Config) { c.CacheNames, c.AsyncClose = true, async },
 		Faults: func(_ context.Context, _, method string) rpc.Fault {
+			if w.noWitnesses.Load() && method == dfsv1.Master_Witness_FullMethodName {
+				return rpc.Fault{DropRequest: true}
+			}
 			if strings.HasPrefix(method, "/dfs.v1.Master/") {
 				w.masterCalls.Add(1)
 			} else if strings.HasSuffix(method, "/AcquireLease") {
@@ -100,10 +104,31 @@ func (w *stepCluster) copyFile(size int, pause time.Duration) time.Duration {
 	return took
 }
 
-// TestStepsOfAClose copies one file after the other, and counts what each waits for.
+// TestWitnessedCloseTakesOneRoundTrip: the close of a new small file waits for no disk.
+func TestWitnessedCloseTakesOneRoundTrip(t *testing.T) {
+	withSteps(t, false, func(w *stepCluster) {
+		for i, size := range slices.Repeat([]int{1, dfs.InlineMax, dfs.InlineMax + 1, dfs.SmallMax}, 4) {
+			if took := w.copyFile(size, time.Duration(i)*250*time.Microsecond); took != stepRoundTrip {
+				w.t.Errorf("a file of %d bytes takes %v", size, took)
+			}
+		}
+	})
+}
+
+// withoutWitnesses makes all closes wait for their commits, once the client has noticed.
+func (w *stepCluster) withoutWitnesses() {
+	w.noWitnesses.Store(true)
+	for range 100 { // until the pause between its attempts is long
+		w.copyFile(12_000, 0)
+	}
+}
+
+// TestStepsOfAClose copies one file after the other while the masters take no intents, and counts
+// what each waits for.
 func TestStepsOfAClose(t *testing.T) {
 	const files = 15
 	withSteps(t, false, func(w *stepCluster) {
+		w.withoutWitnesses()
 		for _, c := range []struct {
 			size               int
 			roundTrips, leases int
@@ -138,6 +163,7 @@ func TestStepsOfAClose(t *testing.T) {
 func TestParallelClosesShareCommits(t *testing.T) {
 	const writers, files = 6, 20
 	withSteps(t, false, func(w *stepCluster) {
+		w.withoutWitnesses()
 		w.masterCalls.Store(0)
 		var wg sync.WaitGroup
 		for i := range writers {

@@ -243,6 +243,8 @@ func testEveryMethodWithin(g *guarded) {
 	rows["RemoveKey"] = func() {
 		is(second(m.RemoveKey(ctx, &dfsv1.RemoveKeyRequest{Caller: root, Id: wide.GetId()})), dfserr.ErrNotExist)
 	}
+	rows["Witness"] = func() { outside(m.Witness(ctx, &dfsv1.WitnessRequest{})) }
+	rows["StoreContent"] = func() { outside(m.StoreContent(ctx, &dfsv1.StoreContentRequest{})) }
 	rows["Summary"] = func() { outside(m.Summary(ctx, &dfsv1.SummaryRequest{Caller: root, Ref: left})) }
 	rows["ListMirrors"] = func() { outside(m.ListMirrors(ctx, &dfsv1.ListMirrorsRequest{Caller: root, Ref: home})) }
 	clauses := []*dfsv1.ExpiryClause{{AgeNs: int64(time.Hour)}}

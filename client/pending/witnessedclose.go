@@ -152,10 +152,10 @@ func (c *WitnessedClose) Store() error {
 	for {
 		req := &dfsv1.StoreContentRequest{Session: l.cfg.Masters.SessionID(), Content: c.content}
 		_, err := masters.Ask(life, l.cfg.Masters, masters.Committed, dfsv1.MasterClient.StoreContent, req, f.inode)
-		if errors.Is(err, dfserr.ErrStaleInode) {
-			return f.creation.lost // It is nil if a program has removed the file.
+		if err == nil { // The leader also says so of a file that does not exist.
+			return f.creation.lost
 		}
-		if err == nil || masters.Refused(err) || errors.Is(err, dfserr.ErrUnknownSession) || pause.Wait(life) != nil {
+		if masters.Refused(err) || errors.Is(err, dfserr.ErrUnknownSession) || pause.Wait(life) != nil {
 			return err
 		}
 	}

@@ -28,7 +28,7 @@ func Callers(req any, fn func(*dfsv1.Caller)) {
 	if r, ok := req.(interface{ GetHeader() *dfsv1.MutationHeader }); ok {
 		found(r.GetHeader().GetCaller())
 	}
-	if r, ok := req.(*dfsv1.ChangeNamesRequest); ok {
+	if r, ok := req.(interface{ GetChanges() []*dfsv1.NameChange }); ok {
 		for _, c := range r.GetChanges() {
 			found(c.GetCaller())
 		}

@@ -130,6 +130,8 @@ var byNumber = map[string]string{
 	"KeepAliveRequest.open_inodes": "its permit is in open_permits",
 	"NameChange.inode":             "reserved for the session",
 	"FileContent.inode":            "the master refuses every request that has one",
+	"NewContent.inode":             "reserved for the session",
+	"NewContent.home":              "counts only for the session that has the right",
 	"NameChange.home":              "counts only with a right",
 	"SetExpiryRequest.home":        "is the name of a directory, not a number",
 	"MutationHeader.covers":        "what the sender has cached itself",

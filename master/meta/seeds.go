@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/intents"
+	"dfs/master/pki"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -31,16 +33,18 @@ const (
 
 // StoreContent commits the bytes of a file whose client could not write them to its chunk.
 func (s *Service) StoreContent(ctx context.Context, r *dfsv1.StoreContentRequest) (*dfsv1.StoreContentReply, error) {
+	if err := checkSender(pki.PeerOf(ctx)); err != nil {
+		return nil, err
+	}
 	if _, err := s.ReadBarrier(ctx); err != nil {
 		return nil, err
 	}
 	c, session := r.GetContent(), dfs.SessionID(r.GetSession())
-	term.DepsOf(ctx).AddInode(dfs.InodeID(c.GetInode()))
-	if s.comesLate(c) { // also if the leader has committed it, and then ended the session
-		return &dfsv1.StoreContentReply{Index: uint64(s.DB.Applied())}, nil
-	}
-	if _, err := s.Inode(dfs.InodeID(c.GetInode())); err != nil {
-		return nil, err
+	id := dfs.InodeID(c.GetInode())
+	term.DepsOf(ctx).AddInode(id)
+	// This comes first, because the leader may have committed the bytes and then ended the session.
+	if _, awaits, err := s.awaitsContent(id); !awaits {
+		return &dfsv1.StoreContentReply{Index: uint64(s.DB.Applied())}, err
 	}
 	list, err := intentsOf(ctx, s.intents, s.FSM, &dfsv1.WitnessRequest{Session: r.GetSession(), Contents: []*dfsv1.NewContent{c}})
 	if err != nil {
@@ -53,8 +57,8 @@ func (s *Service) StoreContent(ctx context.Context, r *dfsv1.StoreContentRequest
 	if err := s.commitContents(ctx, list); err != nil {
 		return nil, err
 	}
-	if !s.comesLate(c) {
-		return nil, dfserr.Errorf(dfserr.ErrBehindLost, "inode %d", c.GetInode())
+	if _, awaits, err := s.awaitsContent(id); awaits || err != nil {
+		return nil, cmp.Or(err, dfserr.Errorf(dfserr.ErrBehindLost, "inode %d", id))
 	}
 	return &dfsv1.StoreContentReply{Index: uint64(s.DB.Applied())}, nil
 }

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -38,13 +39,13 @@ func (s *Service) Witness(ctx context.Context, r *dfsv1.WitnessRequest, voters f
 	if err := s.CheckSpace(); err != nil {
 		return nil, err
 	}
-	reply, session := &dfsv1.WitnessReply{}, dfs.SessionID(r.GetSession())
-	if reply.NoContents = len(r.GetContents()) > 0 && (s.seeds.full() || slices.ContainsFunc(r.GetContents(), s.comesLate)); reply.GetNoContents() {
-		r.Contents = nil
-	}
 	list, err := intentsOf(ctx, s.intents, s.FSM, r) // first, because authorization modifies the changes
 	if err != nil {
 		return nil, err
+	}
+	reply, session := &dfsv1.WitnessReply{}, dfs.SessionID(r.GetSession())
+	if len(r.GetContents()) > 0 && (s.seeds.full() || slices.ContainsFunc(r.GetContents(), s.comesLate)) {
+		reply.NoContents, list = true, slices.DeleteFunc(list, func(in intents.Intent) bool { return in.Inode != 0 })
 	}
 	if err := s.authz.Authorize(ctx, changeNamesOf(r)); err != nil {
 		return nil, err
@@ -75,14 +76,14 @@ func changeNamesOf(r *dfsv1.WitnessRequest) *dfsv1.ChangeNamesRequest {
 
 // intentsOf checks a request, and converts it to one intent for its changes and one for each file.
 func intentsOf(ctx context.Context, log *intents.Log, state *fsm.FSM, r *dfsv1.WitnessRequest) ([]intents.Intent, error) {
-	if err := checkChanges(changeNamesOf(r)); err != nil {
+	id, peer := dfs.SessionID(r.GetSession()), pki.PeerOf(ctx)
+	if err := cmp.Or(checkSender(peer), checkChanges(changeNamesOf(r))); err != nil {
 		return nil, err
 	}
 	number, err := lastNumber(r.GetChanges())
 	if err != nil {
 		return nil, err
 	}
-	id, peer := dfs.SessionID(r.GetSession()), pki.PeerOf(ctx)
 	follows := log.Reaches(id, r.GetAfter()) // first, because the state has an intent before it leaves the log
 	session, err := sessionOf(state, id, peer)
 	if err != nil {
@@ -133,10 +134,19 @@ func sessionOf(state *fsm.FSM, id dfs.SessionID, peer *auth.Peer) (*dfsv1.Sessio
 		return nil, err
 	case session == nil, peer != nil && !peer.Plain && session.GetMember() != "" && !auth.SamePerson(session.GetMember(), peer.Holder()):
 		return nil, dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", id)
-	case peer != nil && (peer.Users.ReadOnly || peer.Path() != ""):
-		return nil, dfserr.Errorf(dfserr.ErrPermission, "client %s may not use write-back for directory operations", peer.Identity.ID)
 	}
 	return session, nil
+}
+
+// checkSender returns an error for a peer that may not use write-back for directory operations.
+func checkSender(peer *auth.Peer) error {
+	switch {
+	case peer.Path() != "":
+		return dfserr.Errorf(dfserr.ErrOutside, "access is limited to %q, which rules out intents", peer.Path())
+	case peer != nil && peer.Users.ReadOnly:
+		return dfserr.Errorf(dfserr.ErrReadOnly, "client %s has read-only access", peer.Identity.ID)
+	}
+	return nil
 }
 
 // checkContents returns an error unless the contents are small, and for files that only the session

@@ -1,0 +1,403 @@
+package testcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"dfs/chunkserver"
+	"dfs/client"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
+	"dfs/internal/suite"
+	"dfs/internal/vfs/vfstest"
+	"dfs/master"
+	"dfs/master/meta"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// These tests are about closes whose intents all three masters log (docs/design/intents.md).
+
+// witnessCluster is a homeCluster of three masters and three chunkservers.
+type witnessCluster struct {
+	*homeCluster
+	logs sync.Map    // by a master's directory: the disk of its log
+	full atomic.Bool // the chunkservers refuse all writes, although they report free space
+}
+
+func withWitnesses(t *testing.T, f func(w *witnessCluster)) {
+	w := &witnessCluster{}
+	cfg := Config{
+		MasterCount: 3, Chunkservers: 3,
+		Master: func(c *master.Config) {
+			disk, _ := w.logs.LoadOrStore(c.Dir, vfstest.NewMem())
+			c.LogFS = disk.(*vfstest.Mem)
+		},
+		Chunkserver: func(_ int, c *chunkserver.Config) {
+			disk := vfstest.NewInject(c.Disks[0].FS)
+			disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+				if w.full.Load() && op.Kind == vfstest.OpWrite {
+					return &vfstest.Fault{Err: vfstest.NoSpace}
+				}
+				return nil
+			})
+			c.Disks[0].FS = disk
+		},
+	}
+	withHomeIn(t, cfg, time.Minute, func(home *homeCluster) {
+		w.homeCluster = home
+		w.must(w.whole("first", 5000).Close()) // The client learns that there is free space.
+		w.closed("voters", 1)                  // It learns who votes.
+		w.must(w.a.SyncDir(w.ctx, w.home))
+		f(w)
+	})
+}
+
+// written creates a file in "/home" that has pattern(size, 3), and leaves it open.
+func (w *witnessCluster) written(name string, size int) *client.File {
+	w.t.Helper()
+	f := w.file(w.home, name)
+	_, err := f.LowLevel().WriteBackAt(pattern(size, 3), 0)
+	w.must(err)
+	return f
+}
+
+// closeAsMount makes the calls of close(2) and of the kernel's RELEASE, and returns how long the
+// first took.
+func (w *witnessCluster) closeAsMount(f *client.File) time.Duration {
+	w.t.Helper()
+	began := time.Now()
+	w.must(f.LowLevel().RecordAsync(w.ctx, time.Now))
+	took := time.Since(began)
+	w.must(f.LowLevel().CloseAsync(w.ctx, time.Now, func() {}))
+	return took
+}
+
+func (w *witnessCluster) closed(name string, size int) time.Duration {
+	w.t.Helper()
+	return w.closeAsMount(w.written(name, size))
+}
+
+// witnessed is closed, and fails unless the close has left the file to the background.
+func (w *witnessCluster) witnessed(name string, size int) {
+	w.t.Helper()
+	if took := w.closed(name, size); took != time.Millisecond || w.a.Pending().Changes == 0 {
+		w.t.Fatalf("the close of %s has taken %v, and left %v pending", name, took, w.a.Pending())
+	}
+}
+
+// cutPower restarts a master without its intents.
+func (w *witnessCluster) cutPower(i int) {
+	w.t.Helper()
+	w.cl.killMaster(i)
+	disk, _ := w.logs.Load(w.cl.masterDir(i))
+	w.must(disk.(*vfstest.Mem).Remove(meta.IntentsFile))
+	w.must(w.cl.startMaster(w.ctx, i))
+}
+
+func (w *witnessCluster) followers() (a, b int) {
+	leader := w.cl.leader()
+	return (leader + 1) % 3, (leader + 2) % 3
+}
+
+// wantWhole is wantFile for a file of written, and also checks its length.
+func (w *witnessCluster) wantWhole(name string, size int) {
+	w.t.Helper()
+	w.wantFile(name, pattern(size, 3))
+	if a, err := w.b.Lookup(w.ctx, nobody, w.home, []byte(name)); err != nil || a.Size != int64(size) {
+		w.t.Errorf("%s has %d of its %d bytes: %v", name, a.Size, size, err)
+	}
+}
+
+var witnessedSizes = []int{1, dfs.InlineMax, dfs.InlineMax + 1, dfs.SmallMax}
+
+func TestWitnessedFilesOutliveTheClientAndAnother(t *testing.T) {
+	suite.Long(t)
+	for name, fail := range map[string]func(w *witnessCluster){
+		"nothing else":  func(*witnessCluster) {},
+		"the leader":    func(w *witnessCluster) { w.cl.killMaster(w.cl.leader()) },
+		"a follower":    func(w *witnessCluster) { a, _ := w.followers(); w.cl.killMaster(a) },
+		"a chunkserver": func(w *witnessCluster) { w.must(w.cl.KillChunkserver(w.ctx, 0)) },
+		"the power of the leader, which is elected again": func(w *witnessCluster) {
+			leader := w.cl.leader()
+			a, b := w.followers()
+			// It alone has the newest entry, so no other master can win its vote.
+			for _, i := range []int{a, b} {
+				w.cl.Net.Cut(masterHost(leader), masterHost(i))
+			}
+			w.cl.Net.Cut(masterHost(a), masterHost(b))
+			ctx, cancel := context.WithTimeout(w.ctx, 10*time.Millisecond)
+			defer cancel()
+			_ = w.clientB.Mkdir(ctx, "/newest", 0o755)
+			w.cutPower(leader)
+			for _, i := range []int{a, b} {
+				w.cl.Net.Heal(masterHost(leader), masterHost(i))
+			}
+			w.must(second(w.clientB.Stat(w.ctx, "/")))
+			if w.cl.leader() != leader {
+				w.t.Fatalf("master %d leads instead of %d", w.cl.leader(), leader)
+			}
+		},
+		"the power of each master in turn": func(w *witnessCluster) {
+			a, b := w.followers()
+			for _, i := range []int{w.cl.leader(), a, b} {
+				w.cutPower(i)
+				w.must(second(w.clientB.Stat(w.ctx, "/")))
+			}
+		},
+	} {
+		for _, after := range []time.Duration{0, 103 * time.Millisecond} { // The second is just after the first commit.
+			t.Run(fmt.Sprint(name, " after ", after), func(t *testing.T) {
+				withWitnesses(t, func(w *witnessCluster) {
+					for _, size := range witnessedSizes {
+						w.witnessed(fmt.Sprint(size), size)
+					}
+					time.Sleep(after)
+					w.cl.Net.Pause(w.hostA)
+					defer w.cl.Net.Resume(w.hostA)
+					fail(w)
+					for _, size := range witnessedSizes {
+						w.wantWhole(fmt.Sprint(size), size)
+					}
+				})
+			})
+		}
+	}
+}
+
+// TestLeaderCommitsContentsWithoutChunkservers: soon after the close, the file no longer depends on
+// the intents, although neither its client nor a chunkserver is left.
+func TestLeaderCommitsContentsWithoutChunkservers(t *testing.T) {
+	suite.Long(t)
+	for _, newLeader := range []bool{false, true} {
+		t.Run(fmt.Sprint("new leader ", newLeader), func(t *testing.T) {
+			withWitnesses(t, func(w *witnessCluster) {
+				w.witnessed("f", 20_000)
+				w.cl.Net.Pause(w.hostA)
+				defer w.cl.Net.Resume(w.hostA)
+				w.cl.kills(w.ctx, t, 0, 1, 2)
+				if newLeader {
+					w.cutPower(w.cl.leader())
+					for w.cl.leader() < 0 {
+						time.Sleep(time.Millisecond)
+					}
+				} else {
+					time.Sleep(800 * time.Millisecond)
+				}
+				for i := range 3 {
+					w.cl.killMaster(i)
+				}
+				for i := range 3 {
+					w.cutPower(i)
+				}
+				w.cl.starts(w.ctx, t, 0, 1, 2)
+				w.wantWhole("f", 20_000)
+			})
+		})
+	}
+}
+
+// TestWriterOutlivesTheLeader: a new leader commits the intents of a client that goes on, and the
+// client reports no loss.
+func TestWriterOutlivesTheLeader(t *testing.T) {
+	suite.Long(t)
+	for after := 95 * time.Millisecond; after < 110*time.Millisecond; after += 2 * time.Millisecond {
+		t.Run(after.String(), func(t *testing.T) {
+			withWitnesses(t, func(w *witnessCluster) {
+				w.links(func(cs string) { w.cl.Net.SetDelay(w.hostA, cs, 2*time.Millisecond) })
+				f, at := w.written("f", 20_000), time.Unix(1234, 5)
+				if _, ok := f.LowLevel().TrySetAttr(w.ctx, nobody, client.AttrChange{Mtime: &at}, func(time.Time) {}); !ok {
+					t.Fatal("the time is not set by write-back")
+				}
+				w.must(f.LowLevel().CloseAsync(w.ctx, func() time.Time { return at }, func() {}))
+				time.Sleep(after)
+				w.cl.killMaster(w.cl.leader())
+				w.must(w.a.SyncFS(w.ctx))
+				w.wantWhole("f", 20_000)
+				if a, err := w.b.GetAttr(w.ctx, f.Inode()); err != nil || !a.Mtime.Equal(at) || w.a.Pending().LostFiles > 0 {
+					t.Errorf("the file is of %v, %v, and %d files are lost", a.Mtime, err, w.a.Pending().LostFiles)
+				}
+			})
+		})
+	}
+}
+
+// TestWitnessedCloseOnFullDisks: the file is stored after all, and the next one is refused.
+func TestWitnessedCloseOnFullDisks(t *testing.T) {
+	withWitnesses(t, func(w *witnessCluster) {
+		w.full.Store(true)
+		w.witnessed("f", 20_000)
+		w.must(w.a.SyncDir(w.ctx, w.home))
+		g := w.file(w.home, "g")
+		_, err := g.LowLevel().WriteBackAt(pattern(20_000, 3), 0)
+		wantErr(t, "the next file", errors.Join(err, g.LowLevel().RecordAsync(w.ctx, time.Now)), dfserr.ErrNoSpace)
+		_ = g.Close() // It repeats the error.
+		w.full.Store(false)
+		w.wantWhole("f", 20_000)
+	})
+}
+
+// TestWritesAfterAWitnessedClose: the content of an intent never replaces later bytes.
+func TestWritesAfterAWitnessedClose(t *testing.T) {
+	suite.Long(t)
+	later := slices.Concat([]byte("later"), pattern(20_000, 3)[5:])
+	for name, write := range map[string]func(w *witnessCluster, f *client.File){
+		"through the same handle": func(w *witnessCluster, f *client.File) {
+			w.write(f, "later")
+			w.must(f.LowLevel().Flush(w.ctx))
+		},
+		"after the leader has replaced the chunk": func(w *witnessCluster, f *client.File) {
+			w.links(func(cs string) { w.cl.Net.Cut(w.hostA, cs) })
+			time.Sleep(time.Second)
+			w.links(func(cs string) { w.cl.Net.Heal(w.hostA, cs) })
+			w.write(f, "later")
+			w.must(f.LowLevel().Flush(w.ctx))
+		},
+		"by another client": func(w *witnessCluster, _ *client.File) { w.overwrite("f") },
+		"by another client, while the first is frozen": func(w *witnessCluster, _ *client.File) {
+			w.cl.Net.Pause(w.hostA)
+			w.overwrite("f")
+			w.cl.Net.Resume(w.hostA)
+			w.must(w.a.SyncFS(w.ctx))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withWitnesses(t, func(w *witnessCluster) {
+				f := w.written("f", 20_000)
+				w.must(f.LowLevel().RecordAsync(w.ctx, time.Now))
+				write(w, f)
+				w.cl.Net.Pause(w.hostA)
+				defer w.cl.Net.Resume(w.hostA)
+				w.cl.killMaster(w.cl.leader())
+				w.wantFile("f", later)
+			})
+		})
+	}
+}
+
+// overwrite has client b change the first bytes of a file, and leaves it open.
+func (w *witnessCluster) overwrite(name string) {
+	w.t.Helper()
+	g, err := w.clientB.OpenFile(w.ctx, "/home/"+name, os.O_WRONLY, 0)
+	w.must(err)
+	_, err = g.WriteAt([]byte("later"), 0)
+	w.must(err)
+}
+
+// TestBarriersCoverWitnessedFiles: after each of these, the file survives the loss of all intents.
+func TestBarriersCoverWitnessedFiles(t *testing.T) {
+	suite.Long(t)
+	for name, barrier := range map[string]func(w *witnessCluster) (path string){
+		"fsync": func(w *witnessCluster) string {
+			f, err := w.clientA.Open(w.ctx, "/home/f")
+			w.must(err)
+			w.must(f.Sync(w.ctx))
+			return "/home/f"
+		},
+		"flush": func(w *witnessCluster) string { w.must(w.a.SyncFS(w.ctx)); return "/home/f" },
+		"a replacing rename": func(w *witnessCluster) string {
+			w.must(w.a.Rename(w.ctx, nobody, w.home, []byte("f"), w.home, []byte("first1")))
+			return "/home/first1"
+		},
+		"a snapshot of a frozen client": func(w *witnessCluster) string {
+			w.cl.Net.Pause(w.hostA)
+			w.must(second(w.clientB.CreateSnapshot(w.ctx, "/", "s")))
+			return "/.snapshot/s/home/f"
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withWitnesses(t, func(w *witnessCluster) {
+				w.witnessed("f", 20_000)
+				path := barrier(w)
+				w.cl.Net.Pause(w.hostA)
+				defer w.cl.Net.Resume(w.hostA)
+				for i := range 3 {
+					w.cl.killMaster(i)
+				}
+				for i := range 3 {
+					w.cutPower(i)
+				}
+				if got, err := w.clientB.ReadFile(w.ctx, path); err != nil || !slices.Equal(got, pattern(20_000, 3)) {
+					t.Errorf("%s has %d bytes: %v", path, len(got), err)
+				}
+			})
+		})
+	}
+}
+
+// TestCloseWithoutAWitness: a close that a voter has not logged returns only when the file needs no
+// intents.
+func TestCloseWithoutAWitness(t *testing.T) {
+	suite.Long(t)
+	for name, fail := range map[string]func(w *witnessCluster, follower int){
+		"it is down":   func(w *witnessCluster, i int) { w.cl.killMaster(i) },
+		"it is frozen": func(w *witnessCluster, i int) { w.cl.Net.Cut(w.hostA, masterHost(i)) },
+	} {
+		for _, size := range []int{1, 20_000} {
+			t.Run(fmt.Sprint(name, ", ", size), func(t *testing.T) {
+				withWitnesses(t, func(w *witnessCluster) {
+					follower, _ := w.followers()
+					fail(w, follower)
+					if took := w.closed("f", size); took > 10*time.Millisecond || !w.a.Pending().None() {
+						t.Errorf("the close has taken %v, and left %v pending", took, w.a.Pending())
+					}
+					w.wantWhole("f", size)
+				})
+			})
+		}
+	}
+}
+
+// TestUncheckedIntents: a follower that becomes the leader has an intent that its predecessor has
+// refused, because the delegation was revoked. The client must still learn of its loss.
+func TestUncheckedIntents(t *testing.T) {
+	suite.Long(t)
+	withWitnesses(t, func(w *witnessCluster) {
+		lose := &fault{"ChangeNames", rpc.Fault{DropRequest: true}}
+		w.fault.Store(lose)
+		f := w.written("f", 10)
+		w.cl.Net.Pause(w.hostA)
+		wantErr(t, "another client's lookup", second(w.b.Lookup(w.ctx, nobody, w.home, []byte("f"))), dfserr.ErrNotExist)
+		w.cl.Net.Resume(w.hostA)
+		time.Sleep(time.Second)
+		closed := make(chan error)
+		go func() { closed <- f.LowLevel().RecordAsync(w.ctx, time.Now) }()
+		time.Sleep(10 * time.Millisecond)
+		w.cl.killMaster(w.cl.leader())
+		time.Sleep(5 * time.Second)
+		w.fault.Store(nil)
+		wantErr(t, "close", <-closed, dfserr.ErrBehindLost)
+	})
+}
+
+// TestWitnessRefusesGaps: a voter that has lost an intent acknowledges no later one.
+func TestWitnessRefusesGaps(t *testing.T) {
+	withWitnesses(t, func(w *witnessCluster) {
+		pool := rpc.NewPool(w.cl.network(ClientHost(9)), rpc.PoolOptions{})
+		defer pool.Close()
+		at := func(i int) dfsv1.MasterClient {
+			conn, err := pool.Get(w.cl.Masters()[i])
+			w.must(err)
+			return dfsv1.NewMasterClient(conn)
+		}
+		opened, err := at(w.cl.leader()).OpenSession(w.ctx, &dfsv1.OpenSessionRequest{Nonce: 1})
+		w.must(err)
+		time.Sleep(time.Second) // until the follower has the session
+		follower, _ := w.followers()
+		witness := func(after, number uint64) error {
+			return second(at(follower).Witness(w.ctx, &dfsv1.WitnessRequest{
+				Session: opened.GetSession(), After: after, Changes: []*dfsv1.NameChange{{Number: number}},
+			}))
+		}
+		w.must(witness(0, 1))
+		w.must(witness(1, 2))
+		wantErr(t, "after a missing change", witness(3, 4), dfserr.ErrBusy)
+	})
+}
