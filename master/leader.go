@@ -84,7 +84,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	// returns.
 	l := &leader{}
 	handlesGone := func(writersGone, gone []dfs.InodeID) { l.meta.HandlesGone(writersGone, gone) }
-	pauseIntents := func(ctx context.Context) (func(), error) { return l.meta.PauseIntents(ctx) }
+	endIntents := func(ctx context.Context) error { return l.meta.EndIntents(ctx) }
 	admissions := func() *[]*dfsv1.Admission { return l.members.Admissions() }
 
 	l.sessions = session.NewTable(m.cfg.SessionTTL, handlesGone)
@@ -101,7 +101,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if err != nil {
 		return nil, err
 	}
-	if l.group, err = m.group.Lead(l.Term, pauseIntents); err != nil {
+	if l.group, err = m.group.Lead(l.Term, endIntents); err != nil {
 		return nil, err
 	}
 	values, err := admin.SettingsIn(v, m.cfg.Values, m.log)

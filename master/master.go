@@ -30,7 +30,7 @@
 // # Locks
 //
 // This package holds no locks. Each service describes its own, and holds them only while it calls
-// packages below it, with one exception: group pauses the intents of meta under the group lock.
+// packages below it, with one exception: group ends the intents of meta under the group lock.
 //
 // # Goroutines
 //

@@ -127,7 +127,7 @@ func (m *Master) collectIntents(ctx context.Context) error {
 		return nil
 	}
 	if _, err := m.node.ReadBarrier(ctx); err != nil { // It is more likely that this master is cut off.
-		return dfserr.Errorf(dfserr.ErrNotLeader, "no other master answers (%v)", err)
+		return err
 	}
 	m.log.Warn("no other master answers at its address for clients; if this one has just lost power, files that were closed then may be lost")
 	return nil

@@ -401,3 +401,19 @@ func TestWitnessRefusesGaps(t *testing.T) {
 		wantErr(t, "after a missing change", witness(3, 4), dfserr.ErrBusy)
 	})
 }
+
+// TestFirstBytesOfAFrozenClient: a client froze before it had sent the first bytes of a new, open
+// file. When it resumed, they overwrote what another client had written meanwhile.
+func TestFirstBytesOfAFrozenClient(t *testing.T) {
+	withWitnesses(t, func(w *witnessCluster) {
+		w.fault.Store(&fault{"ChangeNames", rpc.Fault{DropReply: true}})
+		f := w.written("f", 20_000)
+		time.Sleep(time.Second)
+		w.cl.Net.Pause(w.hostA)
+		w.overwrite("f")
+		w.fault.Store(nil)
+		w.cl.Net.Resume(w.hostA)
+		wantErr(t, "close", errors.Join(f.LowLevel().Record(w.ctx, time.Now), f.Close()), dfserr.ErrBehindLost)
+		w.wantFile("f", []byte("later"))
+	})
+}

@@ -119,10 +119,6 @@ func (f *File) move(m *pending.Move, moved func()) {
 	} else if err == nil && chunk == nil {
 		_, err = f.addChunk(ctx, 0)
 	}
-	guarded := false
-	if !stays && err == nil {
-		guarded, err = m.UseFileDelegation()
-	}
 	if stays || err != nil {
 		m.HeldWrite.Finish(err)
 		moved()
@@ -133,9 +129,8 @@ func (f *File) move(m *pending.Move, moved func()) {
 	f.writtenLocked()
 	f.mu.Unlock()
 	fr := newFrame(w, 0, 0, m.Held)
-	if fr.write, fr.waits = m.HeldWrite, context.Background(); guarded {
-		fr.m.Guard = m.HeldWrite
-	}
+	m.UseFileDelegation() // Without one, the delegation on the directory guards the write.
+	fr.write, fr.waits, fr.m.Guard = m.HeldWrite, context.Background(), m.HeldWrite
 	err = f.send(ctx, fr, mem.SliceBuffer(m.Held))
 	if moved(); err != nil {
 		m.HeldWrite.Finish(err)

@@ -96,6 +96,8 @@ type Cache interface {
 	// Resumed handles the first reply on a stream. refused lists the delegations of inUse that are
 	// no longer valid. Trust starts now, as after Trusted. Conn.mu is held.
 	Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRight)
+	// Revoked precedes Resumed, and lists those of refused that other sessions may have used since.
+	Revoked(delegations []*dfsv1.BehindRight)
 	// Trusted handles each later reply, to a message sent at asked, and extends trust until
 	// dfs.CacheTrust after that. It returns false if trust had lapsed, so that the leader may have
 	// revoked delegations in use. Only a new stream reveals which ones. Conn.mu is held.

@@ -103,10 +103,6 @@ type Move struct {
 	f     *File
 	whole bool // the application's write has returned without waiting for the chunk
 	grows bool // Extend may add to Held
-
-	gen       uint64 // of the Tree when the move began
-	unguarded bool   // the write of Held may outlast the delegations under which it returned
-
 	asked func(number uint64)
 }
 
@@ -122,7 +118,6 @@ func (f *File) Move(writeBack bool, p []byte, off int64) *Move {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := &Move{f: f, whole: len(p) > 0, grows: len(p) > 0}
-	m.gen, _ = l.cfg.Tree.Trusted()
 	if f.creation == nil || f.creation.sent && !m.whole || m.whole && !f.takesWholeLocked() {
 		return nil
 	}
@@ -211,6 +206,9 @@ func (m *Move) Chunk(ctx context.Context) (*dfsv1.ChunkConfig, error) {
 	if m.asked(made.GetBehind()); made != nil {
 		f.chunked()
 	}
+	if err == nil && m.HeldWrite != nil { // Otherwise Held could overwrite another session's newer bytes.
+		err = m.HeldWrite.awaitConfirmed(ctx)
+	}
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
 	f.moving, m.grows, m.Limit = false, false, made.GetWriteLimit()
@@ -228,22 +226,16 @@ func (m *Move) Superseded() bool {
 
 // UseFileDelegation moves the write of Held to the file's delegation, and reports whether there is
 // one. From then on other sessions may find the file, and they wait for the write.
-//
-// After an error, the caller must not send the write. A witnessed close then has the leader store
-// the bytes, because another session might have found them there and overwritten them.
-func (m *Move) UseFileDelegation() (guarded bool, _ error) {
+func (m *Move) UseFileDelegation() bool {
 	l, w := m.f.l, m.HeldWrite
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	d := m.f.delegation
-	usable := l.delegations.usableLocked(d)
-	if m.unguarded = !usable || d.gen != m.gen; m.unguarded && m.f.closing != nil {
-		return false, errLost(m.f.inode)
+	if !l.delegations.usableLocked(d) || !l.delegations.confirmedLocked(w.delegations[0]) {
+		return false
 	}
-	if usable {
-		d.pending++
-		l.delegations.releaseLocked(w.delegations...)
-		w.delegations = []*delegation{d}
-	}
-	return usable, nil
+	d.pending++
+	l.delegations.releaseLocked(w.delegations...)
+	w.delegations = []*delegation{d}
+	return true
 }

@@ -33,6 +33,7 @@ type intents struct {
 	unsupportedIn *masters.Session  // a session whose masters take no intents, because they are older
 
 	pause           time.Duration // the latest one; 0 after a good round
+	warned          bool          // of a long series of pauses
 	pausedUntil     time.Time
 	noContentsUntil time.Time // the leader has refused contents
 }
@@ -171,7 +172,10 @@ func (q *changeQueue) runRound(s *masters.Session, r *round) {
 		in.noContentsUntil = time.Now().Add(longestPause)
 	}
 	if err != nil {
-		q.cfg.Logger.Trace("the masters have not logged the intents", "error", err)
+		if r.witnessed && in.pause == longestPause && !in.warned {
+			q.cfg.Logger.Warn("closes of small files are slow, because not all masters log them; see 'dfs admin masters'", "error", err)
+			in.warned = true
+		}
 		if !r.witnessed && errors.Is(err, dfserr.ErrInvalid) {
 			in.unsupportedIn = s
 		}
@@ -179,7 +183,7 @@ func (q *changeQueue) runRound(s *masters.Session, r *round) {
 		return
 	}
 	if in.logged = max(in.logged, r.upTo); !r.failed {
-		in.pause = 0
+		in.pause, in.warned = 0, false
 	}
 	q.answer.Notify()
 }

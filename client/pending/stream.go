@@ -30,6 +30,18 @@ func (l *Log) Begin(giveBack func(*dfsv1.BehindRight)) (inUse []*dfsv1.BehindRig
 	return inUse
 }
 
+// Revoked implements masters.Cache. It stops the first bytes of new files that are still on their
+// way under a directory delegation.
+func (l *Log) Revoked(delegations []*dfsv1.BehindRight) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, m := range delegations {
+		if d := l.delegations.findLocked(m); d != nil && d.dir {
+			d.state = lost
+		}
+	}
+}
+
 // Resumed implements masters.Cache.
 func (l *Log) Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRight) {
 	l.cfg.Tree.Answered(asked)

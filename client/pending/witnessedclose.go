@@ -50,7 +50,7 @@ func (m *Move) BeginWitnessedClose() *WitnessedClose {
 	if !l.cfg.Masters.Witnesses() || in.paused(now) || now.Before(in.noContentsUntil) || l.queue.closes.witnessed >= closesMax {
 		return nil
 	}
-	if m.HeldWrite.ending || len(f.inFlight) > 1 || m.unguarded || !l.delegations.usableLocked(home) || home.gen != m.gen {
+	if m.HeldWrite.ending || len(f.inFlight) > 1 || !l.delegations.usableLocked(home) {
 		return nil
 	}
 	m.grows, m.HeldWrite.awaited, f.creation.urgent = false, true, false

@@ -169,6 +169,21 @@ func (w *Write) MaySend() (wake <-chan struct{}, err error) {
 	return l.writes.changed.Next(), dfserr.Errorf(dfserr.ErrBusy, "inode %d: the write delegation is unconfirmed", w.f.inode)
 }
 
+// awaitConfirmed waits until MaySend allows the write, or never will.
+func (w *Write) awaitConfirmed(ctx context.Context) error {
+	for {
+		wake, err := w.MaySend()
+		if wake == nil {
+			return err
+		}
+		select {
+		case <-wake:
+		case <-ctx.Done():
+			return w.f.l.cfg.Masters.GaveUp(ctx.Err(), err)
+		}
+	}
+}
+
 // Finish ends a write with its result.
 //
 // It reports a loss to the User before it wakes the waiters. In the other order:

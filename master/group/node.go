@@ -114,17 +114,15 @@ func (n *Node) PrepareTerm(ctx context.Context) error {
 type Leader struct {
 	*term.Term
 	self          *Node
-	pauseIntents  PauseIntents
+	endIntents    func(context.Context) error
 	lock          chan struct{} // the group lock (lockGroup); held across proposals
 	announcements sync.Map      // by master id: the last one
 }
 
-// PauseIntents commits all intents, and keeps the leader from accepting more until resume is called.
-type PauseIntents = func(context.Context) (resume func(), err error)
-
-// Lead returns the group's manager for a term.
-func (n *Node) Lead(t *term.Term, pauseIntents PauseIntents) (*Leader, error) {
-	l := &Leader{Term: t, self: n, pauseIntents: pauseIntents, lock: make(chan struct{}, 1)}
+// Lead returns the group's manager for a term. It calls endIntents before another master gets a
+// vote.
+func (n *Node) Lead(t *term.Term, endIntents func(context.Context) error) (*Leader, error) {
+	l := &Leader{Term: t, self: n, endIntents: endIntents, lock: make(chan struct{}, 1)}
 	if err := l.expectClocks(); err != nil {
 		return nil, err
 	}

@@ -393,13 +393,13 @@ func (l *Leader) adjustVoters(ctx context.Context, seen upToDate) error {
 }
 
 // promote gives members a vote. They have not witnessed the present intents, so it commits those
-// first.
+// first. The caller holds the group lock.
 func (l *Leader) promote(ctx context.Context, members ...string) error {
-	resume, err := l.pauseIntents(ctx)
-	if err != nil {
+	l.Promoting.Store(true)
+	defer l.Promoting.Store(false)
+	if err := l.endIntents(ctx); err != nil {
 		return err
 	}
-	defer resume()
 	for _, id := range members {
 		if err := l.Raft.Promote(ctx, id); err != nil {
 			return err

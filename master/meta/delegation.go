@@ -251,6 +251,14 @@ func (s *Service) Resume(
 	return wake, delegationsToProto(slices.Concat(gone, others, late)), nil
 }
 
+// existing returns the delegations whose inodes exist.
+func (s *Service) existing(list []*dfsv1.BehindRight) []*dfsv1.BehindRight {
+	return slices.DeleteFunc(slices.Clone(list), func(b *dfsv1.BehindRight) bool {
+		_, err := s.Inode(dfs.InodeID(b.GetInode()))
+		return err != nil
+	})
+}
+
 // validDelegations splits list into the delegations that the state records for a session, and the
 // rest.
 func (s *Service) validDelegations(id dfs.SessionID, list []coherence.ID) (valid, gone []coherence.ID, err error) {

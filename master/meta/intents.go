@@ -319,15 +319,9 @@ func (s *Service) commitOverdue(ctx context.Context, session dfs.SessionID) erro
 	}))
 }
 
-// PauseIntents commits all intents, and accepts no more until the caller calls resume. The leader
-// does so before another master gets a vote, because that one has not logged them.
-func (s *Service) PauseIntents(ctx context.Context) (resume func(), err error) {
+// EndIntents commits the pending intents, because a master that is about to get a vote has not
+// logged them. From now on the leader accepts only intents that all voters get.
+func (s *Service) EndIntents(ctx context.Context) error {
 	s.MultiMaster.Store(true)
-	s.intentsPaused.Add(1)
-	resume = func() { s.intentsPaused.Add(-1) }
-	if err := s.CommitAllIntents(ctx); err != nil {
-		resume()
-		return nil, err
-	}
-	return resume, nil
+	return s.CommitAllIntents(ctx)
 }

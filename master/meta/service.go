@@ -50,11 +50,10 @@ type Service struct {
 	fates            tailFates
 	flushers         flushers
 	seeds            seeds
-	intentsPaused    atomic.Int64 // calls of PauseIntents that have not resumed
-	formerRecalledAt dfs.Index    // the index in recalledFile when the term began
-	truncations      []dfs.Index  // those unfinished when the term began
-	beganNs          int64        // when the term began
-	endedUnheard     atomic.Bool  // a session may have ended without announcing its handles
+	formerRecalledAt dfs.Index   // the index in recalledFile when the term began
+	truncations      []dfs.Index // those unfinished when the term began
+	beganNs          int64       // when the term began
+	endedUnheard     atomic.Bool // a session may have ended without announcing its handles
 }
 
 // New returns the service for a term that begins at the state v.

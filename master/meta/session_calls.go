@@ -177,7 +177,7 @@ func (s *Service) renewSession(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRe
 		sessions, _ := s.sessions.Counts()
 		reply := &dfsv1.KeepAliveReply{
 			TtlMs: s.sessionTTL.Milliseconds(), RenewSlowly: sessions > dfs.ManySessions,
-			Number: req.GetNumber(), Refused: refused, TimeNs: s.Now().UnixNano(), AsksNames: s.asksNames(),
+			Number: req.GetNumber(), Refused: refused, Revoked: s.existing(refused), TimeNs: s.Now().UnixNano(), AsksNames: s.asksNames(),
 			PowerFailedAt: s.replicas.PowerFailedAt(), Speculates: true, Witnesses: s.Level >= fsm.LevelWitnesses && s.MultiMaster.Load(),
 		}
 		if now := s.MasterAddrs(); !slices.Equal(now, masters) {

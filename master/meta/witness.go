@@ -54,7 +54,7 @@ func (s *Service) Witness(ctx context.Context, r *dfsv1.WitnessRequest, voters f
 		return nil, dfserr.Errorf(dfserr.ErrPermission, "a change of session %d", session)
 	}
 	return reply, s.intents.Add(func() error {
-		if reply.Voters = voters(); s.Level < fsm.LevelWitnesses || s.intentsPaused.Load() > 0 || len(reply.GetVoters()) < 2 {
+		if reply.Voters = voters(); s.Level < fsm.LevelWitnesses || s.Promoting.Load() || len(reply.GetVoters()) < 2 {
 			return dfserr.Errorf(dfserr.ErrBusy, "the masters take no intents at the moment")
 		}
 		return s.checkIntents(session, r.GetRights())

@@ -51,6 +51,7 @@ type Term struct {
 	Masters     atomic.Pointer[[]string]   // their addresses; nil for a single master
 	Disks       atomic.Pointer[DiskStatus] // nil for a single master, or before the first check
 	MultiMaster atomic.Bool                // another master could become leader, so intents need witnesses
+	Promoting   atomic.Bool                // another master is about to get a vote, so intents are refused
 	CutOff      atomic.Bool                // this leader seems cut off and may soon hand over, so no session expires
 
 	number uint64 // Raft's term
