@@ -13,8 +13,10 @@ import (
 
 	"dfs/chunkserver"
 	"dfs/client"
+	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/join"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/internal/vfs/vfstest"
@@ -416,4 +418,79 @@ func TestFirstBytesOfAFrozenClient(t *testing.T) {
 		wantErr(t, "close", errors.Join(f.LowLevel().Record(w.ctx, time.Now), f.Close()), dfserr.ErrBehindLost)
 		w.wantFile("f", []byte("later"))
 	})
+}
+
+// TestForgedIntents sends intents to the followers alone, so that no leader checks them before one
+// of those leads.
+func TestForgedIntents(t *testing.T) {
+	suite.Long(t)
+	withDirD(t, Config{MasterCount: 3, Chunkservers: 3, Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client) {
+		masterAs := func(member string) func(int) dfsv1.MasterClient {
+			login, err := cl.Login(auth.Client, member, auth.AllButRoot())
+			check(t, err)
+			membership, err := join.Find(ctx, cl.network(ClientHost(9)), login, cl.Masters())
+			check(t, err)
+			pool := rpc.NewPool(cl.network(ClientHost(9)), membership.Dial())
+			t.Cleanup(pool.Close)
+			return func(i int) dfsv1.MasterClient {
+				conn, err := pool.Get(cl.Masters()[i])
+				check(t, err)
+				return dfsv1.NewMasterClient(conn)
+			}
+		}
+		own, other, leader := masterAs("own"), masterAs("other"), cl.leader()
+		session, dir, delegation, first := rawDelegation(ctx, t, own(leader))
+		time.Sleep(time.Second) // until the followers have all that
+
+		create := func(number uint64, name string, uid uint32, parent *dfsv1.Ref) *dfsv1.WitnessRequest {
+			return &dfsv1.WitnessRequest{Session: session, After: number - 1, Rights: []*dfsv1.BehindRight{delegation}, Changes: []*dfsv1.NameChange{{
+				Number: number, Inode: first + number, Caller: &dfsv1.Caller{Uid: uid, Gid: uid}, TimeNs: 1,
+				Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{Parent: parent, Name: []byte(name), Mode: 0o100644}},
+			}}}
+		}
+		for _, i := range []int{(leader + 1) % 3, (leader + 2) % 3} {
+			wantErr(t, "another member's session", second(other(i).Witness(ctx, create(1, "other", 1000, dir))), dfserr.ErrUnknownSession)
+			foreign := &dfsv1.NewContent{Inode: dir.GetInode(), Data: []byte("x"), Home: delegation}
+			wantErr(t, "an older inode", second(own(i).Witness(ctx, &dfsv1.WitnessRequest{Session: session, Contents: []*dfsv1.NewContent{foreign}})), dfserr.ErrPermission)
+			for _, r := range []*dfsv1.WitnessRequest{
+				create(1, "plain", 1000, dir),
+				create(2, "as root", 0, dir),
+				create(3, "without a delegation", 1000, &dfsv1.Ref{Inode: uint64(dfs.RootInode)}),
+				create(4, "behind the gap", 1000, dir),
+			} {
+				check(t, second(own(i).Witness(ctx, r)))
+			}
+		}
+		cl.killMaster(leader)
+		for name, want := range map[string]uint32{"plain": 1000, "as root": auth.Nobody} {
+			if info, err := c.Stat(ctx, "/d/own/"+name); err != nil || info.Attr.UID != want {
+				t.Errorf("%s is %+v, %v", name, info, err)
+			}
+		}
+		wantErr(t, "behind the gap", second(c.Stat(ctx, "/d/own/behind the gap")), os.ErrNotExist)
+	})
+}
+
+// rawDelegation opens a session, and has it create /d/own with a delegation. It also returns the
+// first of the session's inode numbers.
+func rawDelegation(ctx context.Context, t *testing.T, m dfsv1.MasterClient) (session uint64, dir *dfsv1.Ref, delegation *dfsv1.BehindRight, first uint64) {
+	opened, err := m.OpenSession(ctx, &dfsv1.OpenSessionRequest{Nonce: 1, Caches: true})
+	check(t, err)
+	session = opened.GetSession()
+	stream, err := m.KeepAlive(ctx)
+	check(t, err)
+	check(t, stream.Send(&dfsv1.KeepAliveRequest{Session: session, Cache: 1, Number: 1}))
+	check(t, second(stream.Recv()))
+	who := &dfsv1.Caller{Uid: 1000, Gid: 1000}
+	d, err := m.GetAttr(ctx, &dfsv1.GetAttrRequest{Caller: who, Ref: &dfsv1.Ref{Path: []byte("/d")}})
+	check(t, err)
+	made, err := m.Create(ctx, &dfsv1.CreateRequest{
+		Header: &dfsv1.MutationHeader{Session: session, Seq: 1, Caller: who, Cache: 1, Names: true},
+		Parent: &dfsv1.Ref{Inode: d.GetAttr().GetInode(), Permit: d.GetAttr().GetPermit()}, Name: []byte("own"), Mode: 0o040777,
+	})
+	check(t, err)
+	reserved, err := m.ChangeNames(ctx, &dfsv1.ChangeNamesRequest{Header: &dfsv1.MutationHeader{Session: session, Seq: 2}, Reserve: true})
+	check(t, err)
+	a := made.GetAttr()
+	return session, &dfsv1.Ref{Inode: a.GetInode(), Permit: a.GetPermit()}, &dfsv1.BehindRight{Inode: a.GetInode(), Number: made.GetNames()}, reserved.GetReserved()
 }

@@ -250,12 +250,15 @@ dfs.v1.Master  SetQuota       admin
 dfs.v1.Master  SetSettings    admin
 dfs.v1.Master  SetXattr       admin client
 dfs.v1.Master  StatFs         admin client monitor
+dfs.v1.Master  StoreContent   admin client
 dfs.v1.Master  Summary        admin client
 dfs.v1.Master  Truncate       admin client
 dfs.v1.Master  Watch          admin client
+dfs.v1.Master  Witness        admin client
 dfs.v1.Master  WriteInline    admin client
 dfs.v1.Cluster AcquireLease   chunkserver
 dfs.v1.Cluster Announce       master
+dfs.v1.Cluster CollectIntents master
 dfs.v1.Cluster Heartbeat      chunkserver
 dfs.v1.Cluster Ping           chunkserver
 dfs.v1.Cluster ReplicaCopied  chunkserver
