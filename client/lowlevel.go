@@ -103,9 +103,9 @@ func (l LowLevelFile) HasHoles() bool { return l.f.open.HasHoles() }
 // ChangeCount returns a counter that grows whenever this client changes the file's bytes.
 func (l LowLevelFile) ChangeCount() uint64 { return l.f.open.Changes() }
 
-// RecordAsync is Record, except for a new file that no other client knows. With Config.AsyncClose it
-// does not wait for such a file at all. Otherwise, if the file is small and the cluster has several
-// masters, it waits only until they have logged it. A mount calls it for each close of a
+// RecordAsync is Record, except for a new file that no other client knows. With Config.AsyncClose
+// it does not wait for such a file at all. Otherwise, if the file is small and the cluster has
+// several masters, it waits only until they have logged it. A mount calls it for each close of a
 // descriptor, and CloseAsync when the kernel releases the open file.
 func (l LowLevelFile) RecordAsync(ctx context.Context, modifiedAt func() time.Time) error {
 	if err := l.f.use("close"); err != nil {

@@ -284,6 +284,22 @@ func TestWritesAfterAWitnessedClose(t *testing.T) {
 	}
 }
 
+// TestWriteWaitsForTheRecord: the chunk gets the bytes, but the masters do not learn that. If a
+// further write returned now, the leader would undo it after the client's death.
+func TestWriteWaitsForTheRecord(t *testing.T) {
+	withWitnesses(t, func(w *witnessCluster) {
+		f := w.written("f", 20_000)
+		w.must(f.LowLevel().RecordAsync(w.ctx, time.Now))
+		w.fault.Store(&fault{"CommitLength", rpc.Fault{DropRequest: true}})
+		ctx, cancel := context.WithTimeout(w.ctx, 100*time.Millisecond)
+		defer cancel()
+		if _, err := f.WithContext(ctx).WriteAt([]byte("later"), 0); err == nil {
+			t.Error("the write has returned")
+		}
+		w.fault.Store(nil)
+	})
+}
+
 // overwrite has client b change the first bytes of a file, and leaves it open.
 func (w *witnessCluster) overwrite(name string) {
 	w.t.Helper()

@@ -11,7 +11,8 @@
 // inode.mu, chunkio.Writer.mu, and then pending.Log.mu, or atRisk.mu and losses.mu. The first two
 // are held across RPCs. Background goroutines belong to Config.Tasks: one per write-back frame, one
 // per file that is being synced, verified or pruned of ended writers, one per file that is leaving
-// its inode, one per asynchronous or witnessed close, one for an automatic flush, and one per power failure.
+// its inode, one per asynchronous or witnessed close, one for an automatic flush, and one per power
+// failure.
 package files
 
 import (

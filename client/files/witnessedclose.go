@@ -15,7 +15,8 @@ import (
 func (f *File) recordWitnessed(ctx context.Context, modifiedAt func() time.Time, recorded func()) (ok bool, err error) {
 	f.mu.Lock()
 	c := f.witnessed
-	// A change counts itself before it looks for a witnessed close, so one of the two sees the other.
+	// A change counts itself before it looks for a witnessed close, so one of the two sees the
+	// other.
 	if w := f.whole; c == nil && w != nil && w.changes == f.changes && f.changing.Load() == 0 {
 		if c = w.BeginWitnessedClose(); c != nil {
 			f.witnessed = c

@@ -12,11 +12,11 @@ import (
 )
 
 // The close of a new small file sends the file's bytes to the masters as an intent, and returns
-// while they are still on their way to the chunk (docs/design/intents.md). From then on a leader may
-// replace the chunk by those bytes, for as long as the file waits for its first ones. Nothing else
-// must therefore be written to the file, by this client or another, until a commit has ended that
-// wait. A Write without bytes ensures this: barriers wait for it, and it holds the delegation on the
-// file's directory.
+// while they are still on their way to the chunk (docs/design/intents.md). From then on a leader
+// may replace the chunk by those bytes, for as long as the file waits for its first ones. Nothing
+// else must therefore be written to the file, by this client or another, until a commit has ended
+// that wait. A Write without bytes ensures this: barriers wait for it, and it holds the delegation
+// on the file's directory.
 
 // WitnessedClose is the rest of such a close. Log.mu guards it.
 type WitnessedClose struct {
@@ -39,9 +39,9 @@ const (
 	notLogged
 )
 
-// BeginWitnessedClose starts the close of a file that has only the bytes of m. It returns nil if the
-// close must wait for the replicas instead. Otherwise the caller calls Written, then Recorded or
-// Store, and then Finish.
+// BeginWitnessedClose starts the close of a file that has only the bytes of m. It returns nil if
+// the close must wait for the replicas instead. Otherwise the caller calls Written, then Recorded
+// or Store, and then Finish.
 func (m *Move) BeginWitnessedClose() *WitnessedClose {
 	f, l := m.f, m.f.l
 	l.mu.Lock()

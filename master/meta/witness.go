@@ -189,7 +189,8 @@ func DropDoneIntents(log *intents.Log, v *fsm.View) {
 	}
 }
 
-// awaitedContent returns the content of a witnessed intent, or nil if the file no longer waits for it.
+// awaitedContent returns the content of a witnessed intent, or nil if the file no longer waits for
+// it.
 func awaitedContent(v *fsm.View, in intents.Intent) (*dfsv1.NewContent, error) {
 	n, ok, err := v.Inode(in.Inode)
 	if err != nil || !ok || !n.Awaits || n.Length > 0 || n.Chunks > 1 {
