@@ -51,6 +51,7 @@ func (s *sim) check(ctx context.Context, c *client.Client) {
 	if s.masters != nil {
 		s.masters.check(ctx)
 	}
+	s.trees.check(ctx, s)
 }
 
 // waitHealed wants every chunk fully replicated again, in bounded time.

@@ -52,6 +52,16 @@ func (k *simClocks) check(ctx context.Context, s *sim, admin *client.Client) {
 	}
 }
 
+// slowestClock is the lowest rate of a client's clock, against a master's, that the trust period
+// allows (docs/design/caching.md).
+const slowestClock = 0.75
+
+// clockAtRate returns a client.Config.Suspended that makes the clock for leases run at a rate.
+func clockAtRate(rate float64) func() time.Duration {
+	began := time.Now()
+	return func() time.Duration { return time.Duration((rate - 1) * float64(time.Since(began))) }
+}
+
 // configure gives the servers their clocks.
 func (k *simClocks) configure(cfg *Config) {
 	k.install(cfg)

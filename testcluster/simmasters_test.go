@@ -32,6 +32,7 @@ type simMasters struct {
 	machines [3]*masterMachine
 	admin    *client.Client
 	stop     <-chan struct{}
+	losses   atomic.Int64 // how often a master has lost its intents, with its power or for good
 }
 
 // masterMachine is what outlives a master's process.
@@ -53,6 +54,14 @@ func newSimMasters(s *sim) *simMasters {
 		m.machines[i].free.Store(roomy)
 	}
 	return m
+}
+
+// lost returns losses. m is nil for a single master, which keeps its power.
+func (m *simMasters) lost() int64 {
+	if m == nil {
+		return 0
+	}
+	return m.losses.Load()
 }
 
 // configure puts a master that is about to start on its machine.
@@ -168,6 +177,7 @@ func (m *simMasters) kill(ctx context.Context, i int) {
 // switchOff discards a master's unsynced data. Badger's files are real, so they stay as the process
 // left them, or revert to their last sync, which in so short a run is the empty state.
 func (m *simMasters) switchOff(i int) {
+	m.losses.Add(1)
 	m.s.cl.killMaster(i)
 	m.machines[i].disk = m.machines[i].disk.Crash(m.rng)
 	if m.rng.IntN(2) == 0 {
@@ -306,6 +316,7 @@ func (m *simMasters) handOver(ctx context.Context, i int) { m.lead(ctx, (i+1)%le
 // leaveAndJoin removes a master that runs, so that one vote is left, and has a new one join later.
 func (m *simMasters) leaveAndJoin(ctx context.Context, i int) {
 	m.awaitWhole(ctx)
+	m.losses.Add(1)
 	m.remove(ctx, i)
 	m.wait(100, 8000)
 	m.s.cl.killMaster(i)
@@ -315,6 +326,7 @@ func (m *simMasters) leaveAndJoin(ctx context.Context, i int) {
 // replace has a machine die for good.
 func (m *simMasters) replace(ctx context.Context, i int) {
 	m.awaitWhole(ctx)
+	m.losses.Add(1)
 	m.s.cl.killMaster(i)
 	m.wait(100, 4000)
 	m.renew(ctx, i)
@@ -349,14 +361,18 @@ func (m *simMasters) remove(ctx context.Context, i int) {
 
 // join starts a master with an empty disk, perhaps twice, and waits for its vote.
 func (m *simMasters) join(ctx context.Context, i int) {
-	m.machines[i].disk = vfstest.NewCrashable()
-	m.s.must(m.s.cl.emptyMaster(i))
-	m.s.must(m.s.cl.startMaster(ctx, i))
+	m.startEmpty(ctx, i)
 	if m.rng.IntN(2) == 0 {
 		time.Sleep(m.ms(0, 3000))
 		m.powerCut(ctx, m.rng.IntN(len(m.machines)))
 	}
 	m.awaitWhole(ctx)
+}
+
+func (m *simMasters) startEmpty(ctx context.Context, i int) {
+	m.machines[i].disk = vfstest.NewCrashable()
+	m.s.must(m.s.cl.emptyMaster(i))
+	m.s.must(m.s.cl.startMaster(ctx, i))
 }
 
 // awaitWhole waits until three masters vote and are reachable.

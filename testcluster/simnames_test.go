@@ -2,6 +2,7 @@ package testcluster
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -18,9 +19,10 @@ import (
 // attributes and names. Several clients write unique values to each register and read it through
 // their caches, so its history must be linearizable under partitions, freezes and restarts. The
 // registers are: a file's modification time; the modification time of the file at a name, or 0 if
-// there is none; a file's length; and the directory at a name, as a kernel caches it.
+// there is none; a file's length; the bytes of an inline file; and the directory at a name, as a
+// kernel caches it.
 type names struct {
-	attr, entry, length, dir [simNames]*History
+	attr, entry, length, inline, dir [simNames]*History
 
 	hits atomic.Int64 // answers that came without asking the master
 }
@@ -31,10 +33,13 @@ const (
 	namesDir   = "/names"
 )
 
+// cacherClocks has the rates of the clients' clocks that differ from the masters'.
+var cacherClocks = map[string]float64{"cacher-0": slowestClock, "cacher-1": 1 / slowestClock}
+
 func newNames() *names {
 	n := &names{}
 	for i := range simNames {
-		n.attr[i], n.entry[i], n.length[i], n.dir[i] = &History{}, &History{}, &History{}, &History{}
+		n.attr[i], n.entry[i], n.length[i], n.inline[i], n.dir[i] = &History{}, &History{}, &History{}, &History{}, &History{}
 	}
 	return n
 }
@@ -43,7 +48,7 @@ func newNames() *names {
 func (n *names) setup(ctx context.Context, s *sim, c *client.Client) {
 	s.must(c.Mkdir(ctx, namesDir, 0o755))
 	for i := range simNames {
-		for _, kind := range []string{"attr", "length"} {
+		for _, kind := range []string{"attr", "length", "inline"} {
 			path := fmt.Sprintf("%s/%s%d", namesDir, kind, i)
 			f, err := c.OpenFile(ctx, path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o644)
 			s.must(err)
@@ -94,6 +99,10 @@ func (n *names) hammer(ctx context.Context, s *sim, id int, stop <-chan struct{}
 			n.useDir(ctx, s, rng, k, root.Inode, i, fmt.Sprintf("temp-dir-%d", id))
 			continue
 		}
+		if rng.IntN(8) == 0 {
+			n.useInline(ctx, s, rng, c, root.Inode, i, uint64(value))
+			continue
+		}
 		if rng.IntN(6) > 0 {
 			n.read(ctx, s, rng, t, root.Inode, i)
 			continue
@@ -136,6 +145,24 @@ func (n *names) hammer(ctx context.Context, s *sim, id int, stop <-chan struct{}
 			n.length[i].Wrote(uint64(value), invoked, s.tick())
 		}
 	}
+}
+
+// useInline reads the bytes of an inline file, and occasionally overwrites them.
+func (n *names) useInline(ctx context.Context, s *sim, rng *rand.Rand, c *client.Client, dir dfs.InodeID, i int, value uint64) {
+	a, err := c.Inodes().Lookup(ctx, s.who, dir, fmt.Appendf(nil, "inline%d", i))
+	s.must(err)
+	invoked := s.tick()
+	if rng.IntN(6) > 0 {
+		data, err := readInode(ctx, c.Inodes(), s.who, a.Inode, 8)
+		s.must(err)
+		n.inline[i].Read(binary.BigEndian.Uint64(grown(data, 8)), invoked, s.tick())
+		return
+	}
+	f, _, err := c.Inodes().OpenFile(ctx, s.who, a.Inode, false, true)
+	s.must(err)
+	_, err = f.WriteAt(binary.BigEndian.AppendUint64(nil, value), 0)
+	s.must(errors.Join(err, f.Close()))
+	n.inline[i].Wrote(value, invoked, s.tick())
 }
 
 // useDir reads a directory register, and occasionally replaces or removes the directory.
@@ -220,7 +247,7 @@ func (n *names) record(kind string, i int, a client.Attr, invoked, returned int6
 
 func (n *names) check(s *sim) {
 	for i := range simNames {
-		for kind, h := range map[string]*History{"attr": n.attr[i], "entry": n.entry[i], "length": n.length[i], "dir": n.dir[i]} {
+		for kind, h := range map[string]*History{"attr": n.attr[i], "entry": n.entry[i], "length": n.length[i], "inline": n.inline[i], "dir": n.dir[i]} {
 			if err := h.Check(); err != nil {
 				s.t.Errorf("seed %d: %s%d: %v", s.seed, kind, i, err)
 			}

@@ -25,9 +25,10 @@ import (
 // Every read is checked: against a model for files that one client owns, as a linearizable register
 // for shared cells (History), and as an exactly-once set for appended records. All clients also
 // truncate and extend one of the shared files. Mounts come and go, and their programs are killed
-// while they write. One mount hands its session from process to process (heirs). Clients publish
-// files, commit batches and hold guarded locks (bank), and create, use and remove keys (keys). An
-// append to a file that other clients extend must land after all data that existed when it began
+// while they write. Others create trees of small files, and die while their intents are pending
+// (trees). One mount hands its session from process to process (heirs). Clients publish files,
+// commit batches and hold guarded locks (bank), and create, use and remove keys (keys). An append
+// to a file that other clients extend must land after all data that existed when it began
 // (extension). In most configurations an administrator takes and deletes snapshots meanwhile
 // (simSnapshots), and storage policies have idle files coded while clients go on changing them
 // (simPolicies). Each commit is compared with the disks (invariants), and in the end those must
@@ -67,6 +68,7 @@ type sim struct {
 	behind    writeBackSim
 	home      home
 	programs  programs
+	trees     trees
 	heirs     heirs
 	bank      bank
 	keys      keys
@@ -133,8 +135,10 @@ func simulate(t *testing.T, seed uint64, config simConfig) {
 			if config.lanes {
 				c.DataConns = 4
 			}
-			c.OpTimeout, c.DialTimeout = 10*time.Minute, 10*time.Minute // a client may be paused while it dials
-			c.CacheNames = strings.HasPrefix(c.Name, "cacher")
+			patientClient(c)
+			if rate, ok := cacherClocks[c.Name]; ok {
+				c.Suspended = clockAtRate(rate)
+			}
 			c.LoginDir = s.keys.logins[c.Name]
 		},
 	}
@@ -165,6 +169,12 @@ func simulate(t *testing.T, seed uint64, config simConfig) {
 	})
 }
 
+// patientClient makes a client outlast any fault, and cache if its name says so.
+func patientClient(c *client.Config) {
+	c.OpTimeout, c.DialTimeout = 10*time.Minute, 10*time.Minute // a client may be paused while it dials
+	c.CacheNames = strings.HasPrefix(c.Name, "cacher")
+}
+
 func (s *sim) run(ctx context.Context) {
 	s.ext.turn = make(chan struct{}, 1) // here, because it belongs to the bubble
 	c := s.client(ctx, "setup")
@@ -177,6 +187,8 @@ func (s *sim) run(ctx context.Context) {
 	s.bank.setup(ctx, s, c)
 	s.keys.setup(ctx, s, c)
 	s.quotas.setup(ctx, s, c)
+	s.trees.setup(ctx, s, c)
+	defer s.trees.close()
 	s.behind.setup(ctx, s)
 	admin := s.cl.admin(ctx, s.t)
 	defer admin.Close()
@@ -209,6 +221,7 @@ func (s *sim) run(ctx context.Context) {
 	}
 	hammers.Go(func() { s.home.visit(ctx, s, stop) })
 	hammers.Go(func() { s.programs.live(ctx, s, stop) })
+	hammers.Go(func() { s.trees.live(ctx, s, stop) })
 	hammers.Go(func() { s.heirs.live(ctx, s, stop) })
 	for i := range simTellers {
 		hammers.Go(func() { s.bank.work(ctx, s, i, stop) })
@@ -234,6 +247,12 @@ func (s *sim) run(ctx context.Context) {
 		s.policies.liveAlone(ctx, s, admin)
 	}
 	healSlowParts()
+	if s.masters != nil && !s.t.Failed() {
+		rng, all := s.rng(8501), masterStrikes()[1:]
+		s.calm.Store(true) // after a failed call, closes skip the intents for a while
+		s.trees.strikeMasters(ctx, s, rng, []strike{all[rng.IntN(len(all))]})
+		s.calm.Store(false)
+	}
 	if s.policies != nil && s.config.layout.machines > 0 && !s.t.Failed() {
 		s.policies.outages(ctx, s, admin)
 	}
