@@ -2,6 +2,7 @@ package compat
 
 import (
 	"fmt"
+	"maps"
 	"testing"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -67,4 +68,38 @@ func noteEnums(now facts, enums protoreflect.EnumDescriptors) {
 			now[fmt.Sprintf("value %s %d", e.FullName(), v.Number())] = string(v.Name())
 		}
 	}
+}
+
+// newCommandFields has the fields of commands that the last release lacks, and what keeps each out
+// of the log while a master of that release may still have to apply it.
+var newCommandFields = map[protoreflect.FullName]string{
+	"dfs.v1.RenameRequest.guard": "term.withoutGuards removes it",
+}
+
+// TestNewFieldsAwaitTheLevel: a master stops at a field that it does not know. Commands contain the
+// clients' requests, so a new field of a request can stop the older masters during an upgrade.
+func TestNewFieldsAwaitTheLevel(t *testing.T) {
+	released := facts{}
+	for _, was := range kept(t, ".protocol") {
+		maps.Copy(released, was)
+	}
+	seen := map[protoreflect.FullName]bool{}
+	var check func(m protoreflect.MessageDescriptor)
+	check = func(m protoreflect.MessageDescriptor) {
+		if seen[m.FullName()] {
+			return
+		}
+		seen[m.FullName()] = true
+		for i := range m.Fields().Len() {
+			f := m.Fields().Get(i)
+			_, known := released[fmt.Sprintf("field %s %d", m.FullName(), f.Number())]
+			if !known && newCommandFields[f.FullName()] == "" {
+				t.Errorf("%s is new: keep it out of the log below its apply level, and list it in newCommandFields", f.FullName())
+			}
+			if known && f.Message() != nil {
+				check(f.Message())
+			}
+		}
+	}
+	check((&dfsv1.Command{}).ProtoReflect().Descriptor())
 }
