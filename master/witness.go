@@ -67,6 +67,9 @@ func (m *Master) dropDoneIntentsLoop() {
 				v.Close()
 			}
 		}
+		if err := m.intents.Trim(); err != nil {
+			m.log.Debug("cannot empty the file of intents", "error", err)
+		}
 		select {
 		case <-m.witnessed:
 		case <-m.ctx.Done():

@@ -30,8 +30,8 @@ import (
 // witnessCluster is a homeCluster of three masters and three chunkservers.
 type witnessCluster struct {
 	*homeCluster
-	logs sync.Map    // by a master's directory: the disk of its log
-	full atomic.Bool // the chunkservers refuse all writes, although they report free space
+	logs sync.Map     // by a master's directory: the disk of its log
+	full atomic.Int64 // this many chunkservers refuse all writes, although they report free space
 }
 
 func withWitnesses(t *testing.T, f func(w *witnessCluster)) {
@@ -42,10 +42,10 @@ func withWitnesses(t *testing.T, f func(w *witnessCluster)) {
 			disk, _ := w.logs.LoadOrStore(c.Dir, vfstest.NewMem())
 			c.LogFS = disk.(*vfstest.Mem)
 		},
-		Chunkserver: func(_ int, c *chunkserver.Config) {
+		Chunkserver: func(i int, c *chunkserver.Config) {
 			disk := vfstest.NewInject(c.Disks[0].FS)
 			disk.SetFaults(func(op vfstest.Op) *vfstest.Fault {
-				if w.full.Load() && op.Kind == vfstest.OpWrite {
+				if int64(i) < w.full.Load() && op.Kind == vfstest.OpWrite {
 					return &vfstest.Fault{Err: vfstest.NoSpace}
 				}
 				return nil
@@ -234,15 +234,97 @@ func TestWriterOutlivesTheLeader(t *testing.T) {
 // TestWitnessedCloseOnFullDisks: the file is stored after all, and the next one is refused.
 func TestWitnessedCloseOnFullDisks(t *testing.T) {
 	withWitnesses(t, func(w *witnessCluster) {
-		w.full.Store(true)
+		w.full.Store(3)
 		w.witnessed("f", 20_000)
 		w.must(w.a.SyncDir(w.ctx, w.home))
 		g := w.file(w.home, "g")
 		_, err := g.LowLevel().WriteBackAt(pattern(20_000, 3), 0)
 		wantErr(t, "the next file", errors.Join(err, g.LowLevel().RecordAsync(w.ctx, time.Now)), dfserr.ErrNoSpace)
 		_ = g.Close() // It repeats the error.
-		w.full.Store(false)
+		w.full.Store(0)
 		w.wantWhole("f", 20_000)
+	})
+}
+
+// TestSeedOutlastsASingleReplica: the masters dropped the bytes of a closed file as soon as one
+// chunkserver had them.
+func TestSeedOutlastsASingleReplica(t *testing.T) {
+	suite.Long(t)
+	for _, dies := range []bool{false, true} {
+		t.Run(fmt.Sprint("it dies: ", dies), func(t *testing.T) {
+			withWitnesses(t, func(w *witnessCluster) {
+				w.full.Store(2)
+				w.witnessed("f", 20_000)
+				w.must(w.a.SyncDir(w.ctx, w.home))
+				w.wantWhole("f", 20_000)
+				time.Sleep(time.Minute)
+				if dies {
+					w.cl.kills(w.ctx, t, 2)
+				}
+				w.full.Store(0)
+				time.Sleep(20 * time.Minute)
+				if dies {
+					w.must(second(w.clientB.Admin().RevertFile(w.ctx, "/home/f", client.RevertOptions{})))
+				}
+				w.cl.kills(w.ctx, t, 2)
+				w.wantWhole("f", 20_000)
+			})
+		})
+	}
+}
+
+// TestSetTimeOutlivesTheClient: cp -p and tar set a file's time just before they close it.
+func TestSetTimeOutlivesTheClient(t *testing.T) {
+	withWitnesses(t, func(w *witnessCluster) {
+		f, at := w.written("f", 20_000), time.Unix(1234, 5)
+		if _, ok := f.LowLevel().TrySetAttr(w.ctx, nobody, client.AttrChange{Mtime: &at}, func(time.Time) {}); !ok {
+			t.Fatal("the time is not set by write-back")
+		}
+		w.must(f.LowLevel().RecordAsync(w.ctx, func() time.Time { return at }))
+		w.cl.Net.Pause(w.hostA)
+		defer w.cl.Net.Resume(w.hostA)
+		for range 2 { // before and after the end of its session
+			w.wantWhole("f", 20_000)
+			time.Sleep(2 * time.Minute)
+			if a, err := w.b.GetAttr(w.ctx, f.Inode()); err != nil || !a.Mtime.Equal(at) {
+				t.Errorf("the file is of %v: %v", a.Mtime, err)
+			}
+		}
+	})
+}
+
+// TestSnapshotsKeepTheOrderOfCloses: a snapshot had the marker that a job creates after its output,
+// but not the output's bytes.
+func TestSnapshotsKeepTheOrderOfCloses(t *testing.T) {
+	suite.Long(t)
+	withWitnesses(t, func(w *witnessCluster) {
+		dir := w.mkdir(w.a, w.home, "job")
+		w.links(func(cs string) { w.cl.Net.SetDelay(masterHost(w.cl.leader()), cs, 100*time.Millisecond) }) // so that the snapshot takes long
+		var taking sync.WaitGroup
+		var taken atomic.Bool
+		taking.Go(func() {
+			defer taken.Store(true)
+			time.Sleep(50 * time.Millisecond)
+			if _, err := w.clientB.CreateSnapshot(w.ctx, "/", "s"); err != nil {
+				t.Error(err)
+			}
+		})
+		files := 0
+		for ; !taken.Load(); files++ {
+			f := w.file(dir, fmt.Sprint(files))
+			w.must(second(f.LowLevel().WriteBackAt(pattern(10_000, 3), 0)))
+			w.closeAsMount(f)
+			w.closeAsMount(w.file(dir, fmt.Sprint(files, ".done")))
+			time.Sleep(10 * time.Millisecond)
+		}
+		taking.Wait()
+		for i := range files {
+			name := fmt.Sprint("/.snapshot/s/home/job/", i)
+			_, err := w.clientB.Stat(w.ctx, name+".done")
+			if got, _ := w.clientB.ReadFile(w.ctx, name); (err == nil || i == 0) && len(got) != 10_000 {
+				t.Errorf("%s has %d bytes", name, len(got))
+			}
+		}
 	})
 }
 

@@ -414,6 +414,11 @@ func SetClass(tx Txn, id dfs.ChunkID, class string) error {
 	return err
 }
 
+// NeedsSeed reports whether the chunk has a seed, and too few replicas to do without it.
+func (r *Record) NeedsSeed(minReplicas int) bool {
+	return len(r.Seed) > 0 && len(r.Replicas) < dfs.MinReplicas(int(max(1, r.Replication)), minReplicas)
+}
+
 // Done lists what a primary is known to have done. Zero fields change nothing.
 type Done struct {
 	TruncateVersion dfs.Version // it applied the truncation ordered at this version

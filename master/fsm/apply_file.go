@@ -85,6 +85,9 @@ func (o op) content(r *dfsv1.ContentCommand) (*dfsv1.Result, error) {
 	}
 	o.t.newChunks = append(o.t.newChunks, added.Chunk)
 	n.Awaits = false
+	if o.t.rules.finalContent { // The file is complete, and must keep its time if its writer is gone.
+		f.TailOpen = false
+	}
 	if n, err = o.putFile(id, n, f); err != nil {
 		return nil, err
 	}

@@ -87,8 +87,8 @@ const (
 	LevelPowerFailures = 24
 	// LevelPartialRounds added MirrorStep.partial and knows_partial, which no older log contains.
 	LevelPartialRounds = dfs.LevelPartialRounds
-	// LevelWitnesses changes no command. It keeps out masters that would lead without the intents
-	// that the voters have witnessed.
+	// LevelWitnesses makes ContentCommand finalize the tail. It also keeps out masters that would
+	// lead without the intents that the voters have witnessed.
 	LevelWitnesses = 26
 	// Level is the highest apply level that this version supports.
 	Level = 26
@@ -146,6 +146,8 @@ type rules struct {
 	marks         bool // instead, the logs must have every recorded write, and unsynced ones are marked
 	supersedes    bool // the stripe of a decoded chunk is not kept as garbage
 
+	finalContent bool // a file that gets its content from an intent has no open tail
+
 	policies bool // directories may have storage policies, and chunks may be erasure-coded
 	// anyPolicy is false only if the state has no policy. It does not follow from the level, and
 	// only saves lookups that would find nothing.
@@ -177,6 +179,7 @@ func rulesOf(level uint32) rules {
 	r.codeOwnerless = level >= LevelLosses
 	r.marksRevoked = level >= LevelLosses
 	r.expiry = level >= LevelExpiry
+	r.finalContent = level >= LevelWitnesses
 	r.policies = level >= LevelPolicies
 	r.mirrors = level >= LevelMirrors
 	r.adoptionKeepsLag = level >= LevelAdoptionKeepsLag

@@ -242,6 +242,16 @@ func (l *Log) compactLocked() error {
 	return old.Close()
 }
 
+// Trim empties the file if no intent is left, so that it does not keep the bytes of deleted files.
+func (l *Log) Trim() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.list) > 0 || l.end == 0 {
+		return nil
+	}
+	return l.compactLocked()
+}
+
 // DropRequests drops a session's requests up to a number, because they are committed.
 func (l *Log) DropRequests(session dfs.SessionID, number uint64) {
 	l.mu.Lock()

@@ -173,8 +173,7 @@ func (s *Service) seedsLoop(ctx context.Context) {
 	}
 }
 
-// storeSeed asks for the length of a file's first chunk. Its primary stores the seed before it
-// answers.
+// storeSeed activates a file's first chunk, whose primary then stores the seed.
 func (s *Service) storeSeed(ctx context.Context, id dfs.InodeID) error {
 	if safe := s.replicas.Fleet.SafeMode(); safe.On {
 		return dfserr.Errorf(dfserr.ErrSafeMode, "%s", safe)
@@ -190,6 +189,9 @@ func (s *Service) storeSeed(ctx context.Context, id dfs.InodeID) error {
 	s.chunkCreated(configs[0])
 	ctx, cancel := context.WithTimeout(ctx, seedTimeout)
 	defer cancel()
-	_, err = s.replicas.Configs.Length(ctx, dfs.ChunkID(configs[0].GetChunk()), false)
+	r, _, err := s.replicas.Configs.Activate(ctx, dfs.ChunkID(configs[0].GetChunk()))
+	if err == nil && len(r.Seed) > 0 {
+		return dfserr.Errorf(dfserr.ErrTooFewReplicas, "the chunk has %d replicas", len(r.Replicas))
+	}
 	return err
 }

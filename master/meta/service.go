@@ -50,10 +50,11 @@ type Service struct {
 	fates            tailFates
 	flushers         flushers
 	seeds            seeds
-	formerRecalledAt dfs.Index   // the index in recalledFile when the term began
-	truncations      []dfs.Index // those unfinished when the term began
-	beganNs          int64       // when the term began
-	endedUnheard     atomic.Bool // a session may have ended without announcing its handles
+	refusingContents atomic.Int64 // see RefuseContents
+	formerRecalledAt dfs.Index    // the index in recalledFile when the term began
+	truncations      []dfs.Index  // those unfinished when the term began
+	beganNs          int64        // when the term began
+	endedUnheard     atomic.Bool  // a session may have ended without announcing its handles
 }
 
 // New returns the service for a term that begins at the state v.

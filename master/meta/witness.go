@@ -44,7 +44,7 @@ func (s *Service) Witness(ctx context.Context, r *dfsv1.WitnessRequest, voters f
 		return nil, err
 	}
 	reply, session := &dfsv1.WitnessReply{}, dfs.SessionID(r.GetSession())
-	if len(r.GetContents()) > 0 && (s.seeds.full() || slices.ContainsFunc(r.GetContents(), s.comesLate)) {
+	if len(r.GetContents()) > 0 && (s.seeds.full() || s.refusingContents.Load() > 0 || slices.ContainsFunc(r.GetContents(), s.comesLate)) {
 		reply.NoContents, list = true, slices.DeleteFunc(list, func(in intents.Intent) bool { return in.Inode != 0 })
 	}
 	if err := s.authz.Authorize(ctx, changeNamesOf(r)); err != nil {
@@ -57,8 +57,18 @@ func (s *Service) Witness(ctx context.Context, r *dfsv1.WitnessRequest, voters f
 		if reply.Voters = voters(); s.Level < fsm.LevelWitnesses || s.Promoting.Load() || len(reply.GetVoters()) < 2 {
 			return dfserr.Errorf(dfserr.ErrBusy, "the masters take no intents at the moment")
 		}
+		if len(r.GetContents()) > 0 && !reply.GetNoContents() && s.refusingContents.Load() > 0 {
+			return dfserr.Errorf(dfserr.ErrBusy, "the leader has just begun to refuse contents")
+		}
 		return s.checkIntents(session, r.GetRights())
 	}, list...)
+}
+
+// RefuseContents makes the closes of small files wait for their replicas, until the caller calls
+// accept.
+func (s *Service) RefuseContents() (accept func()) {
+	s.refusingContents.Add(1)
+	return func() { s.refusingContents.Add(-1) }
 }
 
 // comesLate reports whether a file exists, and no longer waits for its first bytes.

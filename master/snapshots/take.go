@@ -170,6 +170,9 @@ func (s *Service) proposePaused(ctx context.Context, dir dfs.InodeID, cmd *dfsv1
 }
 
 func (s *Service) tryPaused(ctx context.Context, dir dfs.InodeID, cmd *dfsv1.Command) (*dfsv1.Result, error) {
+	// A close that returned now would be followed by changes that the snapshot has, while the pause
+	// keeps the file's bytes out of it.
+	defer s.meta.RefuseContents()()
 	if err := s.meta.FlushSessions(ctx); err != nil {
 		return nil, err
 	}

@@ -221,11 +221,12 @@ func (co *Coordinator) recoverFrom(ctx context.Context, id dfs.ChunkID, r chunks
 // activated commits the result of a successful activation, unless the record already shows it.
 func (co *Coordinator) activated(ctx context.Context, id dfs.ChunkID, r chunks.Record, state *dfsv1.ReplicaState) (chunks.Record, int64, error) {
 	length := state.GetLength()
-	if r.Born && len(r.Seed) == 0 && !r.NeedsActivation {
+	keepsSeed := r.NeedsSeed(co.Settings().MinReplicas)
+	if (r.Born && len(r.Seed) == 0 || keepsSeed) && !r.NeedsActivation {
 		return r, length, nil
 	}
 	cmd := &dfsv1.CutDoneCommand{
-		Chunk: uint64(id), CutVersion: uint64(r.TruncateVersion), SeedStored: len(r.Seed) > 0, Born: true, InStepVersion: uint64(r.Version),
+		Chunk: uint64(id), CutVersion: uint64(r.TruncateVersion), SeedStored: len(r.Seed) > 0 && !keepsSeed, Born: true, InStepVersion: uint64(r.Version),
 	}
 	if _, err := co.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: cmd}}); err != nil {
 		return r, length, err

@@ -96,7 +96,7 @@ func (rc *Receiver) unborn(reports []birth) (ids []uint64, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if !r.Born && slices.Contains(r.Replicas, b.server) {
+		if !r.Born && slices.Contains(r.Replicas, b.server) && !r.NeedsSeed(rc.Settings().MinReplicas) {
 			ids = append(ids, uint64(b.chunk))
 		}
 	}
