@@ -108,12 +108,14 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 }
 
 // mayEmpty reports whether a revert may make a chunk without a readable log continue as an empty
-// one. Every member must confirm that its log is gone, unless none was ever synced. Otherwise the
-// revert of a directory would destroy the data on disks that are merely switched off or unmounted.
+// one. Every member must confirm that its log is gone, unless none was ever synced or the masters
+// have its bytes. Otherwise the revert of a directory would destroy the data on disks that are
+// merely switched off or unmounted.
 func (rs *Replicas) mayEmpty(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
 	c := rs.Unsynced.MarkOf(r.Inode).Chunk(id)
 	confirmed := len(rs.withoutLog(r, all)) == len(r.Replicas)
-	return r.Inode != 0 && r.Replicated() && (c != nil && !c.GetLogSynced() || confirmed)
+	seeded := !r.Born && len(r.Seed) > 0
+	return r.Inode != 0 && r.Replicated() && (c != nil && !c.GetLogSynced() || confirmed || seeded)
 }
 
 // withoutLog returns the available members that have all their disks, but no log.
