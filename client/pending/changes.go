@@ -319,7 +319,7 @@ func (q *changeQueue) lose(ch *change, err error) {
 		return
 	}
 	if !awaited {
-		q.cfg.Logger.Warn("write-back directory operation failed and is lost", "change", describe(ch.msg), "error", err)
+		q.cfg.Logger.Warn("write-back directory operation failed and is lost", "change", ch.describe(), "error", err)
 	}
 	if ch.file != nil {
 		ch.file.User.Lost(err)
@@ -327,15 +327,21 @@ func (q *changeQueue) lose(ch *change, err error) {
 	}
 }
 
-// describe returns a change for the log, which must not have the bytes of files.
-func describe(c *dfsv1.NameChange) string {
-	if w := c.GetWrite(); w != nil {
-		return fmt.Sprintf("write of %d bytes to inode %d", len(w.GetData()), w.GetInode())
+// describe returns the change for the log, which must not have the bytes of files.
+func (ch *change) describe() string {
+	switch c := ch.msg.GetChange().(type) {
+	case *dfsv1.NameChange_Write:
+		return fmt.Sprintf("write of %d bytes to inode %d", len(c.Write.GetData()), c.Write.GetInode())
+	case *dfsv1.NameChange_Create:
+		return fmt.Sprintf("creation of %q in directory %d", c.Create.GetName(), c.Create.GetParent().GetInode())
+	case *dfsv1.NameChange_Link:
+		return fmt.Sprintf("hard link %q in directory %d", c.Link.GetName(), c.Link.GetParent().GetInode())
+	case *dfsv1.NameChange_Remove:
+		return fmt.Sprintf("removal of %q from directory %d", c.Remove.GetName(), c.Remove.GetParent().GetInode())
+	case *dfsv1.NameChange_Rename:
+		return fmt.Sprintf("rename of %q in directory %d to %q", c.Rename.GetOldName(), c.Rename.GetOldParent().GetInode(), c.Rename.GetNewName())
 	}
-	if create := c.GetCreate(); create != nil {
-		return fmt.Sprintf("creation of %q in directory %d", create.GetName(), create.GetParent().GetInode())
-	}
-	return c.String()
+	return fmt.Sprintf("change to the attributes of inode %d", ch.inodes[0])
 }
 
 // endBatch applies the reply to a batch, and wakes the calls that wait for it.
