@@ -9,6 +9,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -36,6 +37,12 @@ type local struct {
 
 const localPath = "/file"
 
+func localData(size int) []byte {
+	data := make([]byte, size)
+	rand.NewChaCha8([32]byte{1}).Read(data)
+	return data
+}
+
 // startLocal makes the cluster and the file.
 func startLocal(t *testing.T, size int, change func(*Config)) *local {
 	t.Helper()
@@ -54,10 +61,8 @@ func startLocal(t *testing.T, size int, change func(*Config)) *local {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { cl.Close() })
-	l := &local{t: t, rng: rand.New(rand.NewPCG(1, 0)), ctx: ctx, cl: cl, data: make([]byte, size)}
+	l := &local{t: t, rng: rand.New(rand.NewPCG(1, 0)), ctx: ctx, cl: cl, data: localData(size)}
 	l.dial()
-	r := rand.NewChaCha8([32]byte{1})
-	r.Read(l.data)
 	f, err := l.c.Create(ctx, localPath, 0o644)
 	if err != nil {
 		t.Fatal(err)
@@ -406,18 +411,34 @@ func TestLocalKill(t *testing.T) {
 }
 
 // TestLocalDescriptorLimit: a client that can open no more files reads through the connections that
-// it has.
+// it has. It runs in a process of its own, because the limit would also bind the servers.
 func TestLocalDescriptorLimit(t *testing.T) {
-	l := startLocal(t, 3*dfs.MiB, func(c *Config) { c.Client = func(c *client.Config) { c.NoLocalReads = true } })
-	l.mustRead()
-	l.cl.cfg.Client = nil
-	l.dial()
-	f, err := l.c.Open(l.ctx, localPath)
+	const masterEnv, size = "LIMITED_CLIENT_MASTER", 3 * dfs.MiB
+	if master := os.Getenv(masterEnv); master != "" {
+		readWithoutDescriptors(t, master, localData(size))
+		return
+	}
+	l := startLocal(t, size, nil)
+	cmd := exec.CommandContext(l.ctx, os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$")
+	cmd.Env = append(os.Environ(), masterEnv+"="+l.cl.Masters()[0])
+	if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("--- PASS")) {
+		t.Fatalf("%v:\n%s", err, out)
+	}
+}
+
+func readWithoutDescriptors(t *testing.T, master string, want []byte) {
+	empty := t.TempDir()
+	c, err := client.Dial(t.Context(), client.Config{Masters: []string{master}, Caller: &client.Caller{}, LoginDir: empty, MachineDir: empty})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	f, err := c.Open(t.Context(), localPath)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	got := make([]byte, len(l.data))
+	got := make([]byte, len(want))
 	if _, err := f.ReadAt(got[:4096], 0); err != nil { // connects, and is too short for a local read
 		t.Fatal(err)
 	}
@@ -430,15 +451,14 @@ func TestLocalDescriptorLimit(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	// Only the three standard descriptors are below this limit, so a server of this process that
-	// closes a file meanwhile frees no usable descriptor.
+	// Only the three standard descriptors are below this limit, so closing a file frees none.
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 3, Max: old.Max}); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := f.ReadAt(got, 0); err != nil || !bytes.Equal(got[:n], l.data) {
+	if n, err := f.ReadAt(got, 0); err != nil || !bytes.Equal(got[:n], want) {
 		t.Fatalf("ReadAt gives %d bytes, %v", n, err)
 	}
-	if n := l.c.LocalReads(); n.Reads != 0 || n.Fallbacks == 0 {
+	if n := c.LocalReads(); n.Reads != 0 || n.Fallbacks == 0 {
 		t.Fatalf("%+v", n)
 	}
 }
