@@ -134,6 +134,10 @@ func TestRunbookOfOutdatedEntries(t *testing.T) {
 	primary.must("dfs put " + primary.file("text", content(1)) + " /projects/tmp/scratch")
 	primary.must("dfs snapshot create /projects") // it syncs the file
 	primary.server("chunkserver").stop()
+	eventually(t, func() error { // A snapshot waits for the end of the server's write lease, which may outlast a round.
+		_, err := primary.typed("dfs snapshot create /projects")
+		return err
+	})
 	primary.must("dfs mkdir /projects/other")
 	standby.refused("dfs mirror run", "Outdated: /projects/tmp/scratch")
 	standby.must("dfs ls /projects/other")
