@@ -1,6 +1,7 @@
 package testcluster
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -241,8 +242,28 @@ func TestWitnessedCloseOnFullDisks(t *testing.T) {
 		_, err := g.LowLevel().WriteBackAt(pattern(20_000, 3), 0)
 		wantErr(t, "the next file", errors.Join(err, g.LowLevel().RecordAsync(w.ctx, time.Now)), dfserr.ErrNoSpace)
 		_ = g.Close() // It repeats the error.
+		w.wantWhole("f", 20_000)
 		w.full.Store(0)
 		w.wantWhole("f", 20_000)
+	})
+}
+
+// TestOutdatedSeedIsNotRead: a reader that reaches no replica must not get the bytes from before a
+// later change.
+func TestOutdatedSeedIsNotRead(t *testing.T) {
+	suite.Long(t)
+	withWitnesses(t, func(w *witnessCluster) {
+		w.full.Store(2)
+		w.witnessed("f", 20_000)
+		w.must(w.a.SyncDir(w.ctx, w.home))
+		w.wantWhole("f", 20_000)
+		w.must(w.clientB.Truncate(w.ctx, "/home/f", 10_000))
+		w.must(w.clientB.Truncate(w.ctx, "/home/f", 20_000))
+		time.Sleep(time.Minute)
+		w.cl.kills(w.ctx, t, 0, 1, 2)
+		if got, err := w.clientB.ReadFile(w.ctx, "/home/f"); err == nil && bytes.Equal(got, pattern(20_000, 3)) {
+			t.Error("the file has the bytes that the truncation has removed")
+		}
 	})
 }
 

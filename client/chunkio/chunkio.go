@@ -80,6 +80,9 @@ type Location struct {
 	// Stripe is set if the chunk is erasure-coded. Replicas are then the servers of its fragments.
 	Stripe Stripe
 	Lost   bool // Source.Locate has found that no replica has the chunk's data
+	// Seed is all of the chunk's data, if Source.Locate has found that only the masters have it.
+	// It is valid for the read that asked.
+	Seed []byte
 }
 
 // lostError ends an operation on a chunk that is Lost.

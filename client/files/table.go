@@ -194,6 +194,9 @@ func (s source) Locate(ctx context.Context, l chunkio.Location, write bool) (chu
 		if dfs.ChunkID(k.GetChunk()) == l.Chunk {
 			l = locationOf(k)
 			l.Lost = reply.GetLost()
+			if reply.GetOnlySeed() {
+				l.Seed = k.GetSeed()
+			}
 			return l, nil
 		}
 	}

@@ -72,5 +72,16 @@ func ConfigOf(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig {
 	}
 }
 
+// OnlySeed reports whether the first of a file's configurations has a seed that is all of its data.
+// A writer opens the tail, and the chunk is born before that closes again, unless it has several
+// pins (chunks.Acknowledged).
+func OnlySeed(n *namespace.Inode, configs []*dfsv1.ChunkConfig) bool {
+	if n.TailOpen || len(configs) == 0 {
+		return false
+	}
+	c := configs[0]
+	return len(c.GetSeed()) > 0 && !c.GetBorn() && c.GetCutVersion() == 0 && len(c.GetPins()) <= 1
+}
+
 // AttrOf returns an inode's attributes; see schema.AttrOf.
 func AttrOf(id dfs.InodeID, n *namespace.Inode) *dfsv1.Attr { return schema.AttrOf(id, n) }

@@ -174,6 +174,7 @@ func (s *Service) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (re
 		return reply, true, err
 	}
 	reply.Chunks, err = v.FileConfigs(id, first, int(count))
+	reply.OnlySeed = r.GetAfterFailure() && fsm.OnlySeed(&n, reply.GetChunks())
 	if err == nil && r.GetDated() {
 		err = v.AddDates(r, reply)
 	}

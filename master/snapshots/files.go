@@ -99,6 +99,7 @@ func (s *Service) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*d
 	}
 	if !r.GetUnsynced() { // a snapshot has no such chunks
 		reply.Chunks, err = file.View.FileConfigs(file.Inode, first, int(max(0, min(count, file.Node.Chunks-first))))
+		reply.OnlySeed = r.GetAfterFailure() && fsm.OnlySeed(&file.Node, reply.GetChunks())
 	}
 	if err == nil && r.GetDated() {
 		err = file.View.AddDates(r, reply)

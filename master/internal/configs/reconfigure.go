@@ -221,7 +221,7 @@ func (co *Coordinator) recoverFrom(ctx context.Context, id dfs.ChunkID, r chunks
 // activated commits the result of a successful activation, unless the record already shows it.
 func (co *Coordinator) activated(ctx context.Context, id dfs.ChunkID, r chunks.Record, state *dfsv1.ReplicaState) (chunks.Record, int64, error) {
 	length := state.GetLength()
-	keepsSeed := r.NeedsSeed(co.Settings().MinReplicas)
+	keepsSeed := r.NeedsSeed(co.Settings().MinReplicas) && state.GetSeq() <= 1 // A later mutation outdates it.
 	if (r.Born && len(r.Seed) == 0 || keepsSeed) && !r.NeedsActivation {
 		return r, length, nil
 	}
