@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -93,14 +94,11 @@ func (a *Accesses) Report(ctx context.Context) error {
 	a.mu.Lock()
 	times := maps.Clone(a.times)
 	a.mu.Unlock()
-	for len(times) > 0 {
+	// The masters store the times of neighbouring inodes together.
+	for inodes := range slices.Chunk(slices.Sorted(maps.Keys(times)), accessesPerCall) {
 		req := &dfsv1.AccessedRequest{}
-		for inode, ns := range times {
-			if len(req.GetAccesses()) == accessesPerCall {
-				break
-			}
-			req.Accesses = append(req.Accesses, &dfsv1.Access{Inode: uint64(inode), AtNs: ns})
-			delete(times, inode)
+		for _, inode := range inodes {
+			req.Accesses = append(req.Accesses, &dfsv1.Access{Inode: uint64(inode), AtNs: times[inode]})
 		}
 		if err := a.reportBatch(ctx, req); err != nil {
 			return err

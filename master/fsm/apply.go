@@ -556,28 +556,6 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// MaxAccesses bounds an AccessedRequest. Each access rewrites an inode, which may hold inline data.
-const MaxAccesses = 256
-
-// accessed raises access times. It changes nothing else, not even the inode's version.
-func (o op) accessed(r *dfsv1.AccessedRequest) (*dfsv1.Result, error) {
-	if len(r.GetAccesses()) > MaxAccesses {
-		return nil, dfserr.Errorf(dfserr.ErrTooBig, "%d access times, the limit is %d", len(r.GetAccesses()), MaxAccesses)
-	}
-	for _, a := range r.GetAccesses() {
-		id := dfs.InodeID(a.GetInode())
-		n, ok, err := o.t.Inode(id)
-		if err != nil {
-			return nil, err
-		}
-		if ok && a.GetAtNs() > n.Atime && n.Flags&namespace.NoAtime == 0 {
-			n.Atime = a.GetAtNs()
-			o.t.SetInode(id, n)
-		}
-	}
-	return &dfsv1.Result{}, nil
-}
-
 // fileOf returns the part of an inode that package chunks works on.
 func fileOf(id dfs.InodeID, n *namespace.Inode) chunks.File {
 	return chunks.File{

@@ -63,7 +63,7 @@ func asID(key []byte) (k idKey, ok bool) {
 	if len(key) == schema.PrefixLen+8 {
 		switch key[0] {
 		case schema.KindInode, schema.KindChunk, schema.KindSession, schema.KindLocks, schema.KindSums, schema.KindSnapshot, schema.KindDirSnaps,
-			schema.KindUnsynced:
+			schema.KindUnsynced, schema.KindAccess:
 			return idKey{binary.BigEndian.Uint64(key[schema.PrefixLen:]), key[0]}, true
 		}
 	}
@@ -113,7 +113,7 @@ func (c *cache) shard(key []byte) *shard {
 func cached(key []byte) bool {
 	switch key[0] {
 	case schema.KindInode, schema.KindDentry, schema.KindFile, schema.KindChunk, schema.KindSession, schema.KindLocks, schema.KindSums, schema.KindSnapshot, schema.KindDirSnaps,
-		schema.KindUnsynced:
+		schema.KindUnsynced, schema.KindAccess:
 		return true
 	case schema.KindSetting:
 		return string(key) == string(schema.KeyCounters) || string(key) == string(schema.KeyClock) || string(key) == string(schema.KeyCount) ||
@@ -210,6 +210,8 @@ func sizeOf(key []byte, value any) int64 {
 		n += 256 + int64(len(v.Target)+len(v.Inline))
 	case *chunks.Record:
 		n += 184 + int64(8*len(v.Replicas)+len(v.Seed)+8*len(v.Pins)) + codingWeight(v)
+	case *dfsv1.AccessTimes:
+		n += 64 + int64(8*cap(v.GetAtNs()))
 	case *dfsv1.DirectorySnapshots:
 		n += 128 + int64(8*len(v.GetSnapshots())+64*len(v.GetSchedules()))
 	case *dfsv1.SnapshotRecord:

@@ -90,8 +90,10 @@ const (
 	// LevelWitnesses makes ContentCommand finalize the tail. It also keeps out masters that would
 	// lead without the intents that the voters have witnessed.
 	LevelWitnesses = 26
+	// LevelAccessTimes stores the times of reads apart from the inodes.
+	LevelAccessTimes = 27
 	// Level is the highest apply level that this version supports.
-	Level = 26
+	Level = 27
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
@@ -147,6 +149,7 @@ type rules struct {
 	supersedes    bool // the stripe of a decoded chunk is not kept as garbage
 
 	finalContent bool // a file that gets its content from an intent has no open tail
+	accessTimes  bool // a read does not rewrite the inode
 
 	policies bool // directories may have storage policies, and chunks may be erasure-coded
 	// anyPolicy is false only if the state has no policy. It does not follow from the level, and
@@ -180,6 +183,7 @@ func rulesOf(level uint32) rules {
 	r.marksRevoked = level >= LevelLosses
 	r.expiry = level >= LevelExpiry
 	r.finalContent = level >= LevelWitnesses
+	r.accessTimes = level >= LevelAccessTimes
 	r.policies = level >= LevelPolicies
 	r.mirrors = level >= LevelMirrors
 	r.adoptionKeepsLag = level >= LevelAdoptionKeepsLag

@@ -137,6 +137,7 @@ func TestRules(t *testing.T) {
 		{"dfs.MaxDataFragments", dfs.MaxDataFragments, 12},
 		{"dfs.MaxParityFragments", dfs.MaxParityFragments, 4},
 		{"weight of a coded chunk", weight(nil, &chunks.Record{Class: "ssd", Coded: &chunks.Coding{Servers: make([]dfs.ServerID, 6)}}), 523},
+		{"weight of access times", weight(nil, &dfsv1.AccessTimes{AtNs: make([]int64, schema.InodesPerAccessKey)}), 752},
 		{"maxHolderDirs", maxHolderDirs, 64},
 		{"MaxSnapshots", MaxSnapshots, 1024},
 		{"MaxSchedules", MaxSchedules, 16},

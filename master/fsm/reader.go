@@ -158,10 +158,31 @@ func (r *reader) scanIDs(prefix []byte, after uint64, fn func(id uint64, value a
 
 // Inode returns an inode. It implements namespace.Reader.
 func (r *reader) Inode(id dfs.InodeID) (namespace.Inode, bool, error) {
-	return copyOf(r.inode(id))
+	n, ok, err := copyOf(r.inode(id))
+	if !ok {
+		return n, false, err
+	}
+	if at, read := r.readAfter(id, n.Atime); read {
+		n.Atime = at
+	}
+	return n, true, err
 }
 
-// inode is Inode without the copy.
+// sharedInode is Inode for a caller that does not modify the result, which is nil if there is none.
+// It avoids the copy where it can.
+func (r *reader) sharedInode(id dfs.InodeID) (*namespace.Inode, error) {
+	n, err := r.inode(id)
+	if n == nil {
+		return nil, err
+	}
+	if at, read := r.readAfter(id, n.Atime); read {
+		n = new(*n)
+		n.Atime = at
+	}
+	return n, err
+}
+
+// inode is sharedInode for a caller that does not need the access time.
 func (r *reader) inode(id dfs.InodeID) (*namespace.Inode, error) {
 	r.recordSeen(id)
 	r.buf = schema.AppendInodeKey(r.buf[:0], id)

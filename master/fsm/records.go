@@ -21,7 +21,7 @@ func (r records) ListsFrom(s Snapshot) []dfs.Index                     { return 
 func (r records) SnapshotsIn(s namespace.SnapshotRange) []uint64       { return r.snapshotsIn(s) }
 func (r records) IsWithin(dir, top dfs.InodeID) bool                   { return r.isWithin(dir, top) }
 func (r records) Ancestors(dir dfs.InodeID) iter.Seq[dfs.InodeID]      { return r.ancestors(dir) }
-func (r records) SharedInode(id dfs.InodeID) (*namespace.Inode, error) { return r.inode(id) }
+func (r records) SharedInode(id dfs.InodeID) (*namespace.Inode, error) { return r.sharedInode(id) }
 func (r records) Load(key []byte) (any, error)                         { return r.load(key) }
 func (r records) CheckDelegations(err error) error                     { return r.checkDelegations(err) }
 func (r records) Fail(err error) error                                 { return r.fail(err) }

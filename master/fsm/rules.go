@@ -92,6 +92,8 @@ func weight(key []byte, value any) int64 {
 		}
 	case *chunks.Record:
 		n += 144 + int64(8*len(v.Replicas)+len(v.Seed)+8*len(v.Pins)+len(v.PinReplication)+len(v.Class)) + codingWeight(v)
+	case *dfsv1.AccessTimes:
+		n += 9 * int64(len(v.GetAtNs()))
 	case *dfsv1.OldValue:
 		n += 96 + int64(len(v.GetValue()))
 	case *dfsv1.SnapshotRecord:

@@ -158,6 +158,7 @@ func (t *txn) SetInode(id dfs.InodeID, n namespace.Inode) {
 		t.beforeInodeChange(id, &n)
 		t.trackDate(id, &n)
 	}
+	t.forgetReadAfter(id, n.Atime)
 	t.buf = schema.AppendInodeKey(t.buf[:0], id)
 	t.dirty.set(t.buf, &n)
 }
@@ -166,6 +167,7 @@ func (t *txn) DeleteInode(id dfs.InodeID) {
 	if t.snapshots != nil {
 		t.beforeInodeChange(id, nil)
 	}
+	t.forgetReadAfter(id, 0)
 	t.buf = schema.AppendInodeKey(t.buf[:0], id)
 	t.dirty.set(t.buf, nil)
 }

@@ -143,7 +143,7 @@ func (v *View) GetInode(id dfs.InodeID) (namespace.Inode, error) { return namesp
 
 // Attr returns an inode's attributes by its id; ErrStaleInode when it is gone.
 func (v *View) Attr(id dfs.InodeID) (*dfsv1.Attr, error) {
-	n, err := v.inode(id)
+	n, err := v.sharedInode(id)
 	if err != nil {
 		return nil, err
 	}

@@ -133,6 +133,8 @@ func unmarshal(key, value []byte) (m proto.Message, _ error) {
 	case len(key) < PrefixLen:
 	case key[0] == KindInode:
 		m = &dfsv1.Inode{}
+	case key[0] == KindAccess:
+		m = &dfsv1.AccessTimes{}
 	case key[0] == KindDentry:
 		m = &dfsv1.Dentry{}
 	case key[0] == KindChunk:

@@ -99,6 +99,7 @@ func TestFormatOnDisk(t *testing.T) {
 		}}},
 		{AppendLossKey(nil, 6), &dfsv1.LossRecord{Index: 1, TimeNs: 2, OldLength: 3, Length: 4, Inside: true, WrittenAt: 5}},
 		{AppendServerKey(nil, servers[0]), &dfsv1.ServerRecord{PowerFailedAt: 1, DisksChangedAt: 2, WorkingDisks: 3}},
+		{AppendAccessKey(nil, 129), &dfsv1.AccessTimes{AtNs: []int64{0, 7}}},
 		{KeyCount, &dfsv1.CountRecord{After: []byte("d/")}},
 		{KeyUsed, &dfsv1.UsedRecord{Days: []*dfsv1.DayUsed{{AtNs: 1, UsedBytes: 2}}}},
 		{
@@ -146,7 +147,7 @@ func TestFormatOnDisk(t *testing.T) {
 	if string(want) != got.String() {
 		t.Errorf("the format has changed; now it is\n%s", got.String())
 	}
-	for _, key := range []string{"", "i", "a/12345678", "z/other", "z/server/"} {
+	for _, key := range []string{"", "i", "A/12345678", "z/other", "z/server/"} {
 		if v, err := Decode([]byte(key), nil); err == nil {
 			t.Errorf("key %q decodes to %v", key, v)
 		}

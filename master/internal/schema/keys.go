@@ -16,6 +16,7 @@ import (
 // byte order is id order. A name, if present, is the last part and runs to the end of the key.
 const (
 	KindInode      = 'i' // i/<inode>
+	KindAccess     = 'a' // a/<inode / InodesPerAccessKey>
 	KindDentry     = 'd' // d/<parent><name>
 	KindFile       = 'c' // c/<inode><n>
 	KindChunk      = 'k' // k/<chunk>
@@ -73,6 +74,14 @@ func AppendID(b []byte, kind byte, id uint64) []byte {
 
 // AppendInodeKey appends the key of an inode.
 func AppendInodeKey(b []byte, id dfs.InodeID) []byte { return AppendID(b, KindInode, uint64(id)) }
+
+// InodesPerAccessKey is how many consecutive inodes share a record of access times.
+const InodesPerAccessKey = 64
+
+// AppendAccessKey appends the key of the record that has an inode's access time.
+func AppendAccessKey(b []byte, id dfs.InodeID) []byte {
+	return AppendID(b, KindAccess, uint64(id)/InodesPerAccessKey)
+}
 
 // AppendDentryKey appends the key of a name in a directory.
 func AppendDentryKey(b []byte, dir dfs.InodeID, name []byte) []byte {

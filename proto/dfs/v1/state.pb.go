@@ -70,7 +70,7 @@ func (x DirectorySums_Link) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DirectorySums_Link.Descriptor instead.
 func (DirectorySums_Link) EnumDescriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{27, 0}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{28, 0}
 }
 
 // Inode is the value under i/<inode>.
@@ -2365,6 +2365,51 @@ func (*LockMark) Descriptor() ([]byte, []int) {
 	return file_dfs_v1_state_proto_rawDescGZIP(), []int{24}
 }
 
+// AccessTimes is the value under a/<inode / 64>, from apply level 27: when 64 consecutive inodes were last read.
+type AccessTimes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	AtNs          []int64                `protobuf:"varint,1,rep,packed,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"` // by inode % 64; 0 or absent if the inode's own time holds; the last one is not 0
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessTimes) Reset() {
+	*x = AccessTimes{}
+	mi := &file_dfs_v1_state_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessTimes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessTimes) ProtoMessage() {}
+
+func (x *AccessTimes) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccessTimes.ProtoReflect.Descriptor instead.
+func (*AccessTimes) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *AccessTimes) GetAtNs() []int64 {
+	if x != nil {
+		return x.AtNs
+	}
+	return nil
+}
+
 // ClockRecord is the value under z/clock, from apply level 1: the timestamp of a command. No later command has a
 // timestamp more than 0.1 s earlier, unless a clock was wrong.
 type ClockRecord struct {
@@ -2380,7 +2425,7 @@ type ClockRecord struct {
 
 func (x *ClockRecord) Reset() {
 	*x = ClockRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[25]
+	mi := &file_dfs_v1_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2392,7 +2437,7 @@ func (x *ClockRecord) String() string {
 func (*ClockRecord) ProtoMessage() {}
 
 func (x *ClockRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[25]
+	mi := &file_dfs_v1_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2405,7 +2450,7 @@ func (x *ClockRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRecord.ProtoReflect.Descriptor instead.
 func (*ClockRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ClockRecord) GetTimeNs() int64 {
@@ -2447,7 +2492,7 @@ type ServerIndexRecord struct {
 
 func (x *ServerIndexRecord) Reset() {
 	*x = ServerIndexRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[26]
+	mi := &file_dfs_v1_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2459,7 +2504,7 @@ func (x *ServerIndexRecord) String() string {
 func (*ServerIndexRecord) ProtoMessage() {}
 
 func (x *ServerIndexRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[26]
+	mi := &file_dfs_v1_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2472,7 +2517,7 @@ func (x *ServerIndexRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerIndexRecord.ProtoReflect.Descriptor instead.
 func (*ServerIndexRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ServerIndexRecord) GetComplete() bool {
@@ -2509,7 +2554,7 @@ type DirectorySums struct {
 
 func (x *DirectorySums) Reset() {
 	*x = DirectorySums{}
-	mi := &file_dfs_v1_state_proto_msgTypes[27]
+	mi := &file_dfs_v1_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2521,7 +2566,7 @@ func (x *DirectorySums) String() string {
 func (*DirectorySums) ProtoMessage() {}
 
 func (x *DirectorySums) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[27]
+	mi := &file_dfs_v1_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2534,7 +2579,7 @@ func (x *DirectorySums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectorySums.ProtoReflect.Descriptor instead.
 func (*DirectorySums) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DirectorySums) GetParent() uint64 {
@@ -2624,7 +2669,7 @@ type DirectoryName struct {
 
 func (x *DirectoryName) Reset() {
 	*x = DirectoryName{}
-	mi := &file_dfs_v1_state_proto_msgTypes[28]
+	mi := &file_dfs_v1_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2636,7 +2681,7 @@ func (x *DirectoryName) String() string {
 func (*DirectoryName) ProtoMessage() {}
 
 func (x *DirectoryName) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[28]
+	mi := &file_dfs_v1_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2649,7 +2694,7 @@ func (x *DirectoryName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryName.ProtoReflect.Descriptor instead.
 func (*DirectoryName) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{28}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DirectoryName) GetName() []byte {
@@ -2669,7 +2714,7 @@ type FurtherNames struct {
 
 func (x *FurtherNames) Reset() {
 	*x = FurtherNames{}
-	mi := &file_dfs_v1_state_proto_msgTypes[29]
+	mi := &file_dfs_v1_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2681,7 +2726,7 @@ func (x *FurtherNames) String() string {
 func (*FurtherNames) ProtoMessage() {}
 
 func (x *FurtherNames) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[29]
+	mi := &file_dfs_v1_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2694,7 +2739,7 @@ func (x *FurtherNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FurtherNames.ProtoReflect.Descriptor instead.
 func (*FurtherNames) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{29}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FurtherNames) GetCount() int64 {
@@ -2714,7 +2759,7 @@ type QuotaMark struct {
 
 func (x *QuotaMark) Reset() {
 	*x = QuotaMark{}
-	mi := &file_dfs_v1_state_proto_msgTypes[30]
+	mi := &file_dfs_v1_state_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2726,7 +2771,7 @@ func (x *QuotaMark) String() string {
 func (*QuotaMark) ProtoMessage() {}
 
 func (x *QuotaMark) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[30]
+	mi := &file_dfs_v1_state_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2739,7 +2784,7 @@ func (x *QuotaMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaMark.ProtoReflect.Descriptor instead.
 func (*QuotaMark) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{30}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *QuotaMark) GetPath() []byte {
@@ -2760,7 +2805,7 @@ type CountRecord struct {
 
 func (x *CountRecord) Reset() {
 	*x = CountRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[31]
+	mi := &file_dfs_v1_state_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2772,7 +2817,7 @@ func (x *CountRecord) String() string {
 func (*CountRecord) ProtoMessage() {}
 
 func (x *CountRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[31]
+	mi := &file_dfs_v1_state_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2785,7 +2830,7 @@ func (x *CountRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRecord.ProtoReflect.Descriptor instead.
 func (*CountRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{31}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CountRecord) GetComplete() bool {
@@ -2812,7 +2857,7 @@ type UsedRecord struct {
 
 func (x *UsedRecord) Reset() {
 	*x = UsedRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[32]
+	mi := &file_dfs_v1_state_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2824,7 +2869,7 @@ func (x *UsedRecord) String() string {
 func (*UsedRecord) ProtoMessage() {}
 
 func (x *UsedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[32]
+	mi := &file_dfs_v1_state_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2837,7 +2882,7 @@ func (x *UsedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedRecord.ProtoReflect.Descriptor instead.
 func (*UsedRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{32}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UsedRecord) GetDays() []*DayUsed {
@@ -2861,7 +2906,7 @@ type Orphan struct {
 
 func (x *Orphan) Reset() {
 	*x = Orphan{}
-	mi := &file_dfs_v1_state_proto_msgTypes[33]
+	mi := &file_dfs_v1_state_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2873,7 +2918,7 @@ func (x *Orphan) String() string {
 func (*Orphan) ProtoMessage() {}
 
 func (x *Orphan) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[33]
+	mi := &file_dfs_v1_state_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2886,7 +2931,7 @@ func (x *Orphan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Orphan.ProtoReflect.Descriptor instead.
 func (*Orphan) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{33}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Orphan) GetUnlinkedAtNs() int64 {
@@ -2945,7 +2990,7 @@ type ServerRecord struct {
 
 func (x *ServerRecord) Reset() {
 	*x = ServerRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[34]
+	mi := &file_dfs_v1_state_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2957,7 +3002,7 @@ func (x *ServerRecord) String() string {
 func (*ServerRecord) ProtoMessage() {}
 
 func (x *ServerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[34]
+	mi := &file_dfs_v1_state_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2970,7 +3015,7 @@ func (x *ServerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerRecord.ProtoReflect.Descriptor instead.
 func (*ServerRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{34}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ServerRecord) GetAddr() string {
@@ -3062,7 +3107,7 @@ type MasterRecord struct {
 
 func (x *MasterRecord) Reset() {
 	*x = MasterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[35]
+	mi := &file_dfs_v1_state_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3074,7 +3119,7 @@ func (x *MasterRecord) String() string {
 func (*MasterRecord) ProtoMessage() {}
 
 func (x *MasterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[35]
+	mi := &file_dfs_v1_state_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3087,7 +3132,7 @@ func (x *MasterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterRecord.ProtoReflect.Descriptor instead.
 func (*MasterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{35}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *MasterRecord) GetName() string {
@@ -3219,7 +3264,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_dfs_v1_state_proto_msgTypes[36]
+	mi := &file_dfs_v1_state_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3231,7 +3276,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[36]
+	mi := &file_dfs_v1_state_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3244,7 +3289,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{36}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Counters) GetNextInode() uint64 {
@@ -3364,7 +3409,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[37]
+	mi := &file_dfs_v1_state_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3376,7 +3421,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[37]
+	mi := &file_dfs_v1_state_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3389,7 +3434,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{37}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ClusterRecord) GetClusterId() uint64 {
@@ -3440,7 +3485,7 @@ type TokenRecord struct {
 
 func (x *TokenRecord) Reset() {
 	*x = TokenRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[38]
+	mi := &file_dfs_v1_state_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3452,7 +3497,7 @@ func (x *TokenRecord) String() string {
 func (*TokenRecord) ProtoMessage() {}
 
 func (x *TokenRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[38]
+	mi := &file_dfs_v1_state_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3465,7 +3510,7 @@ func (x *TokenRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord.ProtoReflect.Descriptor instead.
 func (*TokenRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{38}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TokenRecord) GetRole() string {
@@ -3578,7 +3623,7 @@ type MemberRecord struct {
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[39]
+	mi := &file_dfs_v1_state_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3590,7 +3635,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[39]
+	mi := &file_dfs_v1_state_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3603,7 +3648,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{39}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MemberRecord) GetAdmission() uint64 {
@@ -3686,7 +3731,7 @@ type SettingRecord struct {
 
 func (x *SettingRecord) Reset() {
 	*x = SettingRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[40]
+	mi := &file_dfs_v1_state_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3698,7 +3743,7 @@ func (x *SettingRecord) String() string {
 func (*SettingRecord) ProtoMessage() {}
 
 func (x *SettingRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[40]
+	mi := &file_dfs_v1_state_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3711,7 +3756,7 @@ func (x *SettingRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingRecord.ProtoReflect.Descriptor instead.
 func (*SettingRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{40}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SettingRecord) GetValue() string {
@@ -3760,7 +3805,7 @@ type TokenRecord_Joined struct {
 
 func (x *TokenRecord_Joined) Reset() {
 	*x = TokenRecord_Joined{}
-	mi := &file_dfs_v1_state_proto_msgTypes[41]
+	mi := &file_dfs_v1_state_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3772,7 +3817,7 @@ func (x *TokenRecord_Joined) String() string {
 func (*TokenRecord_Joined) ProtoMessage() {}
 
 func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[41]
+	mi := &file_dfs_v1_state_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3785,7 +3830,7 @@ func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord_Joined.ProtoReflect.Descriptor instead.
 func (*TokenRecord_Joined) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{38, 0}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{39, 0}
 }
 
 func (x *TokenRecord_Joined) GetName() string {
@@ -4029,7 +4074,9 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x05since\x18\a \x01(\x04R\x05since\x12\x14\n" +
 	"\x05guard\x18\b \x01(\bR\x05guard\"\n" +
 	"\n" +
-	"\bLockMark\"\x88\x01\n" +
+	"\bLockMark\"\"\n" +
+	"\vAccessTimes\x12\x13\n" +
+	"\x05at_ns\x18\x01 \x03(\x03R\x04atNs\"\x88\x01\n" +
 	"\vClockRecord\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12\x1b\n" +
 	"\tjumped_ns\x18\x02 \x01(\x03R\bjumpedNs\x12!\n" +
@@ -4182,7 +4229,7 @@ func file_dfs_v1_state_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_dfs_v1_state_proto_goTypes = []any{
 	(DirectorySums_Link)(0),    // 0: dfs.v1.DirectorySums.Link
 	(*Inode)(nil),              // 1: dfs.v1.Inode
@@ -4210,43 +4257,44 @@ var file_dfs_v1_state_proto_goTypes = []any{
 	(*FileLocks)(nil),          // 23: dfs.v1.FileLocks
 	(*HeldLock)(nil),           // 24: dfs.v1.HeldLock
 	(*LockMark)(nil),           // 25: dfs.v1.LockMark
-	(*ClockRecord)(nil),        // 26: dfs.v1.ClockRecord
-	(*ServerIndexRecord)(nil),  // 27: dfs.v1.ServerIndexRecord
-	(*DirectorySums)(nil),      // 28: dfs.v1.DirectorySums
-	(*DirectoryName)(nil),      // 29: dfs.v1.DirectoryName
-	(*FurtherNames)(nil),       // 30: dfs.v1.FurtherNames
-	(*QuotaMark)(nil),          // 31: dfs.v1.QuotaMark
-	(*CountRecord)(nil),        // 32: dfs.v1.CountRecord
-	(*UsedRecord)(nil),         // 33: dfs.v1.UsedRecord
-	(*Orphan)(nil),             // 34: dfs.v1.Orphan
-	(*ServerRecord)(nil),       // 35: dfs.v1.ServerRecord
-	(*MasterRecord)(nil),       // 36: dfs.v1.MasterRecord
-	(*Counters)(nil),           // 37: dfs.v1.Counters
-	(*ClusterRecord)(nil),      // 38: dfs.v1.ClusterRecord
-	(*TokenRecord)(nil),        // 39: dfs.v1.TokenRecord
-	(*MemberRecord)(nil),       // 40: dfs.v1.MemberRecord
-	(*SettingRecord)(nil),      // 41: dfs.v1.SettingRecord
-	(*TokenRecord_Joined)(nil), // 42: dfs.v1.TokenRecord.Joined
-	(*Stripe)(nil),             // 43: dfs.v1.Stripe
-	(*MirrorRecord)(nil),       // 44: dfs.v1.MirrorRecord
-	(*QuotaLimits)(nil),        // 45: dfs.v1.QuotaLimits
-	(*StoragePolicy)(nil),      // 46: dfs.v1.StoragePolicy
-	(*DayUsed)(nil),            // 47: dfs.v1.DayUsed
+	(*AccessTimes)(nil),        // 26: dfs.v1.AccessTimes
+	(*ClockRecord)(nil),        // 27: dfs.v1.ClockRecord
+	(*ServerIndexRecord)(nil),  // 28: dfs.v1.ServerIndexRecord
+	(*DirectorySums)(nil),      // 29: dfs.v1.DirectorySums
+	(*DirectoryName)(nil),      // 30: dfs.v1.DirectoryName
+	(*FurtherNames)(nil),       // 31: dfs.v1.FurtherNames
+	(*QuotaMark)(nil),          // 32: dfs.v1.QuotaMark
+	(*CountRecord)(nil),        // 33: dfs.v1.CountRecord
+	(*UsedRecord)(nil),         // 34: dfs.v1.UsedRecord
+	(*Orphan)(nil),             // 35: dfs.v1.Orphan
+	(*ServerRecord)(nil),       // 36: dfs.v1.ServerRecord
+	(*MasterRecord)(nil),       // 37: dfs.v1.MasterRecord
+	(*Counters)(nil),           // 38: dfs.v1.Counters
+	(*ClusterRecord)(nil),      // 39: dfs.v1.ClusterRecord
+	(*TokenRecord)(nil),        // 40: dfs.v1.TokenRecord
+	(*MemberRecord)(nil),       // 41: dfs.v1.MemberRecord
+	(*SettingRecord)(nil),      // 42: dfs.v1.SettingRecord
+	(*TokenRecord_Joined)(nil), // 43: dfs.v1.TokenRecord.Joined
+	(*Stripe)(nil),             // 44: dfs.v1.Stripe
+	(*MirrorRecord)(nil),       // 45: dfs.v1.MirrorRecord
+	(*QuotaLimits)(nil),        // 46: dfs.v1.QuotaLimits
+	(*StoragePolicy)(nil),      // 47: dfs.v1.StoragePolicy
+	(*DayUsed)(nil),            // 48: dfs.v1.DayUsed
 }
 var file_dfs_v1_state_proto_depIdxs = []int32{
 	2,  // 0: dfs.v1.Inode.left:type_name -> dfs.v1.SnapshotRange
-	43, // 1: dfs.v1.ChunkRecord.stripe:type_name -> dfs.v1.Stripe
+	44, // 1: dfs.v1.ChunkRecord.stripe:type_name -> dfs.v1.Stripe
 	10, // 2: dfs.v1.ChunkRecord.fragments:type_name -> dfs.v1.StripeRecord
 	8,  // 3: dfs.v1.UnsyncedFile.chunks:type_name -> dfs.v1.UnsyncedChunk
 	15, // 4: dfs.v1.DirectorySnapshots.schedules:type_name -> dfs.v1.Schedule
-	44, // 5: dfs.v1.DirectorySnapshots.mirror:type_name -> dfs.v1.MirrorRecord
+	45, // 5: dfs.v1.DirectorySnapshots.mirror:type_name -> dfs.v1.MirrorRecord
 	24, // 6: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
 	24, // 7: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
 	0,  // 8: dfs.v1.DirectorySums.link:type_name -> dfs.v1.DirectorySums.Link
-	45, // 9: dfs.v1.DirectorySums.limits:type_name -> dfs.v1.QuotaLimits
-	46, // 10: dfs.v1.DirectorySums.policy:type_name -> dfs.v1.StoragePolicy
-	47, // 11: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
-	42, // 12: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
+	46, // 9: dfs.v1.DirectorySums.limits:type_name -> dfs.v1.QuotaLimits
+	47, // 10: dfs.v1.DirectorySums.policy:type_name -> dfs.v1.StoragePolicy
+	48, // 11: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
+	43, // 12: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
 	13, // [13:13] is the sub-list for method output_type
 	13, // [13:13] is the sub-list for method input_type
 	13, // [13:13] is the sub-list for extension type_name
@@ -4270,7 +4318,7 @@ func file_dfs_v1_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_state_proto_rawDesc), len(file_dfs_v1_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   42,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
