@@ -107,22 +107,29 @@ func loopCost(step func(i int) error) (float64, error) {
 	return (cpuTime(os.Getpid()) - before).Seconds() * 1024 / floorMiB, nil
 }
 
-// hopCost sends src through a loopback connection again and again, and receives it into dst.
-func hopCost(encrypt bool, src, dst []byte) (float64, error) {
+// loopbackPair returns both ends of a TCP connection.
+func loopbackPair() (near, far net.Conn, _ error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		return 0, err
+		return nil, nil, err
 	}
 	defer l.Close()
-	sender, err := net.Dial("tcp", l.Addr().String())
+	if near, err = net.DialTimeout("tcp", l.Addr().String(), startTimeout); err != nil {
+		return nil, nil, err
+	}
+	if far, err = l.Accept(); err != nil {
+		return nil, nil, errors.Join(err, near.Close())
+	}
+	return near, far, nil
+}
+
+// hopCost sends src through a loopback connection again and again, and receives it into dst.
+func hopCost(encrypt bool, src, dst []byte) (float64, error) {
+	sender, receiver, err := loopbackPair()
 	if err != nil {
 		return 0, err
 	}
 	defer sender.Close()
-	receiver, err := l.Accept()
-	if err != nil {
-		return 0, err
-	}
 	defer receiver.Close()
 	batch := batchedConn{sender, bufio.NewWriterSize(sender, 64*dfs.KiB)}
 	if encrypt {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"runtime"
 	"time"
@@ -182,20 +181,11 @@ func (l *lan) measure(dir string) (*latencies, error) {
 
 // measureRoundTrip returns the median time in which a byte is echoed over TCP.
 func measureRoundTrip() (time.Duration, error) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	defer listener.Close()
-	near, err := net.DialTimeout("tcp", listener.Addr().String(), startTimeout)
+	near, far, err := loopbackPair()
 	if err != nil {
 		return 0, err
 	}
 	defer near.Close()
-	far, err := listener.Accept()
-	if err != nil {
-		return 0, err
-	}
 	defer far.Close()
 	send := func(from io.Writer, to io.Reader) (err error) {
 		var b [1]byte

@@ -8,9 +8,12 @@ type Contact struct {
 	Silence time.Duration
 	// LostSessions counts the sessions that expired at the masters, together with their locks.
 	LostSessions int64
+	// WitnessFailures counts the attempts to close a small file without a commit that have failed,
+	// usually because a master did not answer. Such closes wait for their commits instead.
+	WitnessFailures int64
 }
 
 // Contact returns the present state. It never waits, and is safe for concurrent use.
 func (i Inodes) Contact() Contact {
-	return Contact{Silence: i.c.masters.Silence(), LostSessions: i.c.lostSessions.Load()}
+	return Contact{Silence: i.c.masters.Silence(), LostSessions: i.c.lostSessions.Load(), WitnessFailures: i.c.masters.WitnessFailures()}
 }

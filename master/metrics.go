@@ -28,6 +28,7 @@ type Counts struct {
 	Open            bool        // the state is open; if false, the following fields are unset
 	State, DiskFree int64       // bytes
 	RecordsRead     int64       // from the state
+	IntentBytes     int64       // of the changes and files that it has logged, and that are not committed yet
 	CertificateEnds time.Time   // zero: it has none
 }
 
@@ -36,7 +37,7 @@ func (m *Master) Counts() Counts {
 	c := Counts{Totals: m.meter.Totals(), Reigns: m.counters.terms.Load(), Repaired: m.counters.repaired.Load(), Commits: m.counters.commits.Times()}
 	if c.Open = m.isOpen(); c.Open {
 		c.State, c.DiskFree = m.db.Bytes(), m.space.Free()
-		c.RecordsRead = m.db.RecordsRead()
+		c.RecordsRead, c.IntentBytes = m.db.RecordsRead(), m.intents.Bytes()
 		if m.authority != nil {
 			c.CertificateEnds = m.authority.Holder.Ends()
 		}
@@ -69,6 +70,7 @@ type Figures struct {
 	Sessions                          int
 	Snapshots, SnapshotsDeleting      int64
 	SnapshotBytes                     int64            // an estimate of what only snapshots keep
+	SeedBytes                         int64            // of closed small files that this leader keeps until chunkservers store them
 	Lag                               map[string]int64 // log entries that each other master lacks, by its id
 	SafeMode                          bool
 	Backup                            time.Time // of the newest that is known; zero: none
@@ -131,6 +133,7 @@ func (m *Master) Figures() (Figures, error) {
 	}
 	f.Masters = l.group.Describe(context.Background(), records)
 	f.Risks = risksOf(report, f.Masters.GetMasters())
+	f.SeedBytes = l.meta.SeedBytes()
 	f.Sessions, _ = l.sessions.Counts()
 	for _, n := range m.node.Members() {
 		if n.ID != m.node.ID() {

@@ -119,6 +119,13 @@ func (w *witnessCluster) wantWhole(name string, size int) {
 	}
 }
 
+func (w *witnessCluster) wantSeedBytes(want int64) {
+	w.t.Helper()
+	if f, err := w.cl.runningMaster(w.cl.leader()).Figures(); err != nil || f.SeedBytes != want {
+		w.t.Errorf("the leader counts %d bytes of seeds, want %d: %v", f.SeedBytes, want, err)
+	}
+}
+
 var witnessedSizes = []int{1, dfs.InlineMax, dfs.InlineMax + 1, dfs.SmallMax}
 
 func TestWitnessedFilesOutliveTheClientAndAnother(t *testing.T) {
@@ -243,7 +250,10 @@ func TestWitnessedCloseOnFullDisks(t *testing.T) {
 		wantErr(t, "the next file", errors.Join(err, g.LowLevel().RecordAsync(w.ctx, time.Now)), dfserr.ErrNoSpace)
 		_ = g.Close() // It repeats the error.
 		w.wantWhole("f", 20_000)
+		w.wantSeedBytes(20_000)
 		w.full.Store(0)
+		time.Sleep(20 * time.Minute)
+		w.wantSeedBytes(0)
 		w.wantWhole("f", 20_000)
 	})
 }
@@ -470,6 +480,9 @@ func TestCloseWithoutAWitness(t *testing.T) {
 						t.Errorf("the close has taken %v, and left %v pending", took, w.a.Pending())
 					}
 					w.wantWhole("f", size)
+					if time.Sleep(2 * time.Second); w.a.Contact().WitnessFailures == 0 {
+						t.Error("the client has counted no failure")
+					}
 				})
 			})
 		}

@@ -44,11 +44,8 @@ func (t *writerTable) put(id, request uint64, d done) {
 	}
 	w := t.byID.Use(id)
 	if w == nil {
-		if t.byID.Len() >= maxWriters {
-			t.byID.Delete(t.byID.Oldest().id)
-		}
 		w = &writer{id: id, recent: map[uint64]done{}}
-		t.byID.Put(id, w)
+		t.byID.PutWithin(maxWriters, id, w)
 	}
 	if request > w.highest {
 		// Forget the requests that leave the window. After a large jump, clear them all at once.

@@ -22,15 +22,10 @@ const (
 // blocks decides what to prefetch for programs that read small files in any order, such as the data
 // loader of a training job. The zero value is empty. Neighbours.mu guards it.
 type blocks struct {
-	misses      lru.Map[dfs.InodeID, *block]
+	misses      lru.Map[dfs.InodeID, int]       // by the first number of a block
 	unread      lru.Map[dfs.InodeID, *prefetch] // the oldest is written off first
 	unreadBytes int64
 	writeOff    int64 // bytes that may be written off
-}
-
-type block struct {
-	first  dfs.InodeID
-	misses int
 }
 
 func (p *prefetch) cost() int64 { return p.size + contentCost }
@@ -54,15 +49,8 @@ func (b *blocks) missed(inode dfs.InodeID, size int64) (first dfs.InodeID, due b
 		b.read(b.unread.Oldest().inode)
 	}
 	first = inode >> blockBits << blockBits
-	k := b.misses.Use(first)
-	if k == nil {
-		if b.misses.Len() == blocksMax {
-			b.misses.Delete(b.misses.Oldest().first)
-		}
-		k = &block{first: first}
-		b.misses.Put(first, k)
-	}
-	if k.misses++; k.misses < blockMisses || b.full() {
+	if misses := b.misses.Peek(first) + 1; misses < blockMisses || b.full() {
+		b.misses.PutWithin(blocksMax, first, misses)
 		return first, false
 	}
 	b.misses.Delete(first)

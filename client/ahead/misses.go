@@ -30,7 +30,6 @@ type Misses struct {
 
 // missedDir is the state of one directory. Misses.mu guards it.
 type missedDir struct {
-	dir      dfs.InodeID
 	since    time.Time // of the first miss or the latest page
 	count    int       // misses since then
 	price    int       // misses after which a page is due
@@ -52,11 +51,8 @@ func (m *Misses) Missed(dir dfs.InodeID, now time.Time) (after string, due bool)
 	defer m.mu.Unlock()
 	d := m.dirs.Use(dir)
 	if d == nil || now.Sub(d.since) > missesLast {
-		if d == nil && m.dirs.Len() == missedDirs {
-			m.dirs.Delete(m.dirs.Oldest().dir)
-		}
-		d = &missedDir{dir: dir, since: now, price: missesPerPage}
-		m.dirs.Put(dir, d)
+		d = &missedDir{since: now, price: missesPerPage}
+		m.dirs.PutWithin(missedDirs, dir, d)
 	}
 	if d.count++; d.fetching || d.count < d.price {
 		return "", false

@@ -23,7 +23,6 @@ type Skims struct {
 }
 
 type skim struct {
-	dir   dfs.InodeID
 	pages []SkimmedPage
 	again bool // the directory is listed repeatedly, and so is worth caching
 }
@@ -52,11 +51,8 @@ func (s *Skims) Add(dir dfs.InodeID, p SkimmedPage) {
 	defer s.mu.Unlock()
 	d := s.dirs.Use(dir)
 	if d == nil {
-		if s.dirs.Len() == skimmedDirs {
-			s.dirs.Delete(s.dirs.Oldest().dir)
-		}
-		d = &skim{dir: dir}
-		s.dirs.Put(dir, d)
+		d = &skim{}
+		s.dirs.PutWithin(skimmedDirs, dir, d)
 	}
 	p.Last = strings.Clone(p.Last) // It may share the memory of the whole page.
 	d.pages = dfs.Latest(skimmedPages, d.pages, p)

@@ -162,6 +162,7 @@ type Conn struct {
 	opening     chan struct{}                    // held while a session is being opened
 	busy        chan struct{}                    // signals that the cache is about to be used
 	asksNames   atomic.Bool                      // the leader sends ForgetName before a directory loses its name
+	unwitnessed atomic.Int64                     // see WitnessFailures
 	witnesses   atomic.Bool                      // the masters take intents through Witness
 	speculates  atomic.Bool                      // the leader knows speculative requests
 	idle        atomic.Bool                      // the next keep-alive message may be seconds away

@@ -27,10 +27,18 @@ type voters struct {
 // Witnesses reports whether the cluster has several masters, which take intents through Witness.
 func (m *Conn) Witnesses() bool { return m.witnesses.Load() }
 
+// WitnessFailures returns how many calls of Witness have failed.
+func (m *Conn) WitnessFailures() int64 { return m.unwitnessed.Load() }
+
 // Witness sends intents to all voters at once, and returns the leader's reply if each has logged
 // them in the leader's term. Every later leader then has them (docs/design/intents.md). It calls
 // late if a follower is slow, and keeps waiting. It makes only one attempt.
-func (m *Conn) Witness(ctx context.Context, req *dfsv1.WitnessRequest, late func()) (*dfsv1.WitnessReply, error) {
+func (m *Conn) Witness(ctx context.Context, req *dfsv1.WitnessRequest, late func()) (_ *dfsv1.WitnessReply, err error) {
+	defer func() {
+		if err != nil {
+			m.unwitnessed.Add(1)
+		}
+	}()
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
 	if m.Permits.needed() {

@@ -165,9 +165,7 @@ func (c *WitnessedClose) Store() error {
 func (c *WitnessedClose) Finish(err error) {
 	f, l := c.write.f, c.write.f.l
 	if err != nil {
-		l.cfg.Tree.Drop(f.inode)
-		l.cfg.Copies.Forget(f.inode)
-		f.User.Lost(err)
+		f.loseBytes(err)
 		l.queue.loseClosed(f, err)
 	}
 	l.mu.Lock()

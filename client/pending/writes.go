@@ -197,9 +197,7 @@ func (w *Write) Finish(err error) {
 	lost := err != nil && !w.awaited
 	l.mu.Unlock()
 	if lost { // before a waiting call proceeds
-		l.cfg.Tree.Drop(f.inode)
-		l.cfg.Copies.Forget(f.inode)
-		f.User.Lost(err)
+		f.loseBytes(err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -216,6 +214,13 @@ func (w *Write) Finish(err error) {
 	l.delegations.releaseLocked(w.delegations...)
 	f.dropIdleLocked()
 	l.writes.changed.Notify()
+}
+
+// loseBytes drops what the caches have of a file whose write-back has failed, and tells its user.
+func (f *File) loseBytes(err error) {
+	f.l.cfg.Tree.Drop(f.inode)
+	f.l.cfg.Copies.Forget(f.inode)
+	f.User.Lost(err)
 }
 
 // Outcome waits for the write to end, and returns its result.

@@ -53,6 +53,14 @@ func (m *Map[K, V]) Put(key K, value V) {
 	m.byKey[key] = m.order.PushBack(&entry[K, V]{key, value})
 }
 
+// PutWithin is Put, and then removes the least recently used entries beyond limit.
+func (m *Map[K, V]) PutWithin(limit int, key K, value V) {
+	m.Put(key, value)
+	for m.Len() > limit {
+		m.Delete(m.order.Front().Value.(*entry[K, V]).key)
+	}
+}
+
 // Delete removes a key's entry, if there is one.
 func (m *Map[K, V]) Delete(key K) {
 	if e := m.byKey[key]; e != nil {

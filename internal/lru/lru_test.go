@@ -26,6 +26,8 @@ func TestOrderOfUse(t *testing.T) {
 	m.Delete("c")
 	m.Delete("x")
 	check("deletions", 2, 4)
+	m.PutWithin(2, "d", 6)
+	check("an insertion at the limit", 4, 6)
 	m.Clear()
 	m.Put("b", 5)
 	check("Clear", 5)

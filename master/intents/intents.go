@@ -293,6 +293,13 @@ func (l *Log) Of(session dfs.SessionID) []Intent {
 	return slices.Clone(l.list[session])
 }
 
+// Bytes returns the size of all intents.
+func (l *Log) Bytes() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.bytes
+}
+
 // Sessions returns the sessions that have intents.
 func (l *Log) Sessions() []dfs.SessionID {
 	l.mu.Lock()

@@ -105,7 +105,7 @@ func (s *Service) checkIntents(session dfs.SessionID, delegations []*dfsv1.Behin
 				continue // it will exist by then, because the delegation on its parent is valid
 			}
 		}
-		if err != nil || n.DelegatedTo != session || uint64(n.DelegationIndex) != b.GetNumber() {
+		if err != nil || !isDelegated(&n, session, b) {
 			return dfserr.Errorf(dfserr.ErrBehindLost, "directory %d", b.GetInode())
 		}
 	}

@@ -138,36 +138,51 @@ func (q *seeds) add(one seed) {
 	q.added.Notify()
 }
 
-func (q *seeds) full() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.bytes >= maxSeedBytes
+// SeedBytes returns the size of the contents that this leader has committed, and that too few
+// chunkservers have.
+func (s *Service) SeedBytes() int64 {
+	s.seeds.mu.Lock()
+	defer s.seeds.mu.Unlock()
+	return int64(s.seeds.bytes)
 }
 
-// take removes the oldest seed. If there is none, it returns a channel that is closed at the next.
-func (q *seeds) take() (oldest seed, wait <-chan struct{}) {
+// oldest returns the first seed. If there is none, it returns a channel that is closed at the next.
+func (q *seeds) oldest() (one seed, wait <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.queue) == 0 {
-		return oldest, q.added.Next()
+		return one, q.added.Next()
 	}
-	oldest = q.queue[0]
-	q.queue, q.bytes = q.queue[1:], q.bytes-oldest.bytes
-	return oldest, nil
+	return q.queue[0], nil
+}
+
+// next removes the first seed. With again, it moves that to the end instead.
+func (q *seeds) next(again bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	one := q.queue[0]
+	if q.queue = q.queue[1:]; again {
+		q.queue = append(q.queue, one)
+	} else {
+		q.bytes -= one.bytes
+	}
 }
 
 // seedsLoop has the chunkservers store the seeds, which frees the metadata of them.
 func (s *Service) seedsLoop(ctx context.Context) {
 	for ctx.Err() == nil {
-		one, wait := s.seeds.take()
+		one, wait := s.seeds.oldest()
 		if wait != nil {
 			select {
 			case <-wait:
 			case <-ctx.Done():
 			}
-		} else if err := s.storeSeed(ctx, one.inode); err != nil && !isGone(err) {
+			continue
+		}
+		err := s.storeSeed(ctx, one.inode)
+		failed := err != nil && !isGone(err)
+		if s.seeds.next(failed); failed {
 			s.Log.Debug("the chunkservers cannot store a small file yet", "inode", uint64(one.inode), "error", err)
-			s.seeds.add(one)
 			_ = async.Sleep(ctx, seedPause) // the loop ends with ctx
 		}
 	}

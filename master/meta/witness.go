@@ -11,6 +11,7 @@ import (
 	"dfs/internal/claim"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/master/fsm"
 	"dfs/master/intents"
 	"dfs/master/pki"
@@ -44,7 +45,7 @@ func (s *Service) Witness(ctx context.Context, r *dfsv1.WitnessRequest, voters f
 		return nil, err
 	}
 	reply, session := &dfsv1.WitnessReply{}, dfs.SessionID(r.GetSession())
-	if len(r.GetContents()) > 0 && (s.seeds.full() || s.refusingContents.Load() > 0 || slices.ContainsFunc(r.GetContents(), s.comesLate)) {
+	if len(r.GetContents()) > 0 && (s.SeedBytes() >= maxSeedBytes || s.refusingContents.Load() > 0 || slices.ContainsFunc(r.GetContents(), s.comesLate)) {
 		reply.NoContents, list = true, slices.DeleteFunc(list, func(in intents.Intent) bool { return in.Inode != 0 })
 	}
 	if err := s.authz.Authorize(ctx, changeNamesOf(r)); err != nil {
@@ -220,7 +221,11 @@ func awaitedContent(v *fsm.View, in intents.Intent) (*dfsv1.NewContent, error) {
 // holds reports whether a session has a delegation on a directory.
 func holds(v *fsm.View, session dfs.SessionID, b *dfsv1.BehindRight) (bool, error) {
 	n, ok, err := v.Inode(dfs.InodeID(b.GetInode()))
-	return ok && n.IsDir() && n.DelegatedTo == session && uint64(n.DelegationIndex) == b.GetNumber(), err
+	return ok && n.IsDir() && isDelegated(&n, session, b), err
+}
+
+func isDelegated(n *namespace.Inode, session dfs.SessionID, b *dfsv1.BehindRight) bool {
+	return n.DelegatedTo == session && uint64(n.DelegationIndex) == b.GetNumber()
 }
 
 func decodeIntent(in intents.Intent) (*dfsv1.WitnessedIntent, error) {

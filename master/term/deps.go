@@ -14,8 +14,8 @@ import (
 // until no client's cache can contradict them. It is safe for concurrent use.
 type Deps struct {
 	Session dfs.SessionID // the caller's session; 0 if unknown
-	// Unconfirmed makes Term.Read skip the read barrier. Whoever sets it must pass one afterwards,
-	// unless the reply is as safe as the caller's cache.
+	// Unconfirmed makes Term.Read skip the read barrier. A caller that sets it must pass one
+	// afterwards, unless the reply is as safe as the caller's cache.
 	Unconfirmed bool
 
 	mu      sync.Mutex

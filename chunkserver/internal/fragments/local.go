@@ -114,9 +114,7 @@ func inspectOnce(rep *store.Replica) (in inspection, err error) {
 func (s *Service) remember(id *identity) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.identities.Put(id.stripe, id); s.identities.Len() > maxIdentities {
-		s.identities.Delete(s.identities.Oldest().stripe)
-	}
+	s.identities.PutWithin(maxIdentities, id.stripe, id)
 }
 
 // identify returns the identity of a stripe's log. It examines the log unless it knows the file

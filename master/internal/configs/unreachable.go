@@ -34,30 +34,23 @@ func routeOfCaller(ctx context.Context, to dfs.ServerID) route {
 	return route{ip, host, to}
 }
 
-type brokenRoute struct {
-	route
-	until time.Time
-}
-
 // brokenRoutes remembers which servers the clients' machines cannot reach.
 type brokenRoutes struct {
 	mu sync.Mutex
-	m  lru.Map[route, brokenRoute] // guarded by mu
+	m  lru.Map[route, time.Time] // guarded by mu: until when
 }
 
 func (b *brokenRoutes) add(r route) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.m.Put(r, brokenRoute{r, time.Now().Add(brokenRouteTTL)}); b.m.Len() > maxBrokenRoutes {
-		b.m.Delete(b.m.Oldest().route)
-	}
+	b.m.PutWithin(maxBrokenRoutes, r, time.Now().Add(brokenRouteTTL))
 }
 
 // has reports whether the caller's machine has lately failed to reach a server.
 func (b *brokenRoutes) has(ctx context.Context, server dfs.ServerID) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.m.Len() > 0 && time.Now().Before(b.m.Peek(routeOfCaller(ctx, server)).until)
+	return b.m.Len() > 0 && time.Now().Before(b.m.Peek(routeOfCaller(ctx, server)))
 }
 
 // ReachableFirst orders servers so that the caller can reach the first one, if it can reach any.

@@ -108,6 +108,7 @@ func (m MasterServer) CollectMetrics(to MetricSink) error {
 	to.gauge("leader", "1 if this master is the leader, otherwise 0", oneIf(m.Leads()))
 	if c.Open {
 		to.gauge("state_bytes", "Size of the metadata's keys and values, excluding old versions", float64(c.State))
+		to.gauge("intent_bytes", "Changes and small files that this master has logged, and that are not committed yet", float64(c.IntentBytes))
 		to.gauge("disk_free_bytes", "Free space on the master's disk", float64(c.DiskFree))
 	}
 	if !c.CertificateEnds.IsZero() {
@@ -233,6 +234,7 @@ func (s MetricSink) risks(f master.Figures) {
 	s.gauge("slow_disks", "Disks that are much slower than the others", float64(r.SlowDisks))
 	s.gauge("clients_without_group_limit", "Clients that are limited to some users but not to their groups", float64(r.AnyGroupClients))
 	s.gauge("quotas_nearly_full", "Directories that have used at least 90% of a quota", float64(r.QuotasNearlyFull))
+	s.gauge("seed_bytes", "Closed small files that the masters keep until chunkservers can store them", float64(f.SeedBytes))
 	s.gauge("snapshots", "Snapshots of all directories", float64(f.Snapshots))
 	s.gauge("snapshots_deleting", "Deleted snapshots whose space has not all been freed yet", float64(f.SnapshotsDeleting))
 	s.gauge("snapshot_retained_bytes", "Estimate of the file data that only snapshots keep", float64(f.SnapshotBytes))
