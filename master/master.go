@@ -550,14 +550,21 @@ func (m *Master) ensureFormat(ctx context.Context) error {
 
 // lead returns the current term's leader, or ErrNotLeader, or the failure of the process.
 func (m *Master) lead() (*leader, error) {
-	if p := m.failure.Load(); p != nil {
-		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "master has failed and must be restarted (%v)", *p)
+	if err := m.checkNotFailed(); err != nil {
+		return nil, err
 	}
 	l := m.leader.Load()
 	if l == nil {
 		return nil, m.group.NotLeader()
 	}
 	return l, nil
+}
+
+func (m *Master) checkNotFailed() error {
+	if p := m.failure.Load(); p != nil {
+		return dfserr.Errorf(dfserr.ErrUnavailable, "master has failed and must be restarted (%v)", *p)
+	}
+	return nil
 }
 
 // leads returns nil if l's term is still current, and otherwise ErrNotLeader. A handler must call

@@ -32,11 +32,13 @@ const (
 )
 
 func (s masterService) Witness(ctx context.Context, r *dfsv1.WitnessRequest) (reply *dfsv1.WitnessReply, err error) {
-	l, err := s.lead()
-	switch {
-	case err == nil:
+	if err := s.checkNotFailed(); err != nil {
+		return nil, err
+	}
+	l := s.leader.Load()
+	if l != nil {
 		reply, err = l.meta.Witness(ctx, r, s.group.Voters)
-	case errors.Is(err, dfserr.ErrNotLeader):
+	} else {
 		reply, err = &dfsv1.WitnessReply{}, meta.Witness(ctx, s.intents, s.fsm, r)
 	}
 	if err != nil {

@@ -127,6 +127,7 @@ func (o op) master(r *dfsv1.MasterCommand) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	o.t.cache.masters.changedAt.Store(uint64(o.t.index))
 	known, _ := v.(*dfsv1.MasterRecord)
 	switch {
 	case r.GetRecord() == nil && known == nil:

@@ -35,8 +35,9 @@ import (
 //
 // A cache belongs to one generation of the state: installing a snapshot replaces it.
 type cache struct {
-	seed   maphash.Seed
-	shards [cacheShards]shard
+	seed    maphash.Seed
+	shards  [cacheShards]shard
+	masters cachedMasters
 }
 
 const cacheShards = 32

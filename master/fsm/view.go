@@ -329,16 +329,6 @@ func (v *View) Servers(fn func(id dfs.ServerID, s *dfsv1.ServerRecord) bool) err
 	return v.scanIDs(schema.KeyServers, 0, func(id uint64, value any) bool { return fn(dfs.ServerID(id), value.(*dfsv1.ServerRecord)) })
 }
 
-// Masters returns the records of all current and removed masters, by id.
-func (v *View) Masters() (map[uint64]*dfsv1.MasterRecord, error) {
-	all := map[uint64]*dfsv1.MasterRecord{}
-	err := v.scanIDs(schema.KeyMasters, 0, func(id uint64, value any) bool {
-		all[id] = value.(*dfsv1.MasterRecord)
-		return true
-	})
-	return all, err
-}
-
 // Settings returns the records of settings, by name.
 func (v *View) Settings() (map[string]*dfsv1.SettingRecord, error) {
 	records := map[string]*dfsv1.SettingRecord{}
