@@ -75,8 +75,9 @@ type trackedInode struct {
 	usedAt    uint64      // AttrTracker.added at the last lookup
 	removed   *removedDir // set for a directory that this mount has removed
 
-	saved     statefile.Record
-	inherited bool // an earlier process has counted some of the lookups, and may have counted too many
+	saved      statefile.Record
+	inherited  bool // an earlier process has counted some of the lookups, and may have counted too many
+	rootsFirst bool // it is the root, which no LOOKUP brings, and lease is its first
 }
 
 // removedDir is what remains of a removed directory.
@@ -172,7 +173,7 @@ func (t *AttrTracker) Grant(inode dfs.InodeID, lease uint64, first bool) bool {
 	case first:
 		e.lease, e.since = lease, 0
 	case e.lease != lease:
-		e.lease, e.since = lease, now
+		e.lease, e.since, e.rootsFirst = lease, now, inode == t.root && !ok
 		s.inodes[inode] = e
 		return false
 	case now-e.since < minLeaseAge:
@@ -191,7 +192,7 @@ func (t *AttrTracker) LeasedFor(inode dfs.InodeID, lease uint64, d time.Duration
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.inodes[inode]
-	return lease != 0 && e.lease == lease && t.now()-e.since >= d
+	return lease != 0 && e.lease == lease && (e.rootsFirst || t.now()-e.since >= d)
 }
 
 // Referenced reports whether the kernel references an inode.

@@ -71,6 +71,20 @@ func TestAttrTrackerGrants(t *testing.T) {
 	})
 }
 
+// TestRootIsQuietAtFirst: on a new mount, the kernel had to look up the first component of every
+// path for a second.
+func TestRootIsQuietAtFirst(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := readyTracker(t, nil, 2)
+		if h.Grant(1, 7, false); !h.LeasedFor(1, 7, time.Second) {
+			t.Error("the root is not quiet under its first lease")
+		}
+		if h.Grant(1, 8, false); h.LeasedFor(1, 8, time.Second) {
+			t.Error("the root is quiet just after another client has changed it")
+		}
+	})
+}
+
 func TestAttrTrackerInvalidates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var notified []dfs.InodeID
