@@ -71,7 +71,7 @@ bench.peers  = ./bench -peers -mib 256 -rounds 3 $(call flags,ROUNDS MIB SYSTEMS
 bench.lan    = ./bench -peers -lan -rounds 7 -rows '^tree' -systems '^dfs$$|MooseFS|base' $(call flags,ROUNDS MIB SYSTEMS BASE_DFS SUBTREE)
 bench.stalls = ./bench -stalls $(or $(TRIALS),30)
 bench.scale  = ./bench/scale $(call flags,SMALL FILES SERVERS REPLICAS CLIENTS DIR)
-bench.report = ./bench/report
+bench.report = ./bench/report $(call flags,SECTION)
 bench: build ## measure; ONLY=speed (the default), peers, lan, disks, closed, stalls, scale or report; ROWS=regexp selects rows, BASE=commit compares (needs root)
 	$(GO) run $(or $(bench.$(or $(ONLY),speed)),$(error ONLY must be speed, peers, lan, disks, closed, stalls, scale or report)) -dfs bin/dfs $(call flags,ROWS)
 

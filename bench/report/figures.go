@@ -24,6 +24,10 @@ type origin struct {
 	CPUs        int
 }
 
+func (o origin) String() string {
+	return fmt.Sprintf("commit %s, on %d cores (%s)", o.Commit, o.CPUs, o.CPU)
+}
+
 type rowKey struct{ part, row, system string }
 
 // A row is a result of the command bench.

@@ -13,7 +13,7 @@ import (
 // generatedBlock matches the lines that this command writes, and the comments around them.
 const generatedBlock = `(?s)(<!-- generated: (\S+) -->\n).*?(<!-- end -->)`
 
-// rewrite replaces the generated blocks of a page.
+// rewrite replaces the given blocks in a page, and keeps the others.
 func rewrite(page string, blocks map[string]string) error {
 	old, err := os.ReadFile(page)
 	if err != nil {
@@ -22,8 +22,11 @@ func rewrite(page string, blocks map[string]string) error {
 	pattern := regexp.MustCompile(generatedBlock)
 	text := pattern.ReplaceAllStringFunc(string(old), func(block string) string {
 		match := pattern.FindStringSubmatch(block)
-		if blocks[match[2]] == "" || strings.Count(block, "<!--") != 2 {
-			err = errors.Join(err, fmt.Errorf("the block %q is unknown, or has no end", match[2]))
+		if strings.Count(block, "<!--") != 2 {
+			err = errors.Join(err, fmt.Errorf("the block %q has no end", match[2]))
+		}
+		if blocks[match[2]] == "" {
+			return block
 		}
 		return match[1] + blocks[match[2]] + match[3]
 	})

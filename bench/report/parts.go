@@ -17,9 +17,31 @@ type part struct {
 	command     []string
 }
 
-func parts() []part {
+// A section is a group of parts with the blocks that they fill. Sections can be measured separately.
+type section struct {
+	name   string
+	parts  []part
+	blocks func(*figures) map[string]string
+}
+
+func sections() []section {
+	return []section{{"files", fileParts(), (*figures).fileBlocks}, {"rest", otherParts(), (*figures).otherBlocks}}
+}
+
+const peers = "-peers -systems dfs|FS" // No table shows the local disk.
+
+func fileParts() []part {
+	const programs = "-peers -systems ^dfs$|MooseFS -rounds 7"
+	return []part{
+		{name: "small", flags: peers + " -most-rounds 31", rows: "^small"},
+		{name: "programs", flags: programs, rows: "^tree"},
+		{name: "lan", flags: programs + " -lan", rows: "^tree: (cp|tar|git|rsync|stat|read)"},
+		{name: "trees", flags: "-rounds 11 -most-rounds 31", rows: "^per file: (cp|cat)"},
+	}
+}
+
+func otherParts() []part {
 	const slowParts = "LeaveSlow|LeaveFrozen|LeaveHung|FromSlow|OverASlow|WithAHung|Flood|LeaderSlow|LeaderCutOff|CannotReach|ReachesNoOther"
-	const peers = "-peers -systems dfs|FS" // No table shows the local disk.
 	return []part{
 		// All systems keep deleted files for a while, so one part would need too much space.
 		{name: "writes", flags: peers, rows: "^stream: write until fsync"},
@@ -27,10 +49,7 @@ func parts() []part {
 		{name: "read", flags: peers + " -rounds 11", rows: "^stream: read, cold$"},
 		{name: "reads", flags: peers + " -rounds 11", rows: "^stream: read, cold, 4"},
 		{name: "warm", flags: peers, rows: "^stream: read, warm"},
-		{name: "small", flags: peers + " -most-rounds 31", rows: "^small"},
-		{name: "programs", flags: "-peers -systems ^dfs$|MooseFS -rounds 11", rows: "^tree: (cp|tar|git clone|rm|find|cat|ls)"},
 		{name: "disks", flags: "-hard-disks"},
-		{name: "trees", flags: "-rounds 11 -most-rounds 31", rows: "^per file: (cp|cat)"},
 		{name: "coding", rows: "^coding"},
 		{name: "failover", flags: "-stalls 5", rows: "master"},
 		{name: "network", command: []string{"go", "test", "-v", "-count=1", "./testcluster", "-run", "TestPaper|TestFastLink"}},

@@ -1,14 +1,14 @@
 package main
 
-import (
-	"fmt"
-	"slices"
-)
+import "slices"
 
 // A peerRow compares dfs with other systems. A higher value is better.
 type peerRow struct{ label, part, row string }
 
-func peerRows() []peerRow {
+func bothOurs() []string  { return []string{"dfs", "dfs without TLS"} }
+func bothPeers() []string { return []string{"MooseFS", "SeaweedFS"} }
+
+func streamRows() []peerRow {
 	return []peerRow{
 		{"Write until `fsync` returns, MiB/s", "writes", "stream: write until fsync"},
 		{"The same, four streams", "writes", "stream: write until fsync, 4 streams"},
@@ -17,6 +17,11 @@ func peerRows() []peerRow {
 		{"Read, cold, MiB/s", "read", "stream: read, cold"},
 		{"The same, four streams", "reads", "stream: read, cold, 4 streams"},
 		{"Read, cached on the servers, MiB/s", "warm", "stream: read, warm"},
+	}
+}
+
+func smallRows() []peerRow {
+	return []peerRow{
 		{"Files of 4 KiB written/s", "small", "small: write a 4 KiB file"},
 		{"Files of 4 KiB read/s, cold", "small", "small: read a 4 KiB file, cold"},
 		{"Random 4 KiB reads/s", "small", "small: random read 4 KiB"},
@@ -30,10 +35,23 @@ func peerRows() []peerRow {
 	}
 }
 
+// lanRows returns the everyday programs that wait for a round trip for most files.
+func lanRows() []peerRow { return waitingRows("lan") }
+
+func waitingRows(part string) []peerRow {
+	return append(commandRows(part, "cp -r", "tar x", "git clone", "rsync -a", "git status"),
+		peerRow{"`stat` in random order, files/s", part, "tree: stat, shuffled"},
+		peerRow{"Reads in random order, files/s", part, "tree: read, shuffled"})
+}
+
 // programRows returns the rows of everyday programs on a new mount.
-func programRows() (rows []peerRow) {
-	for _, program := range []string{"cp -r", "tar x", "git clone", "rm -r", "find -name", "cat", "ls -f", "ls -l"} {
-		rows = append(rows, peerRow{"`" + program + "`, files/s", "programs", "tree: " + program})
+func programRows() []peerRow {
+	return append(waitingRows("programs"), commandRows("programs", "rm -r", "find -name", "du", "cat", "ls -f", "ls -l")...)
+}
+
+func commandRows(part string, commands ...string) (rows []peerRow) {
+	for _, command := range commands {
+		rows = append(rows, peerRow{"`" + command + "`, files/s", part, "tree: " + command})
 	}
 	return rows
 }
@@ -67,20 +85,7 @@ func (f *figures) compare(rows []peerRow, ours, peers []string) (table string, l
 	return table, losses
 }
 
-// comparisons returns the three tables of the performance page, and their extract for the README.
-func (f *figures) comparisons() (all, hardDisks, programs, extract string) {
-	ours, peers := []string{"dfs", "dfs without TLS"}, []string{"MooseFS", "SeaweedFS"}
-	all, losses := f.compare(peerRows(), ours, peers)
-	hardDisks, hardDiskLosses := f.compare(hardDiskRows(), ours, peers[:1])
-	programs, programLosses := f.compare(programRows(), ours[:1], peers[:1])
-	sample := slices.DeleteFunc(peerRows(), func(r peerRow) bool {
-		return !slices.Contains([]string{
-			"stream: write until sync", "stream: read, cold", "small: write a 4 KiB file",
-			"small: random read 4 KiB", "small: random write 4 KiB", "small: readdir, cold",
-		}, r.row)
-	})
-	extract, _ = f.compare(sample, ours[:1], peers)
-	return all, hardDisks, programs, extract + fmt.Sprintf(
-		"\ndfs loses %d of all %d rows. Against MooseFS, it also loses %d of %d on simulated hard disks, and %d of %d everyday programs.\n",
-		losses, len(peerRows()), hardDiskLosses, len(hardDiskRows()), programLosses, len(programRows()))
+// sample returns the named rows, for the README.
+func sample(rows []peerRow, names ...string) []peerRow {
+	return slices.DeleteFunc(rows, func(r peerRow) bool { return !slices.Contains(names, r.row) })
 }

@@ -59,7 +59,7 @@ func TestRewrite(t *testing.T) {
 	for old, want := range map[string]string{
 		a + "old\n" + end + "text\n" + a + end: a + "$1\n" + end + "text\n" + a + "$1\n" + end,
 		a + "text\n" + a + end:                 a + "text\n" + a + end,
-		a + end + b + end:                      a + end + b + end,
+		a + end + b + "old\n" + end:            a + "$1\n" + end + b + "old\n" + end,
 	} {
 		page := filepath.Join(t.TempDir(), "page.md")
 		check(t, os.WriteFile(page, []byte(old), 0o644))
@@ -80,7 +80,11 @@ func TestPagesHaveEachBlock(t *testing.T) {
 		}
 	}
 	slices.Sort(names)
-	if want := slices.Sorted(maps.Keys(newFigures().blocks())); !slices.Equal(names, want) {
+	var want []string
+	for _, s := range sections() {
+		want = slices.AppendSeq(want, maps.Keys(s.blocks(newFigures())))
+	}
+	if slices.Sort(want); !slices.Equal(names, want) {
 		t.Errorf("the pages have the blocks %q, want %q", names, want)
 	}
 }

@@ -7,15 +7,34 @@ import (
 	"dfs/bench/internal/stats"
 )
 
-// blocks returns the generated parts of the pages, by the names in their comments.
-func (f *figures) blocks() map[string]string {
-	peers, hardDisks, programs, extract := f.comparisons()
+// fileBlocks and otherBlocks return the generated parts of the pages, by the names in their
+// comments.
+func (f *figures) fileBlocks() map[string]string {
+	small, smallLosses := f.compare(smallRows(), bothOurs(), bothPeers())
+	programs, programLosses := f.compare(programRows(), bothOurs()[:1], bothPeers()[:1])
+	lan, lanLosses := f.compare(lanRows(), bothOurs()[:1], bothPeers()[:1])
+	extract, _ := f.compare(sample(smallRows(), "small: write a 4 KiB file", "small: random read 4 KiB", "small: random write 4 KiB", "small: readdir, cold"),
+		bothOurs()[:1], bothPeers())
 	return map[string]string{
-		"origin": fmt.Sprintf("The run measured commit %s on %d cores (%s).\n", f.origin.Commit, f.origin.CPUs, f.origin.CPU),
-		"extract": extract + fmt.Sprintf("When the leader of three masters is killed, metadata changes pause for %.1f seconds.\n",
-			f.row("failover", "leader killed: next change", "").Value),
-		"peers": peers, "hard-disks": hardDisks, "trees": f.trees(), "coding": f.coding(), "hadoop": f.hadoop(),
-		"programs": programs, "failover": f.failover(), "slow": f.slowParts(), "paper": f.paper(), "long-links": f.longLinks(),
+		"files-origin": fmt.Sprintf("Those of small operations, everyday programs and trees are for %s.\n", f.origin),
+		"files-extract": extract + fmt.Sprintf(
+			"\ndfs loses %d of all %d such rows. Against MooseFS, it loses %d of %d everyday programs on one machine, and %d of %d on a simulated LAN.\n",
+			smallLosses, len(smallRows()), programLosses, len(programRows()), lanLosses, len(lanRows())),
+		"small": small, "programs": programs, "lan": lan, "trees": f.trees(),
+	}
+}
+
+func (f *figures) otherBlocks() map[string]string {
+	streams, losses := f.compare(streamRows(), bothOurs(), bothPeers())
+	hardDisks, hardDiskLosses := f.compare(hardDiskRows(), bothOurs(), bothPeers()[:1])
+	extract, _ := f.compare(sample(streamRows(), "stream: write until sync", "stream: read, cold"), bothOurs()[:1], bothPeers())
+	return map[string]string{
+		"origin": fmt.Sprintf("Most figures are for %s.\n", f.origin),
+		"extract": extract + fmt.Sprintf("\ndfs loses %d of all %d rows of streams. Against MooseFS, it loses %d of %d on simulated hard disks.\n"+
+			"When the leader of three masters is killed, metadata changes pause for %.1f seconds.\n",
+			losses, len(streamRows()), hardDiskLosses, len(hardDiskRows()), f.row("failover", "leader killed: next change", "").Value),
+		"streams": streams, "hard-disks": hardDisks, "coding": f.coding(), "hadoop": f.hadoop(),
+		"failover": f.failover(), "slow": f.slowParts(), "paper": f.paper(), "long-links": f.longLinks(),
 	}
 }
 
