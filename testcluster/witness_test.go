@@ -359,6 +359,25 @@ func TestSnapshotsKeepTheOrderOfCloses(t *testing.T) {
 	})
 }
 
+// TestCloseAfterRefusedContent: the leader logs a file's name but not its bytes, because it is
+// taking a snapshot. The close must then wait for the replicas.
+func TestCloseAfterRefusedContent(t *testing.T) {
+	withWitnesses(t, func(w *witnessCluster) {
+		w.links(func(cs string) { w.cl.Net.SetDelay(masterHost(w.cl.leader()), cs, 100*time.Millisecond) }) // so that the snapshot takes long
+		taken := make(chan error, 1)
+		go func() { taken <- second(w.clientB.CreateSnapshot(w.ctx, "/", "s")) }()
+		time.Sleep(50 * time.Millisecond) // of virtual time, in which the snapshot begins
+		if len(taken) > 0 {
+			w.t.Fatal("the snapshot has ended before the close")
+		}
+		w.closed("f", 20_000)
+		w.cl.Net.Pause(w.hostA)
+		defer w.cl.Net.Resume(w.hostA)
+		w.must(<-taken)
+		w.wantWhole("f", 20_000)
+	})
+}
+
 // TestWritesAfterAWitnessedClose: the content of an intent never replaces later bytes.
 func TestWritesAfterAWitnessedClose(t *testing.T) {
 	suite.Long(t)
@@ -410,6 +429,24 @@ func TestWriteWaitsForTheRecord(t *testing.T) {
 			t.Error("the write has returned")
 		}
 		w.fault.Store(nil)
+	})
+}
+
+// TestWriteBackWaitsForAWitnessedClose: the same holds for the path that a mount tries first, while
+// the first bytes are on their way to the chunk.
+func TestWriteBackWaitsForAWitnessedClose(t *testing.T) {
+	withWitnesses(t, func(w *witnessCluster) {
+		w.links(func(cs string) { w.cl.Net.SetDelay(cs, w.hostA, 200*time.Millisecond) })
+		f := w.written("f", 20_000)
+		w.must(f.LowLevel().RecordAsync(w.ctx, time.Now))
+		ctx, cancel := context.WithTimeout(w.ctx, 100*time.Millisecond)
+		defer cancel()
+		if f.LowLevel().Flush(ctx) == nil { // It commits the creation, so that the file has a chunk.
+			w.t.Fatal("the close has ended before a chunkserver could reply")
+		}
+		if taken, _ := f.LowLevel().TryWriteBackAt([]byte("later"), 20_000); taken {
+			w.t.Error("the write is taken")
+		}
 	})
 }
 
@@ -557,20 +594,8 @@ func TestFirstBytesOfAFrozenClient(t *testing.T) {
 func TestForgedIntents(t *testing.T) {
 	suite.Long(t)
 	withDirD(t, Config{MasterCount: 3, Chunkservers: 3, Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client) {
-		masterAs := func(member string) func(int) dfsv1.MasterClient {
-			login, err := cl.Login(auth.Client, member, auth.AllButRoot())
-			check(t, err)
-			membership, err := join.Find(ctx, cl.network(ClientHost(9)), login, cl.Masters())
-			check(t, err)
-			pool := rpc.NewPool(cl.network(ClientHost(9)), membership.Dial())
-			t.Cleanup(pool.Close)
-			return func(i int) dfsv1.MasterClient {
-				conn, err := pool.Get(cl.Masters()[i])
-				check(t, err)
-				return dfsv1.NewMasterClient(conn)
-			}
-		}
-		own, other, leader := masterAs("own"), masterAs("other"), cl.leader()
+		own, other := mastersAs(ctx, t, cl, "own", auth.AllButRoot()), mastersAs(ctx, t, cl, "other", auth.AllButRoot())
+		leader := cl.leader()
 		session, dir, delegation, first := rawDelegation(ctx, t, own(leader))
 		time.Sleep(time.Second) // until the followers have all that
 
@@ -601,6 +626,43 @@ func TestForgedIntents(t *testing.T) {
 		}
 		wantErr(t, "behind the gap", second(c.Stat(ctx, "/d/own/behind the gap")), os.ErrNotExist)
 	})
+}
+
+// TestUnauthorizedIntents: a close must not return on the strength of an intent that its sender may
+// not commit.
+func TestUnauthorizedIntents(t *testing.T) {
+	withDirD(t, Config{MasterCount: 3, Chunkservers: 3, Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster, _ *client.Client) {
+		leader := mastersAs(ctx, t, cl, "own", auth.AllButRoot())(cl.leader())
+		session, dir, delegation, first := rawDelegation(ctx, t, leader)
+		create := func(parent *dfsv1.Ref) error {
+			return second(leader.Witness(ctx, &dfsv1.WitnessRequest{Session: session, Rights: []*dfsv1.BehindRight{delegation}, Changes: []*dfsv1.NameChange{{
+				Number: 1, Inode: first, Caller: &dfsv1.Caller{Uid: 1000, Gid: 1000}, TimeNs: 1,
+				Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{Parent: parent, Name: []byte("f"), Mode: 0o100644}},
+			}}}))
+		}
+		wantErr(t, "without a permit", create(&dfsv1.Ref{Inode: dir.GetInode()}), dfserr.ErrPermission)
+		check(t, create(dir))
+
+		reader := mastersAs(ctx, t, cl, "reader", auth.Users{ReadOnly: true})
+		for i := range 3 {
+			wantErr(t, "a read-only client's intent", second(reader(i).Witness(ctx, &dfsv1.WitnessRequest{})), dfserr.ErrReadOnly)
+		}
+	})
+}
+
+// mastersAs admits a client, and returns a function that connects it to the master with an index.
+func mastersAs(ctx context.Context, t *testing.T, cl *Cluster, member string, users auth.Users) func(int) dfsv1.MasterClient {
+	login, err := cl.Login(auth.Client, member, users)
+	check(t, err)
+	membership, err := join.Find(ctx, cl.network(ClientHost(9)), login, cl.Masters())
+	check(t, err)
+	pool := rpc.NewPool(cl.network(ClientHost(9)), membership.Dial())
+	t.Cleanup(pool.Close)
+	return func(i int) dfsv1.MasterClient {
+		conn, err := pool.Get(cl.Masters()[i])
+		check(t, err)
+		return dfsv1.NewMasterClient(conn)
+	}
 }
 
 // rawDelegation opens a session, and has it create /d/own with a delegation. It also returns the
