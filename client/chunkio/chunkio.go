@@ -80,6 +80,8 @@ type Location struct {
 	// Stripe is set if the chunk is erasure-coded. Replicas are then the servers of its fragments.
 	Stripe Stripe
 	Lost   bool // Source.Locate has found that no replica has the chunk's data
+	// OnlySyncs tells Source.Locate that the caller needs a primary, but will not write.
+	OnlySyncs bool
 	// Seed is all of the chunk's data, if Source.Locate has found that only the masters have it.
 	// It is valid for the read that asked.
 	Seed []byte

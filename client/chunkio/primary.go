@@ -61,6 +61,7 @@ func (x *IO) askPrimary(
 	defer cancel()
 	p := newBackoff()
 	for {
+		l.OnlySyncs = true
 		n, failed, err := x.callPrimary(ctx, &l, call)
 		if err == nil && failed == 0 {
 			return n, nil

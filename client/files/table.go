@@ -186,7 +186,9 @@ type source struct{ t *Table }
 
 // Locate implements chunkio.Source.
 func (s source) Locate(ctx context.Context, l chunkio.Location, write bool) (chunkio.Location, error) {
-	reply, err := s.t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(l.Inode), First: l.Index, Count: 1, ForWrite: write, AfterFailure: true})
+	reply, err := s.t.askChunks(ctx, &dfsv1.GetChunksRequest{
+		Inode: uint64(l.Inode), First: l.Index, Count: 1, ForWrite: write, OnlySyncs: write && l.OnlySyncs, AfterFailure: true,
+	})
 	if err != nil {
 		return chunkio.Location{}, err
 	}

@@ -90,7 +90,25 @@ func (s *Service) GetChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*df
 		return nil, err
 	}
 	defer done()
+	if r.GetOnlySyncs() {
+		reply, _, err := s.readDecodedChunks(ctx, r)
+		s.replicas.Fleet.Fill(reply.GetChunks()...)
+		return reply, err
+	}
 	return s.getChunksToWrite(ctx, r, id)
+}
+
+// readDecodedChunks is readChunks that first decodes the requested chunk if that is coded. A writer
+// asks again for each further chunk that turns out to be coded.
+func (s *Service) readDecodedChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (reply *dfsv1.GetChunksReply, opened bool, err error) {
+	reply, opened, err = s.readChunks(ctx, r)
+	if c := reply.GetChunks(); err != nil || len(c) == 0 || c[0].GetStripe() == nil || !r.GetLast() && c[0].GetIndex() != r.GetFirst() {
+		return reply, opened, err
+	}
+	if err := s.replicas.MakeWritable(ctx, dfs.ChunkID(reply.GetChunks()[0].GetChunk())); err != nil {
+		return nil, false, err
+	}
+	return s.readChunks(ctx, r)
 }
 
 // getChunksToWrite is GetChunks for a writer. The caller has blocked the finalizing of the tail
@@ -98,13 +116,7 @@ func (s *Service) GetChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*df
 func (s *Service) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksRequest, id dfs.InodeID) (*dfsv1.GetChunksReply, error) {
 	s.expectWrites(id)
 	session := dfs.SessionID(r.GetSession())
-	reply, opened, err := s.readChunks(ctx, r)
-	if c := reply.GetChunks(); err == nil && len(c) > 0 && c[0].GetStripe() != nil && (r.GetLast() || c[0].GetIndex() == r.GetFirst()) {
-		// The writer asks again for each further chunk that turns out to be coded.
-		if err = s.replicas.MakeWritable(ctx, dfs.ChunkID(c[0].GetChunk())); err == nil {
-			reply, opened, err = s.readChunks(ctx, r)
-		}
-	}
+	reply, opened, err := s.readDecodedChunks(ctx, r)
 	if err != nil {
 		return nil, err
 	}
