@@ -17,7 +17,8 @@ type part struct {
 	command     []string
 }
 
-// A section is a group of parts with the blocks that they fill. Sections can be measured separately.
+// A section is a group of parts with the blocks that they fill. Sections can be measured
+// separately.
 type section struct {
 	name   string
 	parts  []part
@@ -28,12 +29,10 @@ func sections() []section {
 	return []section{{"files", fileParts(), (*figures).fileBlocks}, {"rest", otherParts(), (*figures).otherBlocks}}
 }
 
-const peers = "-peers -systems dfs|FS" // No table shows the local disk.
-
 func fileParts() []part {
 	const programs = "-peers -systems ^dfs$|MooseFS -rounds 7"
 	return []part{
-		{name: "small", flags: peers + " -most-rounds 31", rows: "^small"},
+		{name: "small", flags: "-peers -systems dfs|MooseFS -most-rounds 31", rows: "^small"},
 		{name: "programs", flags: programs, rows: "^tree"},
 		{name: "lan", flags: programs + " -lan", rows: "^tree: (cp|tar|git|rsync|stat|read)"},
 		{name: "trees", flags: "-rounds 11 -most-rounds 31", rows: "^per file: (cp|cat)"},
@@ -42,6 +41,7 @@ func fileParts() []part {
 
 func otherParts() []part {
 	const slowParts = "LeaveSlow|LeaveFrozen|LeaveHung|FromSlow|OverASlow|WithAHung|Flood|LeaderSlow|LeaderCutOff|CannotReach|ReachesNoOther"
+	const peers = "-peers -systems dfs|FS" // No table shows the local disk.
 	return []part{
 		// All systems keep deleted files for a while, so one part would need too much space.
 		{name: "writes", flags: peers, rows: "^stream: write until fsync"},

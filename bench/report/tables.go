@@ -10,15 +10,15 @@ import (
 // fileBlocks and otherBlocks return the generated parts of the pages, by the names in their
 // comments.
 func (f *figures) fileBlocks() map[string]string {
-	small, smallLosses := f.compare(smallRows(), bothOurs(), bothPeers())
+	small, smallLosses := f.compare(smallRows(), bothOurs(), bothPeers()[:1])
 	programs, programLosses := f.compare(programRows(), bothOurs()[:1], bothPeers()[:1])
 	lan, lanLosses := f.compare(lanRows(), bothOurs()[:1], bothPeers()[:1])
 	extract, _ := f.compare(sample(smallRows(), "small: write a 4 KiB file", "small: random read 4 KiB", "small: random write 4 KiB", "small: readdir, cold"),
-		bothOurs()[:1], bothPeers())
+		bothOurs()[:1], bothPeers()[:1])
 	return map[string]string{
 		"files-origin": fmt.Sprintf("Those of small operations, everyday programs and trees are for %s.\n", f.origin),
 		"files-extract": extract + fmt.Sprintf(
-			"\ndfs loses %d of all %d such rows. Against MooseFS, it loses %d of %d everyday programs on one machine, and %d of %d on a simulated LAN.\n",
+			"\ndfs loses %d of all %d such rows. It also loses %d of %d everyday programs on one machine, and %d of %d on a simulated LAN.\n",
 			smallLosses, len(smallRows()), programLosses, len(programRows()), lanLosses, len(lanRows())),
 		"small": small, "programs": programs, "lan": lan, "trees": f.trees(),
 	}
