@@ -48,7 +48,7 @@ func (r *reader) accessTimes(id dfs.InodeID) []int64 {
 // readAfter returns the recorded time of an inode's last read, if that is later than atime. A
 // snapshot shows only the times in its inodes.
 func (r *reader) readAfter(id dfs.InodeID, atime int64) (at int64, ok bool) {
-	if r.past != nil {
+	if r.past != nil || r.ignoresReads {
 		return 0, false
 	}
 	if times, i := r.accessTimes(id), int(id%schema.InodesPerAccessKey); i < len(times) {

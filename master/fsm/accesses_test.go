@@ -68,3 +68,16 @@ func TestLinkToACopyCanBeRemovedAfterARead(t *testing.T) {
 	m.read(m.attr("/outside/shared").GetInode(), 1e18)
 	m.must(removeCmd("/outside", "shared", dfsv1.RemoveRequest_FILE))
 }
+
+func TestScanReadsNoAccessTimes(t *testing.T) {
+	m := newMachine(t)
+	f := m.mkfile("/", "f")
+	m.read(f, 1e18)
+	m.inView(func(v *View) {
+		v.BypassCache()
+		before := m.db.RecordsRead()
+		if _, err := v.GetInode(dfs.InodeID(f)); err != nil || m.db.RecordsRead() != before+1 {
+			t.Errorf("an inode has cost %d records: %v", m.db.RecordsRead()-before, err)
+		}
+	})
+}

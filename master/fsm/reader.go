@@ -30,6 +30,8 @@ type reader struct {
 	past          *past                   // nil unless the reader shows a snapshot
 	holdersOfDirs map[dfs.InodeID]holders // remembers the results of holdersOfDir
 
+	ignoresReads bool // see View.BypassCache
+
 	track bool          // whether to fill seen
 	seen  []dfs.InodeID // inodes whose attributes or entries were read
 

@@ -49,8 +49,8 @@ func (v *View) Applied(h *dfsv1.MutationHeader) (bool, error) {
 }
 
 // BypassCache makes the view neither use nor fill the cache, from which a scan would evict what
-// clients need.
-func (v *View) BypassCache() { v.cache = nil }
+// clients need. Its inodes then lack the times of recent reads, which would cost a lookup each.
+func (v *View) BypassCache() { v.cache, v.ignoresReads = nil, true }
 
 // Track makes the view record which inodes it reads from now on; Seen returns them.
 func (v *View) Track() { v.track = true }
