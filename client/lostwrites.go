@@ -3,8 +3,10 @@ package client
 import (
 	"context"
 	"slices"
+	"time"
 
 	"dfs/client/files"
+	"dfs/client/metacache"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -63,6 +65,13 @@ func (l LowLevelFile) Lost(err error) {
 // MayHaveLostWrites reports whether LowLevelFile.Confirm could wait or fail for an inode. It never
 // blocks.
 func (i Inodes) MayHaveLostWrites(inode InodeID) bool { return i.c.files.MayHaveLost(inode) }
+
+// RenameLost reports whether a rename from a name had returned, and has been lost since some time.
+// The file then has that name again. It first waits until the earlier changes are committed or
+// lost.
+func (i Inodes) RenameLost(ctx context.Context, parent InodeID, name string, since time.Time) (bool, error) {
+	return i.c.pending.RenameLost(ctx, metacache.Name{Dir: parent, Name: name}, since)
+}
 
 // TakeLostWrites completes SyncFS for the writes of Programs. It calls report once for each file in
 // which a program of the user has lost writes, or any program if the user is root.

@@ -27,6 +27,9 @@ func (s *Server) remove(ctx context.Context, r *fuse.RemoveRequest) error {
 			a, _ = s.backend.Lookup(ctx, who, parent, name) // the removal reports any error
 		}
 	}
+	if err := s.mayUnlink(ctx, &r.Header, kcache.Location{Parent: r.Node, Name: r.Name}); err != nil {
+		return err
+	}
 	removed := s.lossEndingWith(ctx, &r.Header, r.Node, r.Name)
 	if err := s.backend.Remove(ctx, who, parent, name, r.Dir); err != nil {
 		s.invalidateIfAborted(ctx, kcache.Location{Parent: r.Node, Name: r.Name})

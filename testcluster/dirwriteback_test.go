@@ -85,6 +85,27 @@ func TestDirWriteBack(t *testing.T) {
 	})
 }
 
+// TestLostRenameIsKnown: vi removed the only good version of a file, because it believed that it
+// had renamed that to its backup.
+func TestLostRenameIsKnown(t *testing.T) {
+	withCaches(t, func(w *cached) {
+		dir, began := w.own(), time.Now()
+		w.makeFile(dir, "first", 100)
+		w.must(w.a.Rename(w.ctx, nobody, dir, []byte("first"), dir, []byte("document")))
+		w.must(w.a.SyncDir(w.ctx, dir))
+		w.must(w.a.Rename(w.ctx, nobody, dir, []byte("document"), dir, []byte("backup")))
+		w.cl.Net.Pause(w.hostA)
+		w.must(second(w.b.Lookup(w.ctx, nobody, dir, []byte("document"))))
+		w.cl.Net.Resume(w.hostA)
+		for name, want := range map[string]bool{"first": false, "document": true} {
+			if lost, err := w.a.RenameLost(w.ctx, dir, name, began); lost != want || err != nil {
+				t.Errorf("the rename from %s is lost: %v, %v", name, lost, err)
+			}
+		}
+		wantErr(t, "the directory's sync", w.a.SyncDir(w.ctx, dir), dfserr.ErrBehindLost)
+	})
+}
+
 // Write-back changes survive an outage of the master. They are lost only if their client was itself
 // away while another client accessed the directory, and the client then reports the loss.
 func TestDirWriteBackLost(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/lru"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -96,7 +97,8 @@ type changeQueue struct {
 	closes asyncCloses
 	lost   map[dfs.InodeID]error // directories with lost changes, until SyncDir reports them; at most changesMax
 
-	lastLoss uint64 // see Log.LastLoss
+	lastLoss    uint64                             // see Log.LastLoss
+	lostRenames lru.Map[metacache.Name, time.Time] // see Log.RenameLost; by the old name
 }
 
 // uncommittedLocked reports whether a change is neither committed nor lost. ch may be nil.
@@ -307,6 +309,7 @@ func (q *changeQueue) lose(ch *change, err error) {
 	ch.lost = err
 	if ch.fallback == nil && !awaited {
 		q.noteLossLocked()
+		q.noteLostRenameLocked(ch)
 	}
 	if ch.fallback == nil && !awaited && len(q.lost) < changesMax {
 		for _, d := range ch.delegations {

@@ -1,0 +1,33 @@
+package fusefs
+
+import (
+	"testing"
+	"time"
+
+	"dfs/fusefs/internal/kcache"
+)
+
+func TestOnlyTheRenamingThreadIsStopped(t *testing.T) {
+	name, other := kcache.Location{Parent: 2, Name: "document"}, kcache.Location{Parent: 2, Name: "other"}
+	for _, c := range []struct {
+		what          string
+		at            kcache.Location
+		thread        uint32
+		age           time.Duration
+		lost, refused bool
+	}{
+		{"the editor", name, 7, 0, true, true},
+		{"a committed rename", name, 7, 0, false, false},
+		{"another thread", name, 8, 0, true, false},
+		{"another name", other, 7, 0, true, false},
+		{"much later", name, 7, 2 * renameMemory, true, false},
+	} {
+		var r recentRenames
+		r.add(name, recentRename{7, time.Now().Add(-c.age)})
+		for range 2 { // The editor first removes the name, and then tries to replace it.
+			if err := r.check(c.at, c.thread, func(time.Time) (bool, error) { return c.lost, nil }); (err != nil) != c.refused {
+				t.Errorf("%s: got %v", c.what, err)
+			}
+		}
+	}
+}
