@@ -157,7 +157,7 @@ func mayImport() map[string][]string {
 		"client/saved":     {"internal/dfs", "internal/dfserr"},
 		"client/locks":     {"internal/statefile", "client/masters", "client/chunkio", "internal/async", "proto/…", "internal/dfs", "internal/dfserr"},
 		"client/pending": {
-			"client/saved", "internal/statefile",
+			"internal/lru", "client/saved", "internal/statefile",
 			"client/masters", "client/metacache", "client/chunkio", "internal/async", "proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace",
 		},
 		"client/files": {
@@ -194,7 +194,7 @@ func mayImport() map[string][]string {
 		"fusefs/internal/history": {},
 		"fusefs/internal/proc":    {"client", "internal/procstat"},
 
-		"fusefs":                 {"internal/kernel", "internal/platform", "fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording", "internal/fdpass"},
+		"fusefs":                 {"internal/kernel", "internal/platform", "fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/lru", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording", "internal/fdpass"},
 		"testcluster":            {"…"},
 		"testcluster/failslow":   {},
 		"testcluster/patching":   {},
