@@ -8,6 +8,7 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/fusefs/internal/kcache"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/lru"
 )
@@ -15,7 +16,8 @@ import (
 // An editor renames a file to its backup, and writes a new one. If that fails, it removes the new
 // file, and renames the backup back. But if the write has failed because the mount's write-back was
 // lost, the rename was lost too, and the editor would remove the only good version. So a thread
-// cannot remove or replace a name that has come back after it renamed the file away.
+// cannot remove or replace a name that has come back after it renamed the file away. Nor can it
+// empty the file of its last rename, which it would take for a new one.
 
 const (
 	// The mount remembers the latest maxRenames, each for renameMemory.
@@ -25,8 +27,9 @@ const (
 
 // recentRenames has the old names of recent renames. The zero value is empty.
 type recentRenames struct {
-	mu    sync.Mutex
-	names lru.Map[kcache.Location, recentRename] // guarded by mu
+	mu     sync.Mutex
+	names  lru.Map[kcache.Location, recentRename] // guarded by mu
+	latest lru.Map[uint32, kcache.Location]       // guarded by mu; by thread
 }
 
 type recentRename struct {
@@ -38,15 +41,23 @@ func (r *recentRenames) add(old kcache.Location, one recentRename) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.names.PutWithin(maxRenames, old, one)
+	r.latest.PutWithin(maxRenames, one.thread, old)
+}
+
+// lastOf returns the old name of a thread's last rename, or the zero Location.
+func (r *recentRenames) lastOf(thread uint32) kcache.Location {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.latest.Peek(thread)
 }
 
 // check returns an error if a thread has renamed a file away from a name, and lost reports that the
-// rename was lost.
-func (r *recentRenames) check(at kcache.Location, thread uint32, lost func(since time.Time) (bool, error)) error {
+// rename was lost. That waits for a commit, so check first asks whether the request is harmless.
+func (r *recentRenames) check(at kcache.Location, thread uint32, harmless func() bool, lost func(since time.Time) (bool, error)) error {
 	r.mu.Lock()
 	one := r.names.Peek(at)
 	r.mu.Unlock()
-	if one.thread != thread || time.Since(one.began) > renameMemory {
+	if one.thread != thread || time.Since(one.began) > renameMemory || harmless() {
 		return nil
 	}
 	isLost, err := lost(one.began)
@@ -55,7 +66,7 @@ func (r *recentRenames) check(at kcache.Location, thread uint32, lost func(since
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err == nil && r.names.Peek(at) == one {
+	if err == nil && r.names.Peek(at) == one { // The rename is committed.
 		r.names.Delete(at)
 	}
 	return err
@@ -63,15 +74,27 @@ func (r *recentRenames) check(at kcache.Location, thread uint32, lost func(since
 
 // mayUnlink returns an error if a request must not remove or replace a name.
 func (s *Server) mayUnlink(ctx context.Context, h *fuse.Header, at kcache.Location) error {
+	return s.mayDestroy(ctx, h, at, 0)
+}
+
+// mayEmpty returns an error if a request must not empty a file.
+func (s *Server) mayEmpty(ctx context.Context, h *fuse.Header, inode dfs.InodeID) error {
+	return s.mayDestroy(ctx, h, s.renames.lastOf(h.Pid), inode)
+}
+
+// mayDestroy returns an error if a request must not destroy the file that has a name. Unless victim
+// is 0, the request affects only that inode.
+func (s *Server) mayDestroy(ctx context.Context, h *fuse.Header, at kcache.Location, victim dfs.InodeID) error {
 	b, ok := s.backend.(*sdk)
 	if !ok {
 		return nil
 	}
 	parent := s.inodeOf(at.Parent)
-	return s.renames.check(at, h.Pid, func(since time.Time) (bool, error) {
-		if _, absent, known := b.LookupKnown(h.Uid, parent, []byte(at.Name)); known && absent {
-			return false, nil // Nothing is destroyed, so a rename back need not wait for a commit.
-		}
+	harmless := func() bool {
+		a, absent, known := b.Inodes.LookupKnown(h.Uid, parent, []byte(at.Name))
+		return known && (absent || victim != 0 && a.Inode != victim)
+	}
+	return s.renames.check(at, h.Pid, harmless, func(since time.Time) (bool, error) {
 		return b.RenameLost(ctx, parent, at.Name, since)
 	})
 }

@@ -78,7 +78,7 @@ func (w *witnessWorld) revoke() {
 	wantErr(w.t, "revoke", second(w.l.Propose(w.ctx(), &dfsv1.Command{Op: &dfsv1.Command_EndNames{EndNames: end}})), nil)
 }
 
-// A close must not return on the strength of an intent that nobody will commit.
+// A close must not return on the strength of an intent that the leader will not commit.
 func TestLeaderRefusesIntents(t *testing.T) {
 	for name, tc := range map[string]struct {
 		prepare func(w *witnessWorld)
