@@ -199,6 +199,7 @@ func mayImport() map[string][]string {
 		"testcluster/failslow":   {},
 		"testcluster/patching":   {},
 		"testcluster/smallfiles": {},
+		"testcluster/wide":       {},
 
 		// Of the servers' subpackages, only those whose types appear in their Config.
 		"cmd/dfs": {"cmd/dfs/internal/…", "master/settings", "internal/…"},

@@ -192,6 +192,16 @@ func ReadAhead(f File, off, n int64) {
 	}
 }
 
+// AwaitWriteOut waits for the writeback that WriteOut has started for a range, if f has such a
+// method. It makes nothing durable. An error means that the disk has lost writes to the file. Sync
+// reports that too, but no longer after the file has been reopened.
+func AwaitWriteOut(f File, off, n int64) error {
+	if w, ok := f.(interface{ AwaitWriteOut(off, n int64) error }); ok {
+		return w.AwaitWriteOut(off, n)
+	}
+	return nil
+}
+
 // Cached reports whether the n bytes at off are known to be in the page cache. It starts no read.
 func Cached(f File, off, n int64) bool {
 	c, ok := f.(interface{ Cached(off, n int64) bool })

@@ -23,8 +23,11 @@ const (
 type HardDisk struct {
 	vfs.FS
 
+	seek, byteTime time.Duration
+	direct         bool // its files are vfs.DirectReaders
+
 	mu     sync.Mutex
-	cached map[diskPlace]bool // guarded by mu; the pages in the cache
+	cached map[diskPlace]time.Time // guarded by mu; the pages in the cache, and when each arrives
 	head   diskPlace          // guarded by mu
 	cost   DiskCost           // guarded by mu
 	timing diskTiming         // guarded by mu
@@ -44,13 +47,21 @@ type DiskCost struct {
 }
 
 // DiskTime returns the cost as a multiple of the time that the transfer of n bytes takes.
-func (c DiskCost) DiskTime(n int64) float64 { return float64(c.Busy) / float64(transferTime(n)) }
+func (c DiskCost) DiskTime(n int64) float64 { return c.Busy.Seconds() * bytesPerSecond / float64(n) }
 
-func transferTime(n int64) time.Duration { return time.Duration(n) * (time.Second / bytesPerSecond) }
+func (d *HardDisk) transferTime(n int64) time.Duration { return time.Duration(n) * d.byteTime }
 
 // NewHardDisk returns a HardDisk that keeps its files in inner.
 func NewHardDisk(inner vfs.FS) *HardDisk {
-	return &HardDisk{FS: inner, cached: map[diskPlace]bool{}}
+	return &HardDisk{FS: inner, seek: seekTime, byteTime: time.Second / bytesPerSecond, cached: map[diskPlace]time.Time{}}
+}
+
+// NewSATASSD is like NewHardDisk, for a device that seeks in 0.1 ms, transfers 500 MB/s, and has
+// direct reads.
+func NewSATASSD(inner vfs.FS) *HardDisk {
+	d := NewHardDisk(inner)
+	d.seek, d.byteTime, d.direct = 100*time.Microsecond, 2*time.Nanosecond, true
+	return d
 }
 
 // Cold empties the page cache, and returns what work then costs.
@@ -72,7 +83,11 @@ func (d *HardDisk) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, 
 	if err != nil {
 		return nil, err
 	}
-	return &hardDiskFile{File: f, d: d, name: name, next: -1}, nil
+	file := &hardDiskFile{File: f, d: d, name: name, next: -1}
+	if d.direct {
+		return directFile{file}, nil
+	}
+	return file, nil
 }
 
 type hardDiskFile struct {
@@ -81,35 +96,44 @@ type hardDiskFile struct {
 	name string
 	next int64 // guarded by d.mu; where the last read has ended
 
-	dirty   int64     // guarded by d.mu; written bytes that are only in the cache
-	readyAt time.Time // guarded by d.mu; when the disk has served the file's requests
+	dirty     int64     // guarded by d.mu; written bytes that are only in the cache
+	writtenAt time.Time // guarded by d.mu; when the disk has served the file's writes
 }
 
 func (f *hardDiskFile) ReadAt(p []byte, off int64) (int, error) {
 	f.d.admit(OpRead)
 	f.d.mu.Lock()
 	end, ahead := off+int64(len(p)), int64(0)
-	if off == f.next && !f.d.cached[diskPlace{f.name, (end - 1) / cachePage * cachePage}] {
+	if _, cached := f.d.cached[diskPlace{f.name, (end - 1) / cachePage * cachePage}]; off == f.next && !cached {
 		ahead = kernelAhead
 	}
 	f.next = end
 	f.d.mu.Unlock()
 	f.ReadAhead(off, end+ahead-off)
-	f.await()
+	arrives, _ := f.arrival(off, end)
+	f.d.await(arrives)
 	f.forget(off, end)
 	return f.File.ReadAt(p, off)
 }
 
-// Cached reports whether a read of a range would return at once.
-func (f *hardDiskFile) Cached(off, n int64) bool {
+// arrival returns when the requested pages of a range are in the cache, and whether those are all.
+func (f *hardDiskFile) arrival(off, end int64) (last time.Time, all bool) {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
-	for page := off / cachePage * cachePage; page < off+n; page += cachePage {
-		if !f.d.cached[diskPlace{f.name, page}] {
-			return false
+	all = true
+	for page := off / cachePage * cachePage; page < end; page += cachePage {
+		at, cached := f.d.cached[diskPlace{f.name, page}]
+		if all = all && cached; at.After(last) {
+			last = at
 		}
 	}
-	return !f.readyAt.After(time.Now())
+	return last, all
+}
+
+// Cached reports whether a read of a range would return at once.
+func (f *hardDiskFile) Cached(off, n int64) bool {
+	at, all := f.arrival(off, off+n)
+	return all && !at.After(time.Now())
 }
 
 // forget evicts a range from the cache of a disk that is Uncached.
@@ -127,20 +151,24 @@ func (f *hardDiskFile) ReadAhead(off, n int64) {
 	d := f.d
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	first, before := true, d.cost.Busy
+	before := d.cost
+	var missing []diskPlace
 	for page := (diskPlace{f.name, off / cachePage * cachePage}); page.off < min(size, off+n); page.off += cachePage {
-		if d.cached[page] {
+		if _, cached := d.cached[page]; cached {
 			continue
 		}
-		if first || page != d.head {
+		if missing == nil || page != d.head {
 			d.beginReadLocked(page)
 		}
-		first, d.cached[page], d.head = false, true, diskPlace{f.name, page.off + cachePage}
-		d.cost.Bytes += cachePage
-		d.cost.Busy += transferTime(cachePage)
+		missing = append(missing, page)
+		d.readLocked(page, cachePage)
 	}
-	if !first {
-		f.readyAt = d.timing.enqueue(d.cost.Busy - before)
+	if missing == nil {
+		return
+	}
+	arrives := d.enqueueReadLocked(before)
+	for _, page := range missing {
+		d.cached[page] = arrives
 	}
 }
 
@@ -148,9 +176,38 @@ func (f *hardDiskFile) ReadAhead(off, n int64) {
 func (d *HardDisk) beginReadLocked(to diskPlace) {
 	d.cost.Reads++
 	if gap := to.off - d.head.off; to.name == d.head.name && gap >= 0 && gap <= nearAhead {
-		d.cost.Busy += transferTime(gap)
+		d.cost.Busy += d.transferTime(gap)
 		return
 	}
 	d.cost.Seeks++
-	d.cost.Busy += seekTime
+	d.cost.Busy += d.seek
+}
+
+// readLocked counts the transfer of n bytes.
+func (d *HardDisk) readLocked(from diskPlace, n int64) {
+	d.head = diskPlace{from.name, from.off + n}
+	d.cost.Bytes += n
+	d.cost.Busy += d.transferTime(n)
+}
+
+// enqueueReadLocked queues what was counted since the cost was before, and returns when that ends.
+func (d *HardDisk) enqueueReadLocked(before DiskCost) time.Time {
+	d.timing.lastWritten = nil
+	return d.timing.enqueue(d.cost.Busy-before.Busy, d.cost.Bytes-before.Bytes)
+}
+
+type directFile struct{ *hardDiskFile }
+
+// ReadDirect implements vfs.DirectReader.
+func (f directFile) ReadDirect(p []byte, off int64) (int, error) {
+	d := f.d
+	d.admit(OpRead)
+	d.mu.Lock()
+	before := d.cost
+	d.beginReadLocked(diskPlace{f.name, off})
+	d.readLocked(diskPlace{f.name, off}, int64(len(p)))
+	arrives := d.enqueueReadLocked(before)
+	d.mu.Unlock()
+	d.await(arrives)
+	return f.File.ReadAt(p, off)
 }

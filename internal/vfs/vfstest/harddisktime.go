@@ -23,6 +23,9 @@ type diskTiming struct {
 	resumed  chan struct{} // closed by Resume
 	queue    []diskRequest
 	served   vfs.Load
+
+	lastWritten *hardDiskFile // nil unless the last request has written data of this file
+	writes      []time.Time   // when the last queuedWrites pieces of data end
 }
 
 type diskRequest struct {
@@ -31,9 +34,9 @@ type diskRequest struct {
 }
 
 // enqueue returns when a new request will have been served.
-func (t *diskTiming) enqueue(cost time.Duration) time.Time {
+func (t *diskTiming) enqueue(cost time.Duration, bytes int64) time.Time {
 	t.idleAt = time.Now().Add(max(0, time.Until(t.idleAt)) + cost*t.slowdown)
-	t.queue = append(t.queue, diskRequest{t.idleAt, int64(max(0, cost-seekTime) / transferTime(1))})
+	t.queue = append(t.queue, diskRequest{t.idleAt, bytes})
 	t.countServed()
 	return t.idleAt
 }
@@ -138,77 +141,11 @@ func (d *HardDisk) Usage() (capacity, free int64, err error) {
 	return d.FS.Usage()
 }
 
-// SyncDir implements vfs.FS.
-func (d *HardDisk) SyncDir(name string) error {
-	d.syncMetadata()
-	return d.FS.SyncDir(name)
-}
-
-// SyncAll implements vfs.FS. It costs one seek, however many files have changed.
-func (d *HardDisk) SyncAll() error {
-	d.syncMetadata()
-	return d.FS.SyncAll()
-}
-
-func (d *HardDisk) syncMetadata() {
-	d.admit(OpSync)
+// await waits until a request ends, if the caller may.
+func (d *HardDisk) await(end time.Time) {
 	d.mu.Lock()
-	journal := hardDiskFile{d: d, readyAt: d.writeLocked(0)}
+	left, waiters := time.Until(end), d.timing.waiters
 	d.mu.Unlock()
-	journal.await()
-}
-
-// writeLocked queues a seek and the transfer of n bytes, and returns when they end.
-func (d *HardDisk) writeLocked(n int64) time.Time {
-	if d.timing.slowdown > 0 {
-		d.head = diskPlace{}
-	}
-	return d.timing.enqueue(seekTime + transferTime(n))
-}
-
-func (f *hardDiskFile) WriteAt(p []byte, off int64) (int, error) {
-	f.d.admit(OpWrite)
-	return f.wrote(f.File.WriteAt(p, off))
-}
-
-func (f *hardDiskFile) WriteVAt(bufs [][]byte, off int64) (int, error) {
-	f.d.admit(OpWrite)
-	return f.wrote(f.File.WriteVAt(bufs, off))
-}
-
-func (f *hardDiskFile) wrote(n int, err error) (int, error) {
-	f.d.mu.Lock()
-	defer f.d.mu.Unlock()
-	f.dirty += int64(n)
-	return n, err
-}
-
-func (f *hardDiskFile) WriteOut(off, n int64) {
-	f.flush()
-	f.File.WriteOut(off, n)
-}
-
-func (f *hardDiskFile) Sync() error {
-	f.d.admit(OpSync)
-	f.flush()
-	f.await()
-	return f.File.Sync()
-}
-
-// flush queues the file's dirty bytes.
-func (f *hardDiskFile) flush() {
-	f.d.mu.Lock()
-	defer f.d.mu.Unlock()
-	if f.dirty > 0 {
-		f.readyAt, f.dirty = f.d.writeLocked(f.dirty), 0
-	}
-}
-
-// await waits for the file's requests, if the caller may.
-func (f *hardDiskFile) await() {
-	f.d.mu.Lock()
-	left, waiters := time.Until(f.readyAt), f.d.timing.waiters
-	f.d.mu.Unlock()
 	if left > 0 && (len(waiters) == 0 || calledFrom(waiters)) {
 		<-time.After(left)
 	}
