@@ -66,14 +66,15 @@ interop: build ## other projects' clients use dfs; ONLY=webhdfs (the default), s
 
 bench.speed  = ./bench $(if $(BASE),,-json out/bench.json) $(if $(PLAIN),-plain) $(call flags,BASE ROUNDS MIB)
 bench.disks  = ./bench -hard-disks -mib 256 -rounds 3 $(call flags,ROUNDS MIB)
+bench.wide   = ./bench -wide -rounds 5 -systems '^dfs$$|base' $(call flags,ROUNDS MIB BASE_DFS)
 bench.closed = ./bench -closed-files -rounds 3 $(call flags,BASE ROUNDS)
 bench.peers  = ./bench -peers -mib 256 -rounds 3 $(call flags,ROUNDS MIB SYSTEMS BASE_DFS SUBTREE)
 bench.lan    = ./bench -peers -lan -rounds 7 -rows '^tree' -systems '^dfs$$|MooseFS|base' $(call flags,ROUNDS MIB SYSTEMS BASE_DFS SUBTREE)
 bench.stalls = ./bench -stalls $(or $(TRIALS),30)
 bench.scale  = ./bench/scale $(call flags,SMALL FILES SERVERS REPLICAS CLIENTS DIR)
 bench.report = ./bench/report $(call flags,SECTION)
-bench: build ## measure; ONLY=speed (the default), peers, lan, disks, closed, stalls, scale or report; ROWS=regexp selects rows, BASE=commit compares (needs root)
-	$(GO) run $(or $(bench.$(or $(ONLY),speed)),$(error ONLY must be speed, peers, lan, disks, closed, stalls, scale or report)) -dfs bin/dfs $(call flags,ROWS)
+bench: build ## measure; ONLY=speed (the default), peers, lan, disks, wide, closed, stalls, scale or report; ROWS=regexp selects rows, BASE=commit compares (needs root)
+	$(GO) run $(or $(bench.$(or $(ONLY),speed)),$(error ONLY must be speed, peers, lan, disks, wide, closed, stalls, scale or report)) -dfs bin/dfs $(call flags,ROWS)
 
 lint: $(TOOLS)/gofumpt $(TOOLS)/staticcheck ## check the format, and run vet and staticcheck
 	@out=$$($(TOOLS)/gofumpt -l $(SOURCES)); [ -z "$$out" ] || { printf 'Run make fmt for these files:\n%s\n' "$$out"; exit 1; }

@@ -97,6 +97,7 @@ func main() {
 	onLAN := flag.Bool("lan", false, "with -peers, make round trips take 0.4 ms, and the masters' syncs 5 ms")
 	subtree := flag.String("subtree", "", "with -peers, a directory in Go's src/crypto that replaces the whole, for shorter runs")
 	hardDisks := flag.Bool("hard-disks", false, "like -peers, but on simulated hard disks, and with rows for those")
+	wide := flag.Bool("wide", false, "like -hard-disks, but measure one stream on six slow disks, against the rate of one")
 	closed := flag.Bool("closed-files", false, "measure programs that write many files on simulated hard disks, beside ext4 and the base")
 	serveDisk := flag.String("serve-disk", "", "used by -hard-disks: simulate a disk whose blocks are in this file")
 	delay := flag.String("serve-delay", "", "used by -lan: delay packets or syncs")
@@ -119,7 +120,7 @@ func main() {
 	defer cancel()
 	err := profiled(*profile, func() error {
 		if *serveDisk != "" {
-			return serveHardDisk(*serveDisk)
+			return serveHardDisk(*serveDisk, *wide)
 		}
 		if *delay != "" {
 			return serveDelay(*delay)
@@ -131,9 +132,12 @@ func main() {
 			return compareClosed(ctx, e, *match, *base, *rounds)
 		}
 		all := rows(*plain)
-		if e.hardDisks = *hardDisks; e.hardDisks {
+		switch e.hardDisks, e.wide = *hardDisks || *wide, *wide; {
+		case e.wide:
+			all = wideRows()
+		case e.hardDisks:
 			all = hardDiskRows()
-		} else if *peers {
+		case *peers:
 			all = peerRows()
 		}
 		chosen, err := choose(all, *match, *serve)

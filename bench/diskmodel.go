@@ -40,8 +40,8 @@ type mountedDisk struct {
 }
 
 // mountHardDisk mounts a new simulated disk on dir, with a copy of what dir holds. The file image
-// stores its blocks. The caller must call d.stop, also after an error.
-func mountHardDisk(ctx context.Context, image, dir string) (d mountedDisk, err error) {
+// stores its blocks, and wide makes it slower by wideSlowdown. The caller must call d.stop, also after an error.
+func mountHardDisk(ctx context.Context, image, dir string, wide bool) (d mountedDisk, err error) {
 	d = mountedDisk{dir: dir, stop: func() error { return nil }}
 	if _, err := script(ctx, "/", `mkdir -p "$DIR"; touch "$IMAGE.slow"; truncate -s $BYTES "$IMAGE"
 		mkfs.ext4 -q -d "$DIR" -J size=64 -E lazy_journal_init=1 "$IMAGE"`, "DIR="+dir, "IMAGE="+image, fmt.Sprint("BYTES=", int64(diskBytes))); err != nil {
@@ -52,7 +52,7 @@ func mountHardDisk(ctx context.Context, image, dir string) (d mountedDisk, err e
 		return d, fmt.Errorf("opening /dev/fuse: %w", err)
 	}
 	dev, slow := os.NewFile(uintptr(fd), "/dev/fuse"), image+".slow"
-	server := exec.Command("/proc/self/exe", "-serve-disk", image)
+	server := exec.Command("/proc/self/exe", "-serve-disk", image, fmt.Sprint("-wide=", wide))
 	server.ExtraFiles, server.Stderr, server.SysProcAttr = []*os.File{dev}, os.Stderr, &syscall.SysProcAttr{Setpgid: true}
 	input, err := server.StdinPipe()
 	output, outputErr := server.StdoutPipe()
@@ -79,13 +79,16 @@ func mountHardDisk(ctx context.Context, image, dir string) (d mountedDisk, err e
 
 // serveHardDisk serves the FUSE connection on descriptor 3 until standard input ends. It
 // answers each line with the disk's work so far.
-func serveHardDisk(image string) error {
+func serveHardDisk(image string, wide bool) error {
 	blocks, err := os.OpenFile(image, os.O_RDWR, 0)
 	if err = cmp.Or(err, unix.SetNonblock(3, true)); err != nil {
 		return err
 	}
 	defer blocks.Close()
-	d := &hardDisk{dev: os.NewFile(3, "/dev/fuse"), blocks: blocks, arrived: make(chan diskRequest, diskQueue)}
+	d := &hardDisk{dev: os.NewFile(3, "/dev/fuse"), blocks: blocks, arrived: make(chan diskRequest, diskQueue), slowdown: 1}
+	if wide {
+		d.slowdown = wideSlowdown
+	}
 	go d.receive() // both end with the process
 	go d.sweep()
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
@@ -98,6 +101,7 @@ func serveHardDisk(image string) error {
 type hardDisk struct {
 	dev, blocks *os.File
 	arrived     chan diskRequest
+	slowdown    time.Duration
 
 	flushes, seeks, busy atomic.Int64 // busy is in nanoseconds
 }
@@ -149,7 +153,7 @@ func (d *hardDisk) sweep() {
 		if gap < r.off()-head {
 			d.seeks.Add(1)
 		}
-		cost := time.Duration(gap+r.size()) * diskByteTime
+		cost := time.Duration(gap+r.size()) * diskByteTime * d.slowdown
 		d.busy.Add(int64(cost))
 		queue, head, doneAt = queue[1:], r.off()+r.size(), doneAt.Add(cost)
 		message := d.transfer(r, reply)

@@ -68,6 +68,7 @@ type env struct {
 	onLAN     bool
 	lan       *lan // nil on loopback
 	hardDisks bool
+	wide      bool // with hardDisks: the cluster of wide.go
 	disks     []mountedDisk
 }
 

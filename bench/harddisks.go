@@ -30,7 +30,7 @@ func hardDiskRows() []row {
 
 // addHardDisk mounts a simulated disk on dir, until e.stop.
 func (e *env) addHardDisk(ctx context.Context, dir string) error {
-	d, err := mountHardDisk(ctx, filepath.Join(e.dir, fmt.Sprint("disk", len(e.disks))), dir)
+	d, err := mountHardDisk(ctx, filepath.Join(e.dir, fmt.Sprint("disk", len(e.disks))), dir, e.wide)
 	e.disks = append(e.disks, d)
 	return err
 }

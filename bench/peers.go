@@ -56,7 +56,9 @@ func contenders(names *regexp.Regexp, baseBin string) []*contender {
 
 func startDFS(s setup) func(context.Context, *env) (string, error) {
 	return func(ctx context.Context, e *env) (string, error) {
-		e.setup, e.servers = s, replicas
+		if e.setup, e.servers = s, replicas; e.wide {
+			e.servers = wideServers
+		}
 		if err := e.start(ctx); err != nil {
 			return "", err
 		}
@@ -154,7 +156,7 @@ func comparePeers(ctx context.Context, e *env, chosen []row, systems, jsonOut st
 	}
 	var running []*contender
 	for i, c := range contenders(names, e.baseBin) {
-		if e.hardDisks && !c.onHardDisks || e.onLAN && !c.onLAN {
+		if e.hardDisks && !c.onHardDisks || e.onLAN && !c.onLAN || e.wide && c.peer {
 			continue
 		}
 		if missing := slices.IndexFunc(c.programs, notInPath); missing >= 0 {
@@ -163,7 +165,7 @@ func comparePeers(ctx context.Context, e *env, chosen []row, systems, jsonOut st
 		}
 		c.env = &env{
 			bin: e.bin, tree: tree, subtree: e.subtree, dir: filepath.Join(dir, fmt.Sprint(i)),
-			streamBytes: e.streamBytes, window: e.window, hardDisks: e.hardDisks, lan: e.lan,
+			streamBytes: e.streamBytes, window: e.window, hardDisks: e.hardDisks, wide: e.wide, lan: e.lan,
 		}
 		if err := os.Mkdir(c.env.dir, 0o755); err != nil {
 			return err

@@ -56,6 +56,9 @@ type Config struct {
 	Reserve int64
 	// MaxOpen bounds how many replicas' files are open at once; 0: the store's default.
 	MaxOpen int
+	// Memory is how much the server may use, including its page cache. It bounds prefetches and the
+	// backlog of writes; 0: the store's default.
+	Memory int64
 	// Software is the version shown in reports.
 	Software string
 	// Logger gets messages for the operator; nil: none.
@@ -172,7 +175,7 @@ func (c Config) Validate() error {
 		return bad("frame memory is %d bytes, at least %d are needed", c.FrameMemory, 8*dfs.FrameSize)
 	case c.ChunkQueue != 0 && c.ChunkQueue < dfs.FrameSize:
 		return bad("chunk queue is %d bytes, a frame needs %d", c.ChunkQueue, dfs.FrameSize)
-	case c.MaxOpen < 0 || c.MaxChunks < 0 || c.MaxCopies < 0 || c.ScrubRate < 0:
+	case c.MaxOpen < 0 || c.Memory < 0 || c.MaxChunks < 0 || c.MaxCopies < 0 || c.ScrubRate < 0:
 		return bad("a limit is negative")
 	case c.PeerTimeout < 0 || c.CopyTimeout < 0 || c.MasterTimeout < 0 || c.StallTimeout < 0 || c.IdleRelease < 0:
 		return bad("a timeout is negative")

@@ -42,6 +42,9 @@ type Figures struct {
 	ScrubErrors int64                  // replicas
 	ClockOffset *time.Duration         // how far the local clock is ahead of the master's; nil: unknown
 
+	Prefetched   int64 // bytes that were read ahead of scans, in idle disk time
+	WriteBacklog int64 // appended bytes that wait for their writeback
+
 	DegradedReads     int64 // ranges of coded chunks that were reconstructed for clients
 	Reconstructed     int64 // bytes of fragments, for clients and for repairs and decodes
 	FragmentBytesSent int64 // to other chunkservers, for any purpose
@@ -56,6 +59,7 @@ func (s *Server) Figures() Figures {
 	}
 	if st := s.storeIfOpen(); st != nil {
 		f.Disks, f.Syncs = st.Usage(), st.SyncTimes()
+		f.Prefetched, f.WriteBacklog = st.Prefetched(), st.WriteBacklog()
 	}
 	period, serving := s.serving.current(s.boot.Now())
 	if f.Serving, f.Lapses = serving, int64(period); serving { // every period but the current one has ended

@@ -107,7 +107,7 @@ func (s *Server) openStore(ctx context.Context) error {
 	}
 	st, err := s.listDisks(ctx, store.Options{
 		Cluster: s.clusterID(), Server: s.ID(), Reserve: s.cfg.Reserve, MaxOpen: s.cfg.MaxOpen, PackLeast: s.cfg.PackLeast, Logger: s.log,
-		Aside: &s.aside,
+		Memory: s.cfg.Memory, Aside: &s.aside,
 	})
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package chunkserver
 import (
 	"context"
 	"errors"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -71,6 +72,13 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	if err := s.authorizeRead(stream.Context(), dfs.ChunkID(req.GetChunk()), want.asOf, req.GetPermit()); err != nil {
 		return err
 	}
+	if req.GetPrefetch() != 0 {
+		header, err := s.announce(stream.Context(), req, want)
+		if err != nil {
+			return err
+		}
+		return stream.SendMsg(&rpc.Frame{Header: header})
+	}
 	from := sourceOf(stream.Context())
 	if limit := req.GetDeclineAt(); limit > 0 {
 		n := s.backlog.waiting(from)
@@ -100,6 +108,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 		if err != nil {
 			return err
 		}
+		began := time.Now()
 		f, err := c.readFrame(stream.Context(), want, off, n, false)
 		if err != nil {
 			release()
@@ -108,7 +117,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 		got := f.Len()
 		header.Reset()
 		header.Offset, header.Length, header.Crcs, header.ChunkLength, header.Version = off, got, f.CRCs, f.length, uint64(f.version)
-		header.PowerFailedAt = s.powerFailedAt.Load()
+		header.PowerFailedAt, header.DiskNs = s.powerFailedAt.Load(), int64(time.Since(began))
 		frame := rpc.Frame{Header: header, Data: f.Data}
 		if last := len(f.Data) - 1; got > backlogReply {
 			buf, written := f.Data[last], s.backlog.add(from)

@@ -58,6 +58,10 @@ type budget struct {
 
 	reads readQueue // those of clients, while the device is busy or repairs use it
 
+	demand     demand
+	writeback  writeback
+	prefetches prefetchQueue
+
 	// Guarded by mu: the time since epoch up to which each share is spent.
 	repairs, moves, scrubs time.Duration
 }

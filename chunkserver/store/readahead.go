@@ -114,13 +114,19 @@ func (r *readRun) window(n int64) int64 {
 func (r *Replica) WillRead(asOf dfs.Index, off, n int64) {
 	if o, err := r.acquire(); err == nil {
 		defer r.release()
-		o.readAhead(asOf, off, n, true)
+		if !o.readAnnounced(r.onDisk().budget, asOf, off, n) {
+			o.readAhead(asOf, off, n, true)
+		}
 	}
 }
 
 // readAhead records a read. If that continues a scan, it may start to read the next window.
 func (o *openLog) readAhead(asOf dfs.Index, off, n int64, early bool) {
-	next := o.scans.note(asOf, off, n, early)
+	o.requestWindow(asOf, o.scans.note(asOf, off, n, early))
+}
+
+// requestWindow starts to read a range of the chunk, which may be empty.
+func (o *openLog) requestWindow(asOf dfs.Index, next dfs.Range) {
 	if next.Len == 0 {
 		return
 	}

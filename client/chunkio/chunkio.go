@@ -14,6 +14,8 @@
 // and reports corrupt replicas to the leader. If all replicas fail, it fetches the current
 // configuration and retries until the deadline.
 //
+// Prefetch asks the replica with the least busy disk to cache a range that a scan will soon read.
+//
 // ReadLocal reads the log of a replica on this host directly. The chunkserver passes a descriptor
 // and a read plan. After any failure, the caller falls back to an ordinary read.
 //
@@ -80,6 +82,8 @@ type Location struct {
 	// Stripe is set if the chunk is erasure-coded. Replicas are then the servers of its fragments.
 	Stripe Stripe
 	Lost   bool // Source.Locate has found that no replica has the chunk's data
+	// CachedAt is the server that has accepted a Prefetch of the bytes to read, or 0.
+	CachedAt dfs.ServerID
 	// OnlySyncs tells Source.Locate that the caller needs a primary, but will not write.
 	OnlySyncs bool
 	// Seed is all of the chunk's data, if Source.Locate has found that only the masters have it.

@@ -96,6 +96,7 @@ func (x *IO) readSplit(ctx context.Context, l *Location, off, n int64) (*Piece, 
 		}
 		same = same && p.Version == l.Version && p.Len == min(parts[i].Len, l.Stripe.Length-p.Off)
 		all.data, all.Len = append(all.data, p.data...), all.Len+p.Len
+		all.DiskTime = max(all.DiskTime, p.DiskTime)
 	}
 	if err == nil && same {
 		return all, nil

@@ -188,7 +188,7 @@ func (q *localRead) follow(ctx context.Context, p *plan, off int64, dst []byte) 
 func (x *IO) localReplica(l *Location) (Replica, *server, bool) {
 	now := time.Now()
 	for _, r := range x.order(l, 0, sizeClass(0)) {
-		if s := x.server(r.Server); r.Alive && !s.bad() && s.socket.usable(now) {
+		if s := x.server(r.Server); r.Alive && !s.bad() && s.socket.usable(now) && (l.CachedAt == 0 || l.CachedAt == r.Server) {
 			return r.Replica, s, true
 		}
 	}

@@ -15,6 +15,7 @@ const (
 	// The server that stores the range of a coded chunk declines only if its link is slow.
 	costHolder = -dfs.SlowLinkBacklog / 2
 
+	costCached    = -4 // it has prefetched the range
 	costLocal     = -1 // on the client's machine
 	costRack      = 0  // in the client's rack, or anywhere if that is unknown
 	costOtherRack = 2
@@ -47,6 +48,8 @@ func (x *IO) order(l *Location, stripe int64, class int) candidates {
 			continue
 		case !x.healthy(l, c.Replica, s):
 			c.cost = costUnhealthy
+		case c.Server == l.CachedAt && c.Server != near:
+			c.cost = costCached
 		case c.Server == near && near != 0:
 			c.cost = costLocal
 		case c.Rack != rack && rack != "":

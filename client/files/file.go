@@ -24,6 +24,8 @@ type File struct {
 	Locks  locks.Handle
 	Caller *dfsv1.Caller // the user that writes; set before first use
 
+	scans scans
+
 	handle         uint64                // the leader's id for the handle; 0 if the leader does not count it
 	writes         bool                  // open for writing
 	deferred       *deferredOpen         // nil unless it was opened for writing without the leader

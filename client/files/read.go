@@ -31,6 +31,8 @@ type part struct {
 	have   int    // bytes that chunk data covers
 	failed error
 
+	diskTime time.Duration // how long it has waited for a disk, as far as that is known
+
 	// With borrow, a reply that covers all of dst is kept in piece, and dst is left alone.
 	borrow bool
 	piece  *chunkio.Piece
@@ -328,12 +330,21 @@ func (t *Table) ReadUnit() int64 {
 
 // readPart reads one part from its chunk, if that exists.
 func (f *File) readPart(ctx context.Context, q *part, l chunkio.Location, exists bool) {
-	if !exists {
+	switch {
+	case !exists:
 		clear(q.dst)
-		return
+	case f.t.Prefetches && len(q.dst) >= scanRead:
+		f.readInScan(ctx, q, l)
+	default:
+		f.readExisting(ctx, q, l)
 	}
+}
+
+// readExisting reads one part from its chunk.
+func (f *File) readExisting(ctx context.Context, q *part, l chunkio.Location) {
+	began := time.Now()
 	if info, ok := f.t.Chunks.ReadLocal(ctx, l, f.t.Tree.DataVersion(f.id), q.off, q.dst); ok {
-		q.have = info.Len
+		q.have, q.diskTime = info.Len, time.Since(began)
 		clear(q.dst[q.have:])
 		f.sawVersion(q.index, l, info.Version)
 		return
@@ -351,6 +362,7 @@ func (f *File) readPart(ctx context.Context, q *part, l chunkio.Location, exists
 	f.readFrame(ctx, &frames[0], l)
 	wg.Wait()
 	for i := range frames {
+		q.diskTime = max(q.diskTime, frames[i].diskTime)
 		if frames[i].failed != nil {
 			q.failed = frames[i].failed
 			return
@@ -387,6 +399,7 @@ func (f *File) readFrame(ctx context.Context, q *part, l chunkio.Location) {
 		q.failed = err
 	default:
 		f.sawVersion(q.index, l, piece.Version)
+		q.diskTime = piece.DiskTime
 		q.have, q.piece = int(max(0, min(int64(len(q.dst)), piece.Off+piece.Len-q.off))), piece
 		if !q.borrow || q.short() {
 			q.settle()

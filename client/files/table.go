@@ -53,6 +53,7 @@ type Config struct {
 
 	Caches      bool
 	Proxy       bool          // the client's own writes are those of callers that end with their requests
+	Prefetches  bool          // scans have their next bytes cached by the chunkservers (scans.go)
 	LocationTTL time.Duration // how long a cached chunk location is used
 }
 

@@ -1,6 +1,8 @@
 package rpc
 
 import (
+	"runtime"
+
 	"google.golang.org/grpc"
 
 	"dfs/internal/dfs"
@@ -10,6 +12,10 @@ import (
 // or decrypts all bytes of a connection, so a fast link needs several (PoolOptions.Conns). Call
 // streams and wide connections have only lane 0.
 type Lane int
+
+// DefaultLanes returns the number of data connections that a process opens to each chunkserver. A
+// busy connection takes one CPU, and the other work on its bytes takes another.
+func DefaultLanes() int { return min(max(1, runtime.GOMAXPROCS(0)/2), 4) }
 
 // LaneOf returns the lane for a chunk's mutations. It never changes, so they stay in order.
 func (p *Pool) LaneOf(chunk dfs.ChunkID) Lane { return Lane(uint64(chunk) % uint64(p.opts.Conns)) }

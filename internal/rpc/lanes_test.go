@@ -1,6 +1,7 @@
 package rpc_test
 
 import (
+	"runtime"
 	"testing"
 	"time"
 
@@ -49,4 +50,13 @@ func TestLanesAfterRestart(t *testing.T) {
 			t.Errorf("%d bytes were received in all, and %d on the lanes", all, sum)
 		}
 	})
+}
+
+func TestDefaultLanes(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	for cpus, want := range map[int]int{1: 1, 3: 1, 4: 2, 8: 4, 32: 4} {
+		if runtime.GOMAXPROCS(cpus); rpc.DefaultLanes() != want {
+			t.Errorf("%d CPUs get %d connections, want %d", cpus, rpc.DefaultLanes(), want)
+		}
+	}
 }

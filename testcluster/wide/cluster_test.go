@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/cryptotest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -43,7 +44,7 @@ type hardware struct {
 	ssds  bool
 }
 
-// cluster is a running cluster. Its ids, and with them the places of its chunks, are random.
+// cluster is a running cluster. The servers' random ids decide the places of its chunks.
 type cluster struct {
 	*testcluster.Cluster
 	t       *testing.T
@@ -276,7 +277,8 @@ type limit struct{ least, most float64 }
 func measure(t *testing.T, h hardware, limits map[string]limit, scenario func(c *cluster) figures) {
 	const placements = 5
 	all := map[string][]float64{}
-	for range placements {
+	for seed := range suite.SeedRange(t, placements) {
+		cryptotest.SetGlobalRandom(t, seed)
 		run(t, h, func(c *cluster) {
 			for name, value := range scenario(c) {
 				all[name] = append(all[name], value)

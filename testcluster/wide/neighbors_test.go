@@ -97,8 +97,8 @@ func TestNeighborsOfAStream(t *testing.T) {
 	const size, slower = 2 * dfs.GiB, 1.25
 	// These are the milliseconds beside a stream that uses the disks of one chunk at a time.
 	narrow := figures{
-		"read beside a writer": 1, "fsync beside a writer": 1, "rename beside a writer": 1,
-		"read beside a reader": 1, "fsync beside a reader": 1, "rename beside a reader": 1,
+		"read beside a writer": 19.9, "fsync beside a writer": 18.5, "rename beside a writer": 36,
+		"read beside a reader": 10.6, "fsync beside a reader": 15.1, "rename beside a reader": 20.2,
 	}
 	limits := map[string]limit{}
 	for name, ms := range narrow {

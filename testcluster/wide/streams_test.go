@@ -68,7 +68,8 @@ func TestEightStreamsOnSixDisks(t *testing.T) {
 func TestClientsShareAFile(t *testing.T) {
 	suite.Later(t)
 	const size, split, crowd = dfs.GiB, 128 * dfs.MiB, 32
-	limits := map[string]limit{"splits": {least: 0.01}, "disk bytes for splits": {most: 1.2}, "same bytes": {least: 0.01}}
+	// Without prefetches, the splits get 0.47 of eight disks, and the crowd gets 0.49 of all links.
+	limits := map[string]limit{"splits": {least: 0.7}, "disk bytes for splits": {most: 1.2}, "same bytes": {least: 0.48}}
 	measure(t, hardware{}, limits, func(c *cluster) figures {
 		c.together(1, false, c.put(size))
 		seconds, read := c.together(size/split, false, func(cl *client.Client, i int) error { return c.readPart(cl, int64(i)*split, split) })

@@ -73,6 +73,16 @@ func (r *Reader) Disk() string {
 	return rep.Disk()
 }
 
+// Prefetch is store.Replica.Prefetch for a range of the chunk that begins in this server's fragment.
+func (r *Reader) Prefetch(want dfs.Range) (accepted bool) {
+	sp := r.SpanAt(want.Off, want.Len)
+	rep, err := r.s.cfg.Store.Replica(r.id)
+	if err == nil && want.Off < r.Length && sp.Fragment == r.own {
+		accepted, _ = rep.Prefetch(0, dfs.Range{Off: headerBytes + sp.Off, Len: sp.Len}, 0)
+	}
+	return accepted
+}
+
 // HasState reports whether the stripe has the chunk as it is in a snapshot, or in the present if
 // asOf is 0.
 func (r *Reader) HasState(asOf dfs.Index) bool {

@@ -886,7 +886,11 @@ type ReadRequest struct {
 	AsOf uint64 `protobuf:"varint,6,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
 	// If not 0, the server declines the read while at least this many other machines wait for its link. A slow link
 	// counts as 1,000 machines.
-	DeclineAt     uint32 `protobuf:"varint,7,opt,name=decline_at,json=declineAt,proto3" json:"decline_at,omitempty"`
+	DeclineAt uint32 `protobuf:"varint,7,opt,name=decline_at,json=declineAt,proto3" json:"decline_at,omitempty"`
+	// If not 0, length is 0, and the caller will soon read this many bytes at offset, at most 16 MiB. The server caches
+	// what it stores of them in idle disk time, and answers at once. decline_at then counts the ranges of 16 MiB that the
+	// disk has yet to read or write.
+	Prefetch      int64 `protobuf:"varint,8,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -970,6 +974,13 @@ func (x *ReadRequest) GetDeclineAt() uint32 {
 	return 0
 }
 
+func (x *ReadRequest) GetPrefetch() int64 {
+	if x != nil {
+		return x.Prefetch
+	}
+	return 0
+}
+
 type ReadHeader struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Offset      int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
@@ -977,9 +988,11 @@ type ReadHeader struct {
 	Crcs        []uint32               `protobuf:"fixed32,3,rep,packed,name=crcs,proto3" json:"crcs,omitempty"`                          // CRC32C of each piece of data, split at block boundaries
 	ChunkLength int64                  `protobuf:"varint,4,opt,name=chunk_length,json=chunkLength,proto3" json:"chunk_length,omitempty"` // committed length; bytes past it read as zero, up to the file's length
 	Version     uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
-	// If not 0, the server has declined the read, because this many other machines wait. No other field is set.
+	// If not 0, the server has declined the request, because of this count for decline_at. No other field is set.
 	Declined      uint32 `protobuf:"varint,6,opt,name=declined,proto3" json:"declined,omitempty"`
 	PowerFailedAt uint64 `protobuf:"varint,7,opt,name=power_failed_at,json=powerFailedAt,proto3" json:"power_failed_at,omitempty"` // as in AttrReply
+	Prefetching   bool   `protobuf:"varint,8,opt,name=prefetching,proto3" json:"prefetching,omitempty"`                            // the server has accepted the prefetch
+	DiskNs        int64  `protobuf:"varint,9,opt,name=disk_ns,json=diskNs,proto3" json:"disk_ns,omitempty"`                        // how long the server took to get the bytes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1059,6 +1072,20 @@ func (x *ReadHeader) GetDeclined() uint32 {
 func (x *ReadHeader) GetPowerFailedAt() uint64 {
 	if x != nil {
 		return x.PowerFailedAt
+	}
+	return 0
+}
+
+func (x *ReadHeader) GetPrefetching() bool {
+	if x != nil {
+		return x.Prefetching
+	}
+	return false
+}
+
+func (x *ReadHeader) GetDiskNs() int64 {
+	if x != nil {
+		return x.DiskNs
 	}
 	return 0
 }
@@ -4463,7 +4490,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"activation\x12\x1d\n" +
 	"\n" +
 	"synced_seq\x18\b \x01(\x04R\tsyncedSeq\x12\x14\n" +
-	"\x05relay\x18\t \x01(\x04R\x05relay\"\xb9\x01\n" +
+	"\x05relay\x18\t \x01(\x04R\x05relay\"\xd5\x01\n" +
 	"\vReadRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -4472,7 +4499,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x06permit\x18\x05 \x01(\fR\x06permit\x12\x13\n" +
 	"\x05as_of\x18\x06 \x01(\x04R\x04asOf\x12\x1d\n" +
 	"\n" +
-	"decline_at\x18\a \x01(\rR\tdeclineAt\"\xd5\x01\n" +
+	"decline_at\x18\a \x01(\rR\tdeclineAt\x12\x1a\n" +
+	"\bprefetch\x18\b \x01(\x03R\bprefetch\"\x90\x02\n" +
 	"\n" +
 	"ReadHeader\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
@@ -4481,7 +4509,9 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\fchunk_length\x18\x04 \x01(\x03R\vchunkLength\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\x04R\aversion\x12\x1a\n" +
 	"\bdeclined\x18\x06 \x01(\rR\bdeclined\x12&\n" +
-	"\x0fpower_failed_at\x18\a \x01(\x04R\rpowerFailedAt\"K\n" +
+	"\x0fpower_failed_at\x18\a \x01(\x04R\rpowerFailedAt\x12 \n" +
+	"\vprefetching\x18\b \x01(\bR\vprefetching\x12\x17\n" +
+	"\adisk_ns\x18\t \x01(\x03R\x06diskNs\"K\n" +
 	"\tReadFrame\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.dfs.v1.ReadHeaderR\x06header\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"\xca\x02\n" +

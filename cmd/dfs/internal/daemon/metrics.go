@@ -258,6 +258,8 @@ func (s *chunkServer) CollectMetrics(to MetricSink) error {
 	to.counter("copied_bytes_total", "Bytes copied from other chunkservers for repair, drain and rebalance", f.Copied)
 	to.histogram("small_write_duration_seconds", "Latency of writes of up to 64 KiB, until the primary acknowledges them", f.SmallWrites)
 	to.counter("serving_lease_lapses_total", "Number of times that the serving lease expired because the leader was unreachable", f.Lapses)
+	to.counter("prefetched_bytes_total", "Bytes that this chunkserver read ahead of scans in idle disk time", f.Prefetched)
+	to.gauge("write_backlog_bytes", "Written bytes that wait in memory for their disks", float64(f.WriteBacklog))
 	to.counter("scrubbed_bytes_total", "Bytes that the scrubber read to verify checksums", f.Scrubbed)
 	to.counter("scrub_errors_total", "Replicas that the scrubber found corrupt or unreadable", f.ScrubErrors)
 	to.counter("degraded_reads_total", "Ranges of erasure-coded chunks that this chunkserver reconstructed for clients", f.DegradedReads)

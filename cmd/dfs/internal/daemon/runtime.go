@@ -91,10 +91,6 @@ func TuneMountRuntime(ctx context.Context, env *cli.Env) {
 	}
 }
 
-// DataConns returns the number of data connections that a mount or a chunkserver opens to each
-// chunkserver. A busy connection takes one CPU, and the other work on its bytes takes another.
-func DataConns() int { return min(max(1, runtime.GOMAXPROCS(0)/2), 4) }
-
 // raiseMaxProcs gives a master on a small machine a GOMAXPROCS above its CPU count. During Badger's
 // compactions several threads block in msync and page faults, where the scheduler counts them as
 // running. Each then blocked other goroutines for up to 10 ms, and calls took a second.

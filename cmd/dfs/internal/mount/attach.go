@@ -14,7 +14,6 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/daemon"
 	"dfs/fusefs"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -110,7 +109,7 @@ func (m *Args) connect(ctx context.Context, where cli.Target, timeout time.Durat
 		CacheNames: true, State: state,
 		Masters: where.Masters, Logger: m.Opts.Logger, Caller: &client.Caller{}, DialTimeout: timeout, OpTimeout: mountOpTimeout,
 		AckTimeout: mountAckTimeout, NoLocalReads: m.allSockets, Rack: m.rack, SyncNames: m.syncNames || m.Opts.Sync || m.Opts.Export,
-		AsyncClose: m.Opts.AsyncClose, DataConns: daemon.DataConns(), Readahead: int64(m.Opts.MaxReadahead),
+		AsyncClose: m.Opts.AsyncClose, Readahead: int64(m.Opts.MaxReadahead),
 	})
 	if err != nil {
 		return nil, 0, where.DialError(err)
