@@ -2,9 +2,12 @@ package main
 
 import (
 	"context"
+	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
+	"dfs/client"
 	"dfs/internal/dfs"
 )
 
@@ -14,25 +17,45 @@ import (
 const (
 	wideServers  = 6
 	wideSlowdown = 4
-	// wideDiskRate is what one of those disks transfers, in MiB/s.
-	wideDiskRate = float64(time.Second/(diskByteTime*wideSlowdown)) / dfs.MiB
+	// A chunk takes such a disk as long as a usual one takes a real disk.
+	wideChunkSize = dfs.DefaultChunkSize / wideSlowdown
+	// wideDiskRate is what one of those disks transfers, in bytes per second.
+	wideDiskRate = float64(time.Second / (diskByteTime * wideSlowdown))
 )
 
-// wideRows returns the rows of -wide. Their values are multiples of wideDiskRate.
+// wideRows returns the rows of -wide. Their values are percentages of wideDiskRate.
 func wideRows() []row {
-	return []row{
-		peerRow("wide: write until fsync", "disks", inDisks(writeWide)),
-		peerRow("wide: read, cold", "disks", inDisks(readFromDisks(1))),
-	}
+	const unit = "% of a disk"
+	return []row{peerRow("wide: write until fsync", unit, writeWide), peerRow("wide: read, cold", unit, readWide)}
 }
 
-func inDisks(w work) work {
-	return func(ctx context.Context, e *env, dir string) (float64, error) {
-		rate, err := w(ctx, e, dir)
-		return rate / wideDiskRate, err
+// createWide creates an empty file with chunks of wideChunkSize, and returns its name in the mount.
+func createWide(ctx context.Context, e *env, dir string) (string, error) {
+	name := filepath.Join(dir, "stream")
+	f, err := e.c.CreateFile(ctx, strings.TrimPrefix(name, e.mount), os.O_WRONLY, 0o644, client.CreateOptions{ChunkSize: wideChunkSize})
+	if err != nil {
+		return "", err
 	}
+	return name, f.Close()
 }
 
 func writeWide(ctx context.Context, e *env, dir string) (float64, error) {
-	return e.coldRate(ctx, dir, e.streamBytes/dfs.MiB, func() error { return writeLocal(filepath.Join(dir, "stream"), e.streamBytes) })
+	name, err := createWide(ctx, e, dir)
+	if err != nil {
+		return 0, err
+	}
+	rate, err := e.coldRate(ctx, dir, e.streamBytes, func() error { return writeLocal(name, e.streamBytes) })
+	return 100 * rate / wideDiskRate, err
+}
+
+func readWide(ctx context.Context, e *env, dir string) (float64, error) {
+	name, err := createWide(ctx, e, dir)
+	if err == nil {
+		err = writeLocal(name, e.streamBytes)
+	}
+	if err != nil {
+		return 0, err
+	}
+	rate, err := e.coldRate(ctx, dir, e.streamBytes, func() error { return readFileWhole(name, e.streamBytes) })
+	return 100 * rate / wideDiskRate, err
 }

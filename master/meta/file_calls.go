@@ -226,6 +226,11 @@ func (s *Service) AddChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv
 	if err := s.replicas.Unsynced.Await(ctx, id); err != nil {
 		return nil, err
 	}
+	if r.GetIndex() > 0 {
+		if err := s.replicas.Configs.AwaitSyncBelow(ctx, id); err != nil {
+			return nil, err
+		}
+	}
 	used, err := s.sessions.BeginUse(ctx, id)
 	if err != nil {
 		return nil, err

@@ -38,6 +38,8 @@ const (
 type pauses struct {
 	mu     sync.Mutex
 	active []*Pause // guarded by mu
+
+	syncing map[chan struct{}]dfs.InodeID // guarded by mu; the directories of SyncBelow, which closes the keys
 }
 
 // Pause keeps the chunks below a directory from being written.
@@ -66,6 +68,7 @@ func (co *Coordinator) SyncBelow(ctx context.Context, dir dfs.InodeID) error {
 	if err := co.awaitUnsyncedKnown(ctx); err != nil {
 		return err
 	}
+	defer co.holdStreams(dir)()
 	below, err := co.chunksBelow(dir, co.Fleet.Leases.UnsyncedChunks())
 	if err != nil {
 		return err
