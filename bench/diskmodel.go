@@ -40,7 +40,8 @@ type mountedDisk struct {
 }
 
 // mountHardDisk mounts a new simulated disk on dir, with a copy of what dir holds. The file image
-// stores its blocks, and wide makes it slower by wideSlowdown. The caller must call d.stop, also after an error.
+// stores its blocks, and wide makes it slower by wideSlowdown. The caller must call d.stop, also
+// after an error.
 func mountHardDisk(ctx context.Context, image, dir string, wide bool) (d mountedDisk, err error) {
 	d = mountedDisk{dir: dir, stop: func() error { return nil }}
 	if _, err := script(ctx, "/", `mkdir -p "$DIR"; touch "$IMAGE.slow"; truncate -s $BYTES "$IMAGE"

@@ -204,7 +204,14 @@ func TestMalformedFramesAreRefused(t *testing.T) {
 		if len(w.master.failures) != 0 {
 			t.Fatalf("failures reported: %v", w.master.failures)
 		}
-		for _, req := range []*dfsv1.ReadRequest{{Chunk: testChunk, Offset: -1, Length: 5}, {Chunk: testChunk, Offset: 1 << 62, Length: 1 << 62}, {Length: 5}} {
+		for _, req := range []*dfsv1.ReadRequest{
+			{Chunk: testChunk, Offset: -1, Length: 5},
+			{Chunk: testChunk, Offset: 1 << 62, Length: 1 << 62},
+			{Length: 5},
+			{Chunk: testChunk, Prefetch: -1},
+			{Chunk: testChunk, Prefetch: dfs.PrefetchSize + 1},
+			{Chunk: testChunk, Prefetch: 5, Length: 5},
+		} {
 			stream, err := w.client(w.nodes[0]).Read(w.ctx, req)
 			if err == nil {
 				_, err = stream.Recv()

@@ -277,7 +277,11 @@ func TestNumbersOpenNothing(t *testing.T) {
 		calls, err := pool.GetCalls(r.Addr, r.Server)
 		g.must(err)
 		smallErr := calls.Invoke(t.Context(), dfsv1.Chunk_Read_FullMethodName, &dfsv1.ReadRequest{Chunk: id, Version: version, Length: 100}, new(dfsv1.ReadFrame))
-		for name, err := range map[string]error{"Read": readErr, "Read on the call stream": smallErr, "Sync": syncErr, "ReadPlan": planErr, "Stat": statErr, "Write": writeTo(t, c, id, version)} {
+		prefetchErr := calls.Invoke(t.Context(), dfsv1.Chunk_Read_FullMethodName, &dfsv1.ReadRequest{Chunk: id, Version: version, Prefetch: 100}, new(dfsv1.ReadFrame))
+		for name, err := range map[string]error{
+			"Read": readErr, "Read on the call stream": smallErr, "a prefetch": prefetchErr,
+			"Sync": syncErr, "ReadPlan": planErr, "Stat": statErr, "Write": writeTo(t, c, id, version),
+		} {
 			if !errors.Is(err, dfserr.ErrNoPermit) {
 				t.Errorf("%s of a chunk by its number: %v", name, err)
 			}

@@ -14,7 +14,8 @@ import (
 // These are only hints, and no result depends on them.
 
 const (
-	// prefetchStep is how much a prefetch reads at a time. Another request waits no longer than that.
+	// prefetchStep is how much a prefetch reads at a time. Another request waits no longer than
+	// that.
 	prefetchStep = 2 * dfs.MiB
 	// prefetchLife is how long a prefetch waits for its disk and its reader.
 	prefetchLife = 5 * time.Second

@@ -73,7 +73,8 @@ func (r *Reader) Disk() string {
 	return rep.Disk()
 }
 
-// Prefetch is store.Replica.Prefetch for a range of the chunk that begins in this server's fragment.
+// Prefetch is store.Replica.Prefetch for a range of the chunk that begins in this server's
+// fragment.
 func (r *Reader) Prefetch(want dfs.Range) (accepted bool) {
 	sp := r.SpanAt(want.Off, want.Len)
 	rep, err := r.s.cfg.Store.Replica(r.id)
