@@ -21,7 +21,9 @@ func withChunk(t *testing.T, memory int64, test func(t *testing.T, d *vfstest.Ha
 	})
 }
 
-func rangeNumber(i int64) dfs.Range { return dfs.Range{Off: i * dfs.PrefetchSize, Len: dfs.PrefetchSize} }
+func rangeNumber(i int64) dfs.Range {
+	return dfs.Range{Off: i * dfs.PrefetchSize, Len: dfs.PrefetchSize}
+}
 
 func wantPrefetch(t *testing.T, r *Replica, i int64, declineAt int, wantAccepted bool, wantLoad int) {
 	t.Helper()

@@ -36,8 +36,8 @@ const (
 // dirtyRange is a part of a log whose writeback has yet to start. It does not keep the log open.
 type dirtyRange struct {
 	dfs.Range
-	f vfs.File
-	d *disk
+	log *logFile
+	d   *disk
 }
 
 // writeback holds the backlog of one device. The zero value is ready, and it is safe for concurrent
@@ -64,15 +64,15 @@ func (l *logFile) dueRange(r *record) (due dfs.Range, ok bool) {
 
 // writeOutLater adds a range to the backlog. It starts the writeback of any excess itself, and then
 // waits if the kernel makes it.
-func (d *disk) writeOutLater(f vfs.File, due dfs.Range) {
+func (d *disk) writeOutLater(log *logFile, due dfs.Range) {
 	w := &d.budget.writeback
-	if start := w.add(dirtyRange{due, f, d}); start {
+	if start := w.add(dirtyRange{due, log, d}); start {
 		d.s.goUnlessClosed(d.drainBacklog)
 	}
 	// Each caller takes at most as much as it has added, so that no writer works for the others.
 	if w.isFull() || d.s.exceedsShare(d.s.unwritten.Load(), writeMemoryShare) {
 		if oldest, ok := w.take(false); ok {
-			oldest.f.WriteOut(oldest.Off, oldest.Len)
+			oldest.log.f.WriteOut(oldest.Off, oldest.Len)
 		}
 	}
 }
@@ -99,8 +99,8 @@ func (d *disk) drainBacklog() {
 func (r dirtyRange) writeGently() error {
 	for off := r.Off; off < r.End(); {
 		end := min((off/gentleStep+1)*gentleStep, r.End())
-		r.f.WriteOut(off, end-off)
-		if err := vfs.AwaitWriteOut(r.f, off, end-off); err != nil {
+		r.log.f.WriteOut(off, end-off)
+		if err := vfs.AwaitWriteOut(r.log.f, off, end-off); err != nil {
 			return err
 		}
 		off = end
@@ -114,7 +114,7 @@ func (w *writeback) add(r dirtyRange) (start bool) {
 	defer w.mu.Unlock()
 	at := len(w.queue)
 	for i, other := range w.queue {
-		if other.f == r.f {
+		if other.log == r.log {
 			at = i + 1
 		}
 	}

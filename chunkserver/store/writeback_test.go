@@ -130,3 +130,24 @@ func TestSmallSyncOvertakesTheBacklog(t *testing.T) {
 		withinBudget(t, "milliseconds", time.Since(began).Seconds()*1000, 15)
 	})
 }
+
+func TestBacklogIsWrittenLogByLog(t *testing.T) {
+	const writers, size = 4, 6 * writeOutStep
+	bubble.Test(t, func(t *testing.T) {
+		d, s := onHardDisk(t)
+		var replicas []*Replica
+		for i := range dfs.ChunkID(writers) {
+			replicas = append(replicas, streamed(t, s, testChunk+i, 0, 0))
+		}
+		d.TakeTime(1)
+		began, zeros := time.Now(), make([]byte, dfs.MiB)
+		for off := int64(0); off <= size+dfs.MiB; off += dfs.MiB {
+			for _, r := range replicas {
+				next(t, r, write(off, zeros))
+			}
+		}
+		synctest.Wait()
+		must(t, s.disks[0].budget.demand.awaitIdle(t.Context()))
+		withinBudget(t, "disk time", vfstest.DiskCost{Busy: time.Since(began)}.DiskTime(writers*size), 1.2)
+	})
+}

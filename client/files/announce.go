@@ -9,9 +9,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// A chunk lies on one disk, and the client's read-ahead is much shorter than a chunk. So a scan asks
-// the servers of its next bytes to cache them. The bytes stay there, and the reads are the usual
-// ones, so this costs the client no memory, and cannot return old data.
+// A chunk lies on one disk, and the client's read-ahead is much shorter than a chunk. So a scan
+// asks the servers of its next bytes to cache them. The bytes stay there, and the reads are the
+// usual ones, so this costs the client no memory, and cannot return old data.
 
 // readInScan is readExisting for a part that may belong to a scan.
 func (f *File) readInScan(ctx context.Context, q *part, l chunkio.Location) {

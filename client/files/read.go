@@ -344,7 +344,7 @@ func (f *File) readPart(ctx context.Context, q *part, l chunkio.Location, exists
 func (f *File) readExisting(ctx context.Context, q *part, l chunkio.Location) {
 	began := time.Now()
 	if info, ok := f.t.Chunks.ReadLocal(ctx, l, f.t.Tree.DataVersion(f.id), q.off, q.dst); ok {
-		q.have, q.diskTime = info.Len, time.Since(began)
+		q.have, q.diskTime = info.Len, localDiskTime(time.Since(began))
 		clear(q.dst[q.have:])
 		f.sawVersion(q.index, l, info.Version)
 		return

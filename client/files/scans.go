@@ -25,6 +25,9 @@ const (
 	// diskWaitLeast is by how much its reads must have waited longer for disks than for all else.
 	diskWaitLeast = 100 * time.Millisecond
 
+	// A local read that takes slowLocalRead has waited for a disk that is slower than the network.
+	slowLocalRead = 12 * time.Millisecond
+
 	// A scan prefetches scanGain times what it has read in about the last scanMemory, which is one
 	// second's worth. That takes at most maxAheadRanges prefetches.
 	scanGain       = 4
@@ -47,7 +50,8 @@ type scan struct {
 	cachedAt    map[int64]dfs.ServerID // by the offset of each range that is ahead of the scan
 }
 
-// scans follows the reads of one handle. The zero value is ready, and it is safe for concurrent use.
+// scans follows the reads of one handle. The zero value is ready, and it is safe for concurrent
+// use.
 type scans struct {
 	mu  sync.Mutex // guards all, and their fields
 	all []*scan    // the latest last
@@ -119,6 +123,14 @@ func (t *scans) finish(s *scan, took, disk time.Duration) {
 	if s.diskWait < diskWaitLeast {
 		s.diskWait = max(0, s.diskWait+disk-(took-disk))
 	}
+}
+
+// localDiskTime returns how much of a local read's time counts as a wait for its disk.
+func localDiskTime(took time.Duration) time.Duration {
+	if took < slowLocalRead {
+		return 0
+	}
+	return took
 }
 
 // place records the server that caches a range of a scan, and forgets the ranges behind it.

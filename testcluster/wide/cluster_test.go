@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"os"
 	"slices"
@@ -49,6 +50,7 @@ type cluster struct {
 	*testcluster.Cluster
 	t       *testing.T
 	ctx     context.Context
+	rand    *rand.Rand
 	disks   []*vfstest.HardDisk
 	hosts   []string
 	admin   *client.Client
@@ -62,7 +64,7 @@ func run(t *testing.T, h hardware, scenario func(c *cluster)) {
 	suite.NoRace(t)
 	dir := t.TempDir()
 	bubble.Test(t, func(t *testing.T) {
-		c := &cluster{t: t, ctx: t.Context()}
+		c := &cluster{t: t, ctx: t.Context(), rand: suite.Rand(t)}
 		var err error
 		c.Cluster, err = testcluster.Start(c.ctx, c.configure(h, dir))
 		c.check(err)

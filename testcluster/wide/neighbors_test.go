@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"sync"
 	"testing"
@@ -48,7 +47,7 @@ func (n *neighbor) close() {
 }
 
 func (n *neighbor) read(i int) error {
-	_, err := n.data[i%neighborFiles].ReadAt(n.block, rand.Int64N(neighborFileSize/dfs.BlockSize)*dfs.BlockSize)
+	_, err := n.data[i%neighborFiles].ReadAt(n.block, n.rand.Int64N(neighborFileSize/dfs.BlockSize)*dfs.BlockSize)
 	return err
 }
 
@@ -78,7 +77,7 @@ func (c *cluster) beside(stream job, requests map[string]func(int) error) figure
 						c.t.Errorf("%s: %v", name, err)
 					}
 					total += time.Since(began)
-					time.Sleep(rand.N(20 * time.Millisecond))
+					time.Sleep(time.Duration(c.rand.Int64N(int64(20 * time.Millisecond))))
 				}
 				mu.Lock()
 				defer mu.Unlock()

@@ -28,9 +28,9 @@ type HardDisk struct {
 
 	mu     sync.Mutex
 	cached map[diskPlace]time.Time // guarded by mu; the pages in the cache, and when each arrives
-	head   diskPlace          // guarded by mu
-	cost   DiskCost           // guarded by mu
-	timing diskTiming         // guarded by mu
+	head   diskPlace               // guarded by mu
+	cost   DiskCost                // guarded by mu
+	timing diskTiming              // guarded by mu
 }
 
 // diskPlace is the start of a page of a file.

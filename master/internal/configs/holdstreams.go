@@ -43,8 +43,8 @@ func (co *Coordinator) AwaitSyncBelow(ctx context.Context, inode dfs.InodeID) er
 	return err
 }
 
-// syncAbove returns the channel of a SyncBelow that covers a file, or nil. Only the length of a pause
-// depends on it, so it ignores errors.
+// syncAbove returns the channel of a SyncBelow that covers a file, or nil. Only the length of a
+// pause depends on it, so it ignores errors.
 func (co *Coordinator) syncAbove(inode dfs.InodeID) <-chan struct{} {
 	co.pauses.mu.Lock()
 	syncing := maps.Clone(co.pauses.syncing)
