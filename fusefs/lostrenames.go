@@ -33,8 +33,9 @@ type recentRenames struct {
 }
 
 type recentRename struct {
-	thread uint32
-	began  time.Time
+	thread   uint32
+	began    time.Time
+	lastLoss uint64 // client.Inodes.LastLoss at that time
 }
 
 func (r *recentRenames) add(old kcache.Location, one recentRename) {
@@ -53,11 +54,11 @@ func (r *recentRenames) lastOf(thread uint32) kcache.Location {
 
 // check returns an error if a thread has renamed a file away from a name, and lost reports that the
 // rename was lost. That waits for a commit, so check first asks whether the request is harmless.
-func (r *recentRenames) check(at kcache.Location, thread uint32, harmless func() bool, lost func(since time.Time) (bool, error)) error {
+func (r *recentRenames) check(at kcache.Location, thread uint32, harmless func(recentRename) bool, lost func(since time.Time) (bool, error)) error {
 	r.mu.Lock()
 	one := r.names.Peek(at)
 	r.mu.Unlock()
-	if one.thread != thread || time.Since(one.began) > renameMemory || harmless() {
+	if one.thread != thread || time.Since(one.began) > renameMemory || harmless(one) {
 		return nil
 	}
 	isLost, err := lost(one.began)
@@ -72,29 +73,43 @@ func (r *recentRenames) check(at kcache.Location, thread uint32, harmless func()
 	return err
 }
 
+// beginRename returns the record of a rename that is about to be made.
+func (s *Server) beginRename(h *fuse.Header) recentRename {
+	one := recentRename{thread: h.Pid, began: time.Now()}
+	if b, ok := s.backend.(*sdk); ok {
+		one.lastLoss = b.LastLoss()
+	}
+	return one
+}
+
 // mayUnlink returns an error if a request must not remove or replace a name.
 func (s *Server) mayUnlink(ctx context.Context, h *fuse.Header, at kcache.Location) error {
-	return s.mayDestroy(ctx, h, at, 0)
+	return s.checkRename(ctx, h, at, func(b *sdk, _ recentRename) bool {
+		_, absent, known := b.LookupKnown(h.Uid, s.inodeOf(at.Parent), []byte(at.Name))
+		return known && absent
+	})
 }
 
-// mayEmpty returns an error if a request must not empty a file.
+// mayEmpty returns an error if a request must not empty a file. A thread can find a file under its
+// old name only after the loss, so this need not wait for a pending rename.
 func (s *Server) mayEmpty(ctx context.Context, h *fuse.Header, inode dfs.InodeID) error {
-	return s.mayDestroy(ctx, h, s.renames.lastOf(h.Pid), inode)
+	at := s.renames.lastOf(h.Pid)
+	return s.checkRename(ctx, h, at, func(b *sdk, one recentRename) bool {
+		if b.LastLoss() == one.lastLoss {
+			return true
+		}
+		a, err := b.Lookup(ctx, s.caller(h), s.inodeOf(at.Parent), []byte(at.Name))
+		return err != nil || a.Inode != inode
+	})
 }
 
-// mayDestroy returns an error if a request must not destroy the file that has a name. Unless victim
-// is 0, the request affects only that inode.
-func (s *Server) mayDestroy(ctx context.Context, h *fuse.Header, at kcache.Location, victim dfs.InodeID) error {
+// checkRename is recentRenames.check for a request.
+func (s *Server) checkRename(ctx context.Context, h *fuse.Header, at kcache.Location, harmless func(*sdk, recentRename) bool) error {
 	b, ok := s.backend.(*sdk)
 	if !ok {
 		return nil
 	}
-	parent := s.inodeOf(at.Parent)
-	harmless := func() bool {
-		a, absent, known := b.Inodes.LookupKnown(h.Uid, parent, []byte(at.Name))
-		return known && (absent || victim != 0 && a.Inode != victim)
-	}
-	return s.renames.check(at, h.Pid, harmless, func(since time.Time) (bool, error) {
-		return b.RenameLost(ctx, parent, at.Name, since)
-	})
+	return s.renames.check(at, h.Pid,
+		func(one recentRename) bool { return harmless(b, one) },
+		func(since time.Time) (bool, error) { return b.RenameLost(ctx, s.inodeOf(at.Parent), at.Name, since) })
 }
