@@ -161,3 +161,37 @@ func TestClosedStreamIsSyncedSoon(t *testing.T) {
 		}
 	})
 }
+
+func TestStuckSnapshotDoesNotPaceWriters(t *testing.T) {
+	run(t, hardware{disks: 1}, func(c *cluster) {
+		stuck, err := c.admin.CreateFile(c.ctx, "/stuck", os.O_RDWR, 0o644, client.CreateOptions{Large: true, Replication: 1})
+		c.check(err)
+		defer stuck.Close()
+		_, err = stuck.WriteAt([]byte("x"), 0)
+		c.check(err)
+		for _, d := range c.disks {
+			d.Hang(vfstest.OpSync)
+		}
+		taken := make(chan error)
+		go func() {
+			_, err := c.admin.CreateSnapshot(c.ctx, "/", "now")
+			taken <- err
+		}()
+		time.Sleep(100 * time.Millisecond)
+
+		f, err := c.admin.CreateFile(c.ctx, "/stream", os.O_RDWR, 0o644, client.CreateOptions{Large: true, ChunkSize: dfs.MiB})
+		c.check(err)
+		defer f.Close()
+		began := time.Now()
+		for i := int64(0); i < 5 && err == nil; i++ {
+			_, err = f.WriteAt([]byte("x"), i*dfs.MiB)
+		}
+		if took := time.Since(began); err != nil || took > 2*time.Second {
+			t.Errorf("five chunks have taken %v: %v", took, err)
+		}
+		for _, d := range c.disks {
+			d.Resume()
+		}
+		c.check(<-taken)
+	})
+}

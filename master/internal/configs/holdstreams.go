@@ -12,10 +12,12 @@ import (
 // A stream can be a chunk ahead of each of many disks. If it went on during SyncBelow, it would be
 // as far ahead again when the pause begins, and all writers would wait for those disks.
 
-// streamWait is how long a stream waits for SyncBelow before each new chunk.
-const streamWait = time.Second
+// streamHold is how long SyncBelow holds streams. A backlog is written sooner, and one chunk whose
+// disk hangs must not slow down all other writers.
+const streamHold = time.Second
 
-// holdStreams makes AwaitSyncBelow wait for the files below a directory, until release is called.
+// holdStreams makes AwaitSyncBelow wait for the files below a directory, until release is called or
+// streamHold has passed.
 func (co *Coordinator) holdStreams(dir dfs.InodeID) (release func()) {
 	over := make(chan struct{})
 	co.pauses.mu.Lock()
@@ -24,11 +26,17 @@ func (co *Coordinator) holdStreams(dir dfs.InodeID) (release func()) {
 		co.pauses.syncing = map[chan struct{}]dfs.InodeID{}
 	}
 	co.pauses.syncing[over] = dir
-	return func() {
+	end := func() {
 		co.pauses.mu.Lock()
 		defer co.pauses.mu.Unlock()
 		delete(co.pauses.syncing, over)
 		close(over)
+	}
+	timeout := time.AfterFunc(streamHold, end)
+	return func() {
+		if timeout.Stop() {
+			end()
+		}
 	}
 }
 
@@ -39,7 +47,7 @@ func (co *Coordinator) AwaitSyncBelow(ctx context.Context, inode dfs.InodeID) er
 	if over == nil {
 		return nil
 	}
-	_, err := async.WaitFor(ctx, over, streamWait)
+	_, err := async.WaitFor(ctx, over, streamHold)
 	return err
 }
 
