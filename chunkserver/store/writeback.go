@@ -18,7 +18,7 @@ const (
 	// writeOutStep is the unit in which the store starts the kernel's writeback of a log. The disk
 	// then works during the appends, and not only when a client waits for a sync.
 	writeOutStep = 4 * dfs.MiB
-	// gentleStep is how much of the backlog is at the disk at a time. A stream keeps many disks
+	// gentleStep is how much of the backlog is at a hard disk at a time. A stream keeps many disks
 	// busy, and other clients' requests wait for that much.
 	gentleStep = 1 * dfs.MiB
 	// A device's backlog is at most what it writes in maxWriteLag, and at most maxWriteBacklog.
@@ -97,8 +97,12 @@ func (d *disk) drainBacklog() {
 
 // writeGently writes a range with one short request at a time, and waits for the disk.
 func (r dirtyRange) writeGently() error {
+	step := int64(gentleStep)
+	if r.d.seekless() { // It is quick with the whole range, and each wait costs CPU time.
+		step = r.Len
+	}
 	for off := r.Off; off < r.End(); {
-		end := min((off/gentleStep+1)*gentleStep, r.End())
+		end := min(off+step, r.End())
 		r.log.f.WriteOut(off, end-off)
 		if err := vfs.AwaitWriteOut(r.log.f, off, end-off); err != nil {
 			return err
