@@ -19,6 +19,11 @@ func (s *Server) announce(ctx context.Context, req *dfsv1.ReadRequest, want read
 	if s.store().Hung(id) && s.store().Has(id) || req.GetDeclineAt() > 0 && s.verdicts.slowLink(s.ID()) {
 		return header, nil
 	}
+	if rep, err := s.store().Replica(id); err == nil && req.GetDeclineAt() > 0 {
+		if load := uint32(rep.LoadIfClosed()); load >= req.GetDeclineAt() {
+			return &dfsv1.ReadHeader{Declined: load}, nil
+		}
+	}
 	c, err := s.chunks.acquire(id)
 	if err != nil {
 		return nil, err

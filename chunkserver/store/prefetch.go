@@ -77,13 +77,7 @@ func (r *Replica) Prefetch(asOf dfs.Index, want dfs.Range, declineAt int) (accep
 	if r.isCached(asOf, want) {
 		p.requested = want.End()
 	}
-	b := d.budget
-	otherLoad := int(b.writeback.bytes() / dfs.PrefetchSize)
-	if !b.demand.isIdle() {
-		otherLoad++
-	}
-
-	q := &b.prefetches
+	q, otherLoad := &d.budget.prefetches, d.budget.loadOfDemand()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if same := q.findLocked(r, asOf, want.Off); same != nil && same.Range == want { // Several clients read the file.
@@ -102,6 +96,28 @@ func (r *Replica) Prefetch(asOf dfs.Index, want dfs.Range, declineAt int) (accep
 		r.s.goUnlessClosed(d.runPrefetches)
 	}
 	return true, 0
+}
+
+// LoadIfClosed returns the load by which Prefetch would decline, or 0 if the replica's log is open.
+// It lets a caller decline without the seeks that open the log.
+func (r *Replica) LoadIfClosed() int {
+	if r.logIfOpen() != nil {
+		return 0
+	}
+	b := r.onDisk().budget
+	load := b.loadOfDemand()
+	b.prefetches.mu.Lock()
+	defer b.prefetches.mu.Unlock()
+	return load + b.prefetches.loadLocked()
+}
+
+// loadOfDemand returns what the device has to do besides prefetches, in units of dfs.PrefetchSize.
+func (b *budget) loadOfDemand() int {
+	load := int(b.writeback.bytes() / dfs.PrefetchSize)
+	if !b.demand.isIdle() {
+		load++
+	}
+	return load
 }
 
 // isCached is cached for a caller that does not use the replica yet.

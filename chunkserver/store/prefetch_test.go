@@ -1,6 +1,7 @@
 package store
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -114,5 +115,20 @@ func TestHungDiskRefusesPrefetches(t *testing.T) {
 		r.s.ProbeDisks()
 		time.Sleep(2 * hungAfter)
 		wantPrefetch(t, r, 0, 0, false, 0)
+	})
+}
+
+func TestLoadIsKnownWithoutOpeningTheLog(t *testing.T) {
+	withChunk(t, 0, func(t *testing.T, _ *vfstest.HardDisk, r *Replica) {
+		closed := streamed(t, r.s, testChunk+1, dfs.KiB, dfs.KiB)
+		r.s.open = slices.DeleteFunc(r.s.open, func(other *Replica) bool { return other == closed })
+		must(t, closed.close(true))
+		wantPrefetch(t, r, 0, 0, true, 0)
+		if load := closed.LoadIfClosed(); load != 1 || closed.logIfOpen() != nil {
+			t.Errorf("the load is %d, or the log was opened", load)
+		}
+		if load := r.LoadIfClosed(); load != 0 {
+			t.Errorf("a replica that may be cached has the load %d", load)
+		}
 	})
 }

@@ -28,10 +28,10 @@ const (
 	// A local read that takes slowLocalRead has waited for a disk that is slower than the network.
 	slowLocalRead = 12 * time.Millisecond
 
-	// A scan prefetches scanGain times what it has read in about the last scanMemory, which is one
-	// second's worth. That takes at most maxAheadRanges prefetches.
+	// A scan prefetches scanGain times what it has read in about the last scanMemory, which is two
+	// seconds' worth. That takes at most maxAheadRanges prefetches.
 	scanGain       = 4
-	scanMemory     = 250 * time.Millisecond
+	scanMemory     = 500 * time.Millisecond
 	maxAheadRanges = 20
 
 	// splitSize is the part of a file that Spark and Hadoop give to each task by default.
