@@ -40,8 +40,8 @@ type mountedDisk struct {
 }
 
 // mountHardDisk mounts a new simulated disk on dir, with a copy of what dir holds. The file image
-// stores its blocks, and wide makes it slower by wideSlowdown. The caller must call d.stop, also
-// after an error.
+// stores its blocks, and wide makes its transfers slower by wideSlowdown. The caller must call
+// d.stop, also after an error.
 func mountHardDisk(ctx context.Context, image, dir string, wide bool) (d mountedDisk, err error) {
 	d = mountedDisk{dir: dir, stop: func() error { return nil }}
 	if _, err := script(ctx, "/", `mkdir -p "$DIR"; touch "$IMAGE.slow"; truncate -s $BYTES "$IMAGE"
@@ -86,9 +86,9 @@ func serveHardDisk(image string, wide bool) error {
 		return err
 	}
 	defer blocks.Close()
-	d := &hardDisk{dev: os.NewFile(3, "/dev/fuse"), blocks: blocks, arrived: make(chan diskRequest, diskQueue), slowdown: 1}
+	d := &hardDisk{dev: os.NewFile(3, "/dev/fuse"), blocks: blocks, arrived: make(chan diskRequest, diskQueue), byteTime: diskByteTime}
 	if wide {
-		d.slowdown = wideSlowdown
+		d.byteTime *= wideSlowdown
 	}
 	go d.receive() // both end with the process
 	go d.sweep()
@@ -102,7 +102,7 @@ func serveHardDisk(image string, wide bool) error {
 type hardDisk struct {
 	dev, blocks *os.File
 	arrived     chan diskRequest
-	slowdown    time.Duration
+	byteTime    time.Duration
 
 	flushes, seeks, busy atomic.Int64 // busy is in nanoseconds
 }
@@ -150,11 +150,11 @@ func (d *hardDisk) sweep() {
 		// The distance to an offset behind the head wraps around, and is then the longest.
 		slices.SortFunc(queue, func(a, b diskRequest) int { return cmp.Compare(a.off()-head, b.off()-head) })
 		r := queue[0]
-		gap := min(r.off()-head, uint64(diskSeek/diskByteTime)) // the head passes over a short gap
+		gap := min(r.off()-head, uint64(diskSeek/d.byteTime)) // the head passes over a short gap
 		if gap < r.off()-head {
 			d.seeks.Add(1)
 		}
-		cost := time.Duration(gap+r.size()) * diskByteTime * d.slowdown
+		cost := time.Duration(gap+r.size()) * d.byteTime
 		d.busy.Add(int64(cost))
 		queue, head, doneAt = queue[1:], r.off()+r.size(), doneAt.Add(cost)
 		message := d.transfer(r, reply)

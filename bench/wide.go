@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 )
 
@@ -26,21 +27,23 @@ const (
 // wideRows returns the rows of -wide. Their values are percentages of wideDiskRate.
 func wideRows() []row {
 	const unit = "% of a disk"
-	return []row{peerRow("wide: write until fsync", unit, writeWide), peerRow("wide: read, cold", unit, readWide)}
+	return []row{peerRow("wide: write one replica until fsync", unit, writeWide), peerRow("wide: read, cold", unit, readWide)}
 }
 
-// createWide creates an empty file with chunks of wideChunkSize, and returns its name in the mount.
-func createWide(ctx context.Context, e *env, dir string) (string, error) {
+// createWide creates an empty file, and returns its name in the mount.
+func createWide(ctx context.Context, e *env, dir string, options client.CreateOptions) (string, error) {
 	name := filepath.Join(dir, "stream")
-	f, err := e.c.CreateFile(ctx, strings.TrimPrefix(name, e.mount), os.O_WRONLY, 0o644, client.CreateOptions{ChunkSize: wideChunkSize})
+	f, err := e.c.CreateFile(ctx, strings.TrimPrefix(name, e.mount), os.O_WRONLY, 0o644, options)
 	if err != nil {
 		return "", err
 	}
 	return name, f.Close()
 }
 
+// writeWide writes one replica, because three would keep all six disks busy in any design. Its
+// chunks have the usual size, because the kernel would take a smaller one whole.
 func writeWide(ctx context.Context, e *env, dir string) (float64, error) {
-	name, err := createWide(ctx, e, dir)
+	name, err := createWide(ctx, e, dir, client.CreateOptions{Replication: 1})
 	if err != nil {
 		return 0, err
 	}
@@ -49,9 +52,12 @@ func writeWide(ctx context.Context, e *env, dir string) (float64, error) {
 }
 
 func readWide(ctx context.Context, e *env, dir string) (float64, error) {
-	name, err := createWide(ctx, e, dir)
+	name, err := createWide(ctx, e, dir, client.CreateOptions{ChunkSize: wideChunkSize})
 	if err == nil {
 		err = writeLocal(name, e.streamBytes)
+	}
+	if err == nil { // When the write leases end, the slowed disks are busy with the logs' footers.
+		err = async.Sleep(ctx, closedSettleTime)
 	}
 	if err != nil {
 		return 0, err
