@@ -131,7 +131,7 @@ func (s *Server) openStore(ctx context.Context) error {
 		}
 	})
 	s.start(func() {
-		err := st.SyncDisks(s.ctx)
+		err := st.SyncDisksContext(s.ctx)
 		if s.ctx.Err() != nil {
 			return
 		}

@@ -129,7 +129,7 @@ func (t *Table) openLeased(id dfs.InodeID, mayWrite bool, may func(*metacache.At
 		return t.open(Opening{}, &a), a
 	}
 	o := Opening{Handle: dfs.RandomID()}
-	t.Masters.Handles.OpenedUnreported(id, o.Handle, mayWrite)
+	t.Masters.Handles.OpenedUnreportedFor(id, o.Handle, mayWrite)
 	a, ok := leased() // check again: from now on, giving up the lease also reports the handle
 	if !ok {
 		t.Masters.Handles.Release(t.Tasks.Life, id, o.Handle, false)

@@ -132,7 +132,7 @@ func (t *Table) restore(r statefile.Record) Restored {
 	var o Opening
 	if !masters.InSnapshot(id) { // the leader counts no handles there
 		o.Handle = dfs.RandomID()
-		t.Masters.Handles.OpenedUnreported(id, o.Handle, h.Writes)
+		t.Masters.Handles.OpenedUnreportedFor(id, o.Handle, h.Writes)
 	}
 	// Without chunks the file counts as inline, so the first read asks the leader for its layout.
 	f := t.open(o, &metacache.Attr{ID: id, Inode: namespace.Inode{Mode: h.Type, ChunkSizeLog2: uint32(layout >> 32)}})

@@ -224,17 +224,18 @@ func (m *Move) Superseded() bool {
 	return f.closing != nil && f.creation.msg.GetCreate().GetWantChunk() && f.creation.chunk == nil
 }
 
-// UseFileDelegation moves the write of Held to the file's delegation, if there is
+// UseFileDelegation moves the write of Held to the file's delegation, and reports whether there is
 // one. From then on other sessions may find the file, and they wait for the write.
-func (m *Move) UseFileDelegation() {
+func (m *Move) UseFileDelegation() bool {
 	l, w := m.f.l, m.HeldWrite
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	d := m.f.delegation
 	if !l.delegations.usableLocked(d) || !l.delegations.confirmedLocked(w.delegations[0]) {
-		return
+		return false
 	}
 	d.pending++
 	l.delegations.releaseLocked(w.delegations...)
 	w.delegations = []*delegation{d}
+	return true
 }
