@@ -73,25 +73,33 @@ func (c *Collector) keepInherited() error {
 // inherited returns the silent clients that may have an orphan open, apart from those that this
 // leader has heard from.
 func (c *Collector) inherited(inode dfs.InodeID, o namespace.Orphan) session.Kept {
-	ago := func(ns int64) time.Duration { return max(0, c.Now().Sub(time.Unix(0, ns))) }
 	known, _ := c.sessions.KeptOrphan(inode)
 	recorded := max(0, int(o.KeptFor)-known.Clients)
-	// The collector frees an orphan within seconds unless it is open. So any session that has
-	// expired without a word may have an older one.
-	unheard := int(c.unheard.Load())
-	switch {
-	case ago(o.UnlinkedAt) < c.sessions.TTL():
-		unheard = 0
-	case o.Linkable != 0:
-		unheard = int(c.unheardMounts.Load())
-	case o.KeptFor == 0 && !c.sessions.IsOpenOrKept(inode): // An earlier leader may not have recorded it.
-		unheard = max(1, unheard)
-	}
-	if unheard > 0 {
+	if unheard := c.unheardHolders(inode, o); unheard > 0 {
 		return session.Kept{Clients: recorded + unheard, Since: time.Now()}
 	}
-	return session.Kept{Clients: recorded, Since: time.Now().Add(-ago(o.KeptAt))}
+	return session.Kept{Clients: recorded, Since: time.Now().Add(-c.age(o.KeptAt))}
 }
+
+// unheardHolders returns how many clients may have an orphan open although no leader has recorded
+// it. The collector frees an orphan within seconds unless it is open. So any session that has
+// expired without a word may have an older one.
+func (c *Collector) unheardHolders(inode dfs.InodeID, o namespace.Orphan) int {
+	if c.age(o.UnlinkedAt) < c.sessions.TTL() {
+		return 0
+	}
+	if o.Linkable != 0 { // Only a mount can come back for a file that has never had a name.
+		return int(c.unheardMounts.Load())
+	}
+	unheard := int(c.unheard.Load())
+	if o.KeptFor == 0 && !c.sessions.IsOpenOrKept(inode) { // An earlier leader may have died before it recorded it.
+		return max(1, unheard)
+	}
+	return unheard
+}
+
+// age returns the time since a recorded moment, or zero if the clock has gone back.
+func (c *Collector) age(ns int64) time.Duration { return max(0, c.Now().Sub(time.Unix(0, ns))) }
 
 // usable reports whether an orphan is a file whose deletion has not begun.
 func usable(v *fsm.View, inode dfs.InodeID, o namespace.Orphan) (bool, error) {

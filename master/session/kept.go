@@ -51,8 +51,8 @@ func (t *Table) MachineOf(id dfs.SessionID) string {
 	return ""
 }
 
-// KeepOrphan makes ClaimOrphans skip an inode, until as many sessions have announced it anew as
-// there are clients in all calls for it, or until DropKeptOrphans drops it.
+// KeepOrphan makes ClaimOrphans skip an inode until k.Clients more clients have returned for it, or
+// until DropKeptOrphans drops it. The clients of several calls add up.
 func (t *Table) KeepOrphan(ino dfs.InodeID, k Kept) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
