@@ -11,7 +11,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
+	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
 )
@@ -157,6 +159,26 @@ func TestChunkserversAway(t *testing.T) {
 	ended, end := context.WithCancel(t.Context())
 	end()
 	_ = f.WithContext(ended).Close() // it would wait for the chunkservers
+}
+
+// An APPEND that waited for a chunkserver kept its slot, even after its client had given up.
+func TestStuckAppendWaitsWithoutASlot(t *testing.T) {
+	suite.Long(t)
+	t.Parallel()
+	g := newRig(t, func(c *client.Config) { c.OpTimeout = 10 * time.Second })
+	must(t, g.root.Chmod(t.Context(), "/", 0o777))
+	content := noise(100*dfs.KiB, 7)
+	g.play(t, "/d", send("PUT ./log?op=CREATE", content, 201))
+	for i := range g.disks {
+		must(t, g.cluster.KillChunkserver(t.Context(), i))
+	}
+	other := g.begin(t, "PUT /d/new?op=CREATE", "first")
+	g.ask("POST /d/log?op=APPEND", "more", "X-Patience", "2s").want(t, "an APPEND that may be repeated", 503)
+	for i := range g.disks {
+		must(t, g.cluster.StartChunkserver(t.Context(), i))
+	}
+	other.end(", last").want(t, "CREATE", 201)
+	g.play(t, "/d", do("GET ./log?op=OPEN", 200, "="+content))
 }
 
 // Acknowledged writes survive a power failure of all chunkservers.

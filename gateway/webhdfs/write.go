@@ -146,6 +146,20 @@ func (q *request) openExclusive(ctx context.Context, flag int) (size int64, err 
 	return info.Size(), q.headers.Conditions.Check(ctx, q.FS, q.path, info)
 }
 
+// awaitLastByte waits until a chunkserver has the end of the file. A write cannot be cancelled, so
+// one that waited instead would keep a slot that other transfers need.
+func (q *request) awaitLastByte(size int64) error {
+	if others, _ := q.Scheduler.Transfers(); others == 0 || size == 0 {
+		return nil
+	}
+	ctx := q.r.Context()
+	if f, err := q.FS.Open(ctx, q.path); err == nil { // The user may be allowed only to write.
+		defer f.Close()
+		_, _ = f.WithContext(ctx).ReadAt(make([]byte, 1), size-1) // The append reports its own errors.
+	}
+	return context.Cause(ctx)
+}
+
 // append appends the body to a file. If the body breaks off, the bytes already written stay, as in
 // HDFS: readers may have seen them, and they may be hours of a log.
 func (q *request) append(quick context.Context) error {
@@ -160,6 +174,9 @@ func (q *request) append(quick context.Context) error {
 		return q.redirect()
 	}
 	before, err := q.openExclusive(quick, os.O_APPEND)
+	if err == nil {
+		err = q.awaitLastByte(before)
+	}
 	if err != nil {
 		return err
 	}
