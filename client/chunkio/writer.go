@@ -31,6 +31,9 @@ type Mutation struct {
 	CRC  uint32
 	// MinOff is the least offset an APPEND may choose.
 	MinOff int64
+	// MinOffVersion, if not 0, is the last version for which MinOff holds. A later one may come
+	// from a truncation, and its primary has just asked the leader where the file ends.
+	MinOffVersion dfs.Version
 	// Sync asks that the mutation be put on stable storage on every replica before it is
 	// acknowledged. Result.Synced tells whether it was.
 	Sync bool
@@ -359,6 +362,9 @@ func (w *Writer) sendLocked(p *Pending) *stream {
 		Chunk: uint64(w.loc.Chunk), Version: uint64(p.version), Kind: p.m.Kind, Offset: p.m.Off, Length: p.m.Len,
 		Writer: w.id, Request: p.request, Crcs: p.m.CRCs, AppendCrc: p.m.CRC, MinOffset: p.m.MinOff,
 		Sync: p.m.Sync, Permit: []byte(r.Permit), FirstVersion: uint64(p.first), UncheckedFrom: p.unchecked,
+	}
+	if p.m.MinOffVersion != 0 && p.version > p.m.MinOffVersion {
+		h.MinOffset = 0
 	}
 	if p.first == 0 && p.m.Kind == dfsv1.MutationKind_APPEND {
 		p.first = p.version

@@ -70,7 +70,7 @@ func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int
 		if done {
 			return off, len(p), nil
 		}
-		index, minOff, w, err := f.tailWriter(octx)
+		index, least, w, err := f.tailWriter(octx)
 		if errors.Is(err, errInInode) {
 			f.setInline(true)
 			continue
@@ -83,9 +83,9 @@ func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int
 		if err != nil {
 			return 0, 0, err
 		}
-		res, err := f.appendFrame(octx, w, p, minOff)
+		res, err := f.appendFrame(octx, w, p, least)
 		if errors.Is(err, dfserr.ErrChunkFull) {
-			n, res, err = f.appendFull(octx, index, w, p, minOff, whole)
+			n, res, err = f.appendFull(octx, index, w, p, least, whole)
 		}
 		if err != nil {
 			n = 0
@@ -106,7 +106,7 @@ func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int
 			f.acked(index, w, res.Off+int64(n), res)
 			f.mu.Lock()
 			if f.tail == index {
-				f.tailMin = 0 // the chunk's own length covers it from now on
+				f.tailMin = tailEnd{} // the chunk's own length covers it from now on
 			}
 			f.mu.Unlock()
 			return index*f.chunkSize + res.Off, n, nil
@@ -149,17 +149,17 @@ func (f *File) leaveInodeAtEnd(ctx context.Context) error {
 }
 
 // appendFrame sends one APPEND and waits for it.
-func (f *File) appendFrame(ctx context.Context, w *chunkio.Writer, p []byte, minOff int64) (chunkio.Result, error) {
+func (f *File) appendFrame(ctx context.Context, w *chunkio.Writer, p []byte, least tailEnd) (chunkio.Result, error) {
 	return f.perform(ctx, w, chunkio.Mutation{
-		Kind: dfsv1.MutationKind_APPEND, Len: int64(len(p)), Data: mem.BufferSlice{f.copied(p)}, CRC: dfs.CRC(p), MinOff: minOff,
-		Sync: f.toSync(), Awaited: true,
+		Kind: dfsv1.MutationKind_APPEND, Len: int64(len(p)), Data: mem.BufferSlice{f.copied(p)}, CRC: dfs.CRC(p),
+		MinOff: least.off, MinOffVersion: least.version, Sync: f.toSync(), Awaited: true,
 	})
 }
 
 // appendFull handles a chunk that is too full for p. For a record (whole) it pads the chunk, and
 // otherwise it fills the chunk with a prefix of p. It returns the bytes appended, or 0 if the
 // caller must retry.
-func (f *File) appendFull(ctx context.Context, index int64, w *chunkio.Writer, p []byte, minOff int64, whole bool) (int, chunkio.Result, error) {
+func (f *File) appendFull(ctx context.Context, index int64, w *chunkio.Writer, p []byte, least tailEnd, whole bool) (int, chunkio.Result, error) {
 	if whole {
 		// Pad to the end, so that no client appends here again and readers skip to the next chunk.
 		res, err := f.perform(ctx, w, chunkio.Mutation{Kind: dfsv1.MutationKind_TRUNCATE, Off: f.chunkSize})
@@ -173,12 +173,12 @@ func (f *File) appendFull(ctx context.Context, index int64, w *chunkio.Writer, p
 	if err != nil {
 		return 0, chunkio.Result{}, err
 	}
-	free := f.chunkSize - max(length, minOff)
+	free := f.chunkSize - max(length, least.off)
 	if free <= 0 {
 		return 0, chunkio.Result{}, f.roll(ctx, index)
 	}
 	n := int(min(free, int64(len(p))))
-	res, err := f.appendFrame(ctx, w, p[:n], minOff)
+	res, err := f.appendFrame(ctx, w, p[:n], least)
 	if errors.Is(err, dfserr.ErrChunkFull) {
 		return 0, res, nil // another client appended first; retry
 	}
@@ -188,52 +188,61 @@ func (f *File) appendFull(ctx context.Context, index int64, w *chunkio.Writer, p
 	return n, res, nil
 }
 
+// tailEnd is where the leader saw a file end in its last chunk, and the version of that chunk.
+type tailEnd struct {
+	off     int64
+	version dfs.Version
+}
+
 // tailWriter returns the chunk to append to.
-func (f *File) tailWriter(ctx context.Context) (index, minOff int64, w *chunkio.Writer, err error) {
-	if index, minOff, w = f.knownTail(); w != nil {
-		return index, minOff, w, nil
+func (f *File) tailWriter(ctx context.Context) (index int64, least tailEnd, w *chunkio.Writer, err error) {
+	if index, least, w = f.knownTail(); w != nil {
+		return index, least, w, nil
 	}
 	release, err := f.lockGrow(ctx)
 	if err != nil {
-		return 0, 0, nil, err
+		return 0, least, nil, err
 	}
 	defer release()
-	if index, minOff, w = f.knownTail(); w != nil {
-		return index, minOff, w, nil
+	if index, least, w = f.knownTail(); w != nil {
+		return index, least, w, nil
 	}
 	asked := f.t.Boot.Now()
 	reply, err := f.askToWrite(ctx, &dfsv1.GetChunksRequest{Last: true, Count: 1})
 	if err != nil {
-		return 0, 0, nil, err
+		return 0, least, nil, err
 	}
 	length := reply.GetAttr().GetLength()
 	if reply.GetAttr().GetInline() {
-		return 0, 0, nil, errInInode
+		return 0, least, nil, errInInode
 	}
 	k := reply.GetChunks()
 	if len(k) == 0 || length > (k[0].GetIndex()+1)*f.chunkSize {
 		index = length / f.chunkSize
-		if _, err := f.addChunk(ctx, index); err != nil {
-			return 0, 0, nil, err
+		added, err := f.addChunk(ctx, index)
+		if err != nil {
+			return 0, least, nil, err
 		}
+		least.version = dfs.Version(added.GetChunk().GetVersion())
 	} else {
-		index = k[0].GetIndex()
+		index, least.version = k[0].GetIndex(), dfs.Version(k[0].GetVersion())
 	}
+	least.off = max(0, length-index*f.chunkSize)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(k) > 0 && k[0].GetIndex() == index {
 		f.keepLocked(index, f.t.Chunks.NewWriter(locationOf(k[0])))
 	}
-	f.tail, f.tailAt, f.tailMin = index, asked, max(0, length-index*f.chunkSize)
+	f.tail, f.tailAt, f.tailMin = index, asked, least
 	return index, f.tailMin, f.writerLocked(index), nil
 }
 
 // knownTail returns the cached last chunk. w is nil if it is unknown or older than LocationTTL.
-func (f *File) knownTail() (index, minOff int64, w *chunkio.Writer) {
+func (f *File) knownTail() (index int64, least tailEnd, w *chunkio.Writer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.tail < 0 || f.t.Boot.Since(f.tailAt) >= f.t.LocationTTL {
-		return 0, 0, nil
+		return 0, least, nil
 	}
 	return f.tail, f.tailMin, f.writerLocked(f.tail)
 }
@@ -269,7 +278,7 @@ func (f *File) roll(ctx context.Context, full int64) error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.tail, f.tailAt, f.tailMin = full+1, asked, 0
+	f.tail, f.tailAt, f.tailMin = full+1, asked, tailEnd{}
 	if reply.GetAttr().GetChunks() > full+2 {
 		f.tail = -1 // other clients have added later chunks
 	}

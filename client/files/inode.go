@@ -35,7 +35,7 @@ type inode struct {
 	chunks      map[int64]*openChunk    // guarded by mu: by index
 	tail        int64                   // guarded by mu: index of the chunk to append to; -1 if unknown
 	tailAt      boottime.Instant        // guarded by mu: when tail was requested
-	tailMin     int64                   // guarded by mu: lowest append offset in that chunk
+	tailMin     tailEnd                 // guarded by mu: lowest append offset in that chunk
 	maxWritten  written                 // guarded by mu: end of the highest write
 	limit       writeLimit              // guarded by mu
 	share       share                   // guarded by Table.quotas.mu
