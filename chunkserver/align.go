@@ -84,12 +84,17 @@ func outlived(own, other logEnd, caughtUp dfs.Version) bool {
 		other.base <= commonPrefix(own, other)
 }
 
+// maxTailCopy is the most mutations that a replica gets one by one. The sender holds all their
+// headers in memory, and a whole copy of so many short writes is smaller.
+const maxTailCopy = 1 << 16
+
 // copyPlan decides how target becomes a copy of source. target keeps its mutations up to keep. It
-// needs a whole copy if it does not exist, or if either log has been compacted past keep.
+// needs a whole copy if it does not exist, if either log has been compacted past keep, or if it
+// lacks very many mutations.
 func copyPlan(source, target logEnd) (keep dfs.Seq, whole bool) {
 	if !target.exists {
 		return 0, true
 	}
 	keep = commonPrefix(source, target)
-	return keep, keep < target.base || keep < source.base
+	return keep, keep < target.base || keep < source.base || source.last-keep > maxTailCopy
 }

@@ -4,176 +4,10 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
-	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
-
-// Small random writes fragment a chunk, which slows down reads. A log with more than manyExtents
-// extents that average less than smallExtent bytes is compacted for that reason, but only once it
-// is idle (CompactIdle). Under continued writes it would be rewritten after every quarter of a
-// chunk. Below tinyExtent the store does not wait, because the index would grow too large.
-const (
-	manyExtents = 8192
-	smallExtent = 32 * dfs.KiB
-	tinyExtent  = dfs.BlockSize
-)
-
-// scattered reports whether the chunk has many extents that average less than size bytes, and more
-// of them than a compaction would leave.
-func (x *index) scattered(size int64) bool {
-	n := x.extents.count
-	return n > manyExtents && n > 2*x.baseExt && x.extents.live/int64(n) < size
-}
-
-// compactIfWorthwhile queues a compaction if more than half of the log is overwritten, or if its
-// extents are tiny; appendMu is held.
-func (o *openLog) compactIfWorthwhile() {
-	if x := o.x; o.r.overwritten.Load() > x.end/2 || x.scattered(tinyExtent) {
-		o.r.wantCompaction(x.end)
-	}
-}
-
-// CompactIdle queues a compaction for each very fragmented replica that has not been written since
-// the previous call. It may wait for the disks.
-func (s *Store) CompactIdle() {
-	s.mu.Lock()
-	open := slices.Clone(s.open)
-	s.mu.Unlock()
-	for _, r := range open {
-		o := r.logIfOpen()
-		if o == nil {
-			continue
-		}
-		o.mu.Lock()
-		idle := o.x.lastSeq == o.idleCheckSeq
-		o.idleCheckSeq = o.x.lastSeq
-		end, scattered := o.x.end, o.corrupt == nil && o.x.scattered(smallExtent)
-		o.mu.Unlock()
-		if idle && scattered {
-			r.wantCompaction(end)
-		}
-	}
-}
-
-// wantCompaction queues a background compaction, if the log's size is at least Options.CompactMin.
-func (r *Replica) wantCompaction(size int64) {
-	if size >= r.s.opts.CompactMin {
-		r.queueCompaction()
-	}
-}
-
-// queueCompaction queues a background compaction, whatever the log's size.
-func (r *Replica) queueCompaction() {
-	s := r.s
-	if s.opts.NoCompaction {
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed || r.queued {
-		return
-	}
-	r.queued = true
-	r.disk.toCompact = append(r.disk.toCompact, r)
-	s.startCompactingLocked(r.disk)
-}
-
-// dequeueLocked takes the replica out of its disk's queue of compactions.
-func (r *Replica) dequeueLocked() {
-	if r.queued {
-		r.disk.toCompact = slices.DeleteFunc(r.disk.toCompact, func(o *Replica) bool { return o == r })
-		r.queued = false
-	}
-}
-
-// startCompacting starts reclaiming space on a disk in the background. It returns false if it
-// cannot, or if a recent attempt found nothing to reclaim.
-func (s *Store) startCompacting(d *disk) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.opts.NoCompaction || s.closed || d.failed() != nil {
-		return false
-	}
-	if !d.compacting && time.Since(d.nothingToReclaimAt) < reclaimBackoff {
-		return false
-	}
-	s.startCompactingLocked(d)
-	return true
-}
-
-func (s *Store) startCompactingLocked(d *disk) {
-	if !d.compacting {
-		d.compacting = true
-		s.wg.Add(1)
-		go s.compactDisk(d)
-	}
-}
-
-// compactDisk compacts a disk's logs one at a time, until none is left. When free space is low, it
-// starts with those that free the most. Store.close waits for it.
-func (s *Store) compactDisk(d *disk) {
-	defer s.wg.Done()
-	for {
-		share := d.shortage()
-		if share > 0 && s.reclaimSpace(d, share) && s.background.Err() == nil {
-			continue
-		}
-		s.mu.Lock()
-		if share > 0 {
-			d.nothingToReclaimAt = time.Now()
-		}
-		if len(d.toCompact) == 0 || s.closed {
-			d.compacting = false
-			s.mu.Unlock()
-			return
-		}
-		r := d.toCompact[0]
-		d.toCompact = d.toCompact[1:]
-		s.mu.Unlock()
-		_ = s.compact(r) // compact logs the error
-	}
-}
-
-// compact runs one background compaction of a replica that is not in a queue, and logs the outcome.
-// It queues another if a pin was released meanwhile. If the compaction was to free released bytes
-// and cannot run now, it is postponed.
-func (s *Store) compact(r *Replica) error {
-	s.mu.Lock()
-	_, postponed := r.disk.postponed[r]
-	delete(r.disk.postponed, r)
-	released := r.released || postponed
-	r.queued, r.released = true, false
-	s.mu.Unlock()
-	defer func() {
-		s.mu.Lock()
-		r.queued = false
-		again := r.released
-		s.mu.Unlock()
-		if again {
-			r.queueCompaction()
-		}
-	}()
-	err := r.rewrite(s.background, rewriteOptions{speculative: true})
-	if errors.Is(err, errUncommitted) {
-		err = r.Compact(s.background)
-	}
-	if released && (errors.Is(err, dfserr.ErrNoSpace) || errors.Is(err, dfserr.ErrBusy)) {
-		r.postpone(err)
-	}
-	switch {
-	case err == nil:
-		s.logger.Debug("compacted", "chunk", r.id)
-	case errors.Is(err, dfserr.ErrBusy), errors.Is(err, dfserr.ErrClosed), errors.Is(err, dfserr.ErrNotExist),
-		errors.Is(err, dfserr.ErrNoSpace), errors.Is(err, context.Canceled):
-		s.logger.Debug("compaction abandoned", "chunk", r.id, "error", err)
-	default:
-		s.logger.Warn("compaction failed; the log is unchanged", "chunk", r.id, "error", err)
-	}
-	return err
-}
 
 // A compaction copies concurrent appends up to catchUpRounds times, or until a round copies less
 // than catchUpEnough, before it blocks writers.
@@ -211,6 +45,7 @@ type rewriteOptions struct {
 	// have committed by its end.
 	speculative bool
 	otherDisk   bool // move the log to another disk
+	sharedSync  bool // other logs are being rewritten too
 }
 
 var errUncommitted = errors.New("merged mutations are not committed")
@@ -244,15 +79,13 @@ func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
 	if err != nil {
 		return err
 	}
+	b.sharedSync = how.sharedSync
 	if err := o.compactInto(ctx, b, src); err != nil {
 		if abandonErr := b.abandon(); abandonErr != nil {
 			r.s.logger.Warn("cannot remove unfinished compaction", "chunk", r.id, "error", abandonErr)
 		}
 		o.markCorruptIf(src.log, err)
 		return err
-	}
-	if o.hasReleased(src.pins) { // the new log has their states, and a move has emptied the queue
-		o.compactIfReleased()
 	}
 	if src.lost && r.CheckAsOf(0) != nil && how.fetch != nil { // the check marks the new log as corrupt
 		return IrreparableError{HasAllIntact: true}
@@ -309,6 +142,7 @@ func (o *openLog) compactInto(ctx context.Context, b *builder, src *source) erro
 		if err := b.add(&rec, payload); err != nil {
 			return err
 		}
+		b.d.compactedAt.Store(b.d.budget.now())
 	}
 	if src.newlyLost || src.lost && src.fetch != nil && !src.fetched {
 		return IrreparableError{HasAllIntact: !src.fetched}

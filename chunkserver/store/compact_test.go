@@ -138,3 +138,12 @@ func TestCompactIdleDamaged(t *testing.T) {
 		t.Errorf("%d copies were begun in %d looks, %d bytes written", copies, looks, written)
 	}
 }
+
+// reclaimAll does the periodic work that frees dead bytes, and waits for its compactions.
+func reclaimAll(s *Store) {
+	s.eachDisk(s.FindReleased)
+	s.eachDisk(s.RetryPostponed)
+	s.eachDisk(s.CollectGarbage)
+	s.CompactIdle()
+	s.wg.Wait()
+}

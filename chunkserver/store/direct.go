@@ -98,7 +98,7 @@ func spanOf(extents []extent, want dfs.Range) (span dfs.Range, ok bool) {
 	at := want.Off
 	for _, e := range extents {
 		part := e.logRange(want)
-		if e.off > at || part.Off < span.End() {
+		if e.isRun() || e.off > at || part.Off < span.End() {
 			return span, false
 		}
 		at, span.Len = e.end, part.End()-span.Off

@@ -44,11 +44,16 @@ type disk struct {
 	overdueCalls atomic.Int32          // the running calls that show that a failed disk hangs; see await
 	hungReads    atomic.Int32          // the running reads that have begun while the disk was hung
 
-	unchecked []uncheckedLog           // owned by FindReleased
-	marked    map[string][]dfs.ChunkID // what Open has found in lostDir and tornDir
+	marked map[string][]dfs.ChunkID // what Open has found in lostDir and tornDir
 
-	// postponed has the logs whose released bytes could not be freed, each with the space that its
-	// rewrite needs, or 0 if that is not known. Guarded by Store.mu.
+	dead     atomic.Int64           // the sum of the dead bytes in wasteful; changed under Store.mu
+	wasteful map[*Replica]time.Time // the logs whose dead bytes count, and when the last died; guarded by Store.mu
+	// When FindReleased last saved the list of dead bytes, and used and dead at that time.
+	savedAt   time.Time
+	savedSums [2]int64
+
+	// postponed has the logs that could not be compacted, each with the space that its rewrite
+	// needs, or 0 if that is not known. Guarded by Store.mu.
 	postponed        map[*Replica]int64
 	warnedOfNoRoomAt time.Time // owned by RetryPostponed
 
@@ -60,14 +65,14 @@ type disk struct {
 	discarded          int        // those that are garbage
 	removable          int        // those that were discarded in the current Store.garbageRound
 	duplicated         []*Replica // those of which Open found a second log here
+	unchecked          []uncheckedLog
 	toCompact          []*Replica
 	compacting         bool      // compactDisk is running
 	nothingToReclaimAt time.Time // when it last found no space to reclaim
 
-	// Owned by compactDisk.
-	overwrittenKnown bool    // Replica.overwritten is known for all logs
-	toLearn          ranking // logs for which it is not
-	toMove           ranking // logs to move to other disks
+	toMove      ranking       // logs to move to other disks; owned by compactDisk
+	spaceWanted chan struct{} // holds a token once a write waits for space
+	compactedAt atomic.Int64  // when a compaction last made progress, by budget.now
 
 	layoutMu async.Mutex // held while the identity file is written
 	layout   int         // the version in the identity file; guarded by layoutMu
@@ -195,12 +200,19 @@ func (d *disk) writeFailed(what string, err, undo error) error {
 // remove removes a file, but not durably.
 func (d *disk) remove(name string) error { return d.classify("remove "+name, d.FS.Remove(name)) }
 
-// putInPlace durably renames a complete, synced log to the replica's file name.
-func (d *disk) putInPlace(name string, id dfs.ChunkID) error {
+// putInPlace durably renames a complete, synced log to the replica's file name. With shared, it
+// syncs as syncBatched does.
+func (d *disk) putInPlace(name string, id dfs.ChunkID, shared bool) error {
 	if err := d.FS.Rename(name, chunkFile(id)); err != nil {
 		return d.classify("rename "+name, err)
 	}
-	return d.syncChunkDir(id)
+	if !shared {
+		return d.syncChunkDir(id)
+	}
+	if _, err := d.shareSync(func() error { return d.FS.SyncDir(chunkDir(id)) }); err != nil {
+		return d.markFailed("sync directory "+chunkDir(id), err)
+	}
+	return nil
 }
 
 // syncChunkDir makes the creation, renaming or removal of a replica's log durable.
@@ -216,7 +228,10 @@ func (d *disk) syncDir(name string) error {
 // syncBatched syncs a log whose sync is not urgent. Calls that arrive while the previous round runs
 // share one sync of the whole file system. In that case all is true, and the directories are
 // durable too.
-func (d *disk) syncBatched(f vfs.File) (all bool, err error) {
+func (d *disk) syncBatched(f vfs.File) (all bool, err error) { return d.shareSync(f.Sync) }
+
+// shareSync implements syncBatched. It calls alone if it cannot share a sync.
+func (d *disk) shareSync(alone func() error) (all bool, err error) {
 	d.mu.Lock()
 	r := d.round
 	if r != nil {
@@ -224,7 +239,7 @@ func (d *disk) syncBatched(f vfs.File) (all bool, err error) {
 		d.mu.Unlock()
 		<-r.done
 		if errors.Is(r.err, errors.ErrUnsupported) {
-			return false, f.Sync()
+			return false, alone()
 		}
 		return true, r.err
 	}
@@ -242,7 +257,7 @@ func (d *disk) syncBatched(f vfs.File) (all bool, err error) {
 	}
 	close(r.done)
 	if single || errors.Is(r.err, errors.ErrUnsupported) {
-		return false, f.Sync()
+		return false, alone()
 	}
 	return true, r.err
 }

@@ -89,7 +89,7 @@ func TestOpenRefuses(t *testing.T) {
 		"in use":        {locked, dfserr.ErrInUse, "stop it"},
 		"other cluster": {identified(Identity{9, testServer, 2}), dfserr.ErrWrongCluster, "list of disks"},
 		"other server":  {identified(Identity{testCluster, 9, 2}), dfserr.ErrServerConflict, "list of disks"},
-		"newer":         {rewritten("dfs-chunkserver-disk 5\nanything\n"), dfserr.ErrFormat, "upgrade"},
+		"newer":         {rewritten("dfs-chunkserver-disk 6\nanything\n"), dfserr.ErrFormat, "upgrade"},
 		"a master's":    {rewritten("dfs master\nformat 1\n"), dfserr.ErrFormat, "master's data directory"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -247,7 +247,7 @@ func TestUsedBytes(t *testing.T) {
 			must(t, err)
 			want += info.Size()
 		}
-		used := s.Usage()[0].Used
+		used := s.Usage()[0].Used + s.Usage()[0].Dead
 		if used != want || want == 0 && len(s.Chunks()) > 0 {
 			t.Errorf("after %s: Used is %d, the files have %d bytes", what, used, want)
 		}

@@ -141,8 +141,7 @@ func (s *Store) draft(ctx context.Context, id dfs.ChunkID, x *index, useReserve 
 		return nil, err
 	}
 	rc := d.rc
-	head := fileHeader{cluster: s.cluster, chunk: id, created: x.version, nonce: s.opts.Nonce()}
-	if rc.b, err = newBuilder(rc.d, chunkFile(id)+copySuffix, head, rc.loan); err == nil {
+	if err = rc.beginLog(x.version); err == nil {
 		err = rc.b.add(&record{
 			typ: recBase, version: x.version, seq: x.lastSeq, effective: x.storedNewest(), payloadLen: len(base), crcs: []uint32{dfs.CRC(base)},
 		}, base)

@@ -9,12 +9,13 @@ import (
 )
 
 // extent says that bytes [off, end) of the chunk are found in the log, inside the payload of one
-// record.
+// record, or in a run of records (runs.go).
 type extent struct {
 	off, end       int64 // in the chunk
 	recOff, recEnd int64 // the range of the whole record, in the chunk; contains [off, end)
-	pos            int64 // in the log, of the byte at recOff
+	pos            int64 // in the log, of the byte at recOff; for a run, of its first record
 	crcs           []uint32
+	runEnd         int64 // in the log; 0 unless it is a run
 }
 
 // logPos returns where the byte at offset off of the chunk is in the log.
@@ -33,6 +34,9 @@ func (e *extent) crc(off int64) uint32 { return e.crcs[off/dfs.BlockSize-e.recOf
 
 // trimmed returns the extent without the pieces of its record that it does not touch.
 func (e extent) trimmed() extent {
+	if e.isRun() {
+		return e
+	}
 	start, end := e.pieceStart(e.off), e.pieceEnd(e.end)
 	first := start/dfs.BlockSize - e.recOff/dfs.BlockSize
 	e.crcs = e.crcs[first : first+int64(dfs.BlockPieces(start, end-start))]

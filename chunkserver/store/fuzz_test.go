@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/internal/vfs/vfstest"
 )
 
@@ -77,7 +78,7 @@ func FuzzFooter(f *testing.F) {
 		if len(b) > 1<<20 {
 			return
 		}
-		x, err := decodeFooter(b, &trailer{end: end})
+		x, err := decodeFooter(b, &trailer{end: end}, func() (*index, error) { return nil, dfserr.ErrCorrupt })
 		if err != nil {
 			return
 		}
@@ -85,7 +86,7 @@ func FuzzFooter(f *testing.F) {
 		if !ok {
 			t.Error("a decoded index is too big")
 		}
-		if y, err := decodeFooter(again, &trailer{end: end}); err != nil || y.extents.count != x.extents.count || y.lastSeq != x.lastSeq {
+		if y, err := decodeFooter(again, &trailer{end: end}, func() (*index, error) { return nil, dfserr.ErrCorrupt }); err != nil || y.extents.count != x.extents.count || y.lastSeq != x.lastSeq {
 			t.Errorf("an index does not survive encoding: %v", err)
 		}
 	})

@@ -85,6 +85,7 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 // markGarbageLocked puts a replica at the end of its disk's queue.
 func (r *Replica) markGarbageLocked(g garbage) {
 	r.garbage = &g
+	r.uncountDeadLocked()
 	r.disk.garbageQueue = append(r.disk.garbageQueue, &g)
 	r.disk.garbage.Add(g.bytes)
 	r.disk.discarded++
@@ -128,6 +129,7 @@ func (r *Replica) unmarkGarbageLocked() {
 			r.disk.removable--
 		}
 		r.garbage = nil
+		r.countDeadLocked(longAgo)
 		r.updateReserveLocked()
 	}
 }
@@ -186,7 +188,7 @@ func (s *Store) ReviveUnconfirmed(round uint64) {
 
 // CollectGarbage removes the named disk's expired garbage. It also removes the oldest garbage while
 // the disk has less than DefaultReserve free beyond its reserve, because other programs may share
-// it, or is short of inodes. If space is still low, it starts compactions. It waits for the disk.
+// it, or is short of inodes. It starts compactions if they are due, and waits for the disk.
 func (s *Store) CollectGarbage(name string) {
 	d := s.diskNamed(name)
 	if d == nil {
@@ -208,7 +210,7 @@ func (s *Store) CollectGarbage(name string) {
 		}
 	}
 	d.sweepPacks()
-	if d.shortage() > 0 {
+	if d.shortage() > enoughSpace || d.excess() > 0 {
 		s.startCompacting(d)
 	}
 }

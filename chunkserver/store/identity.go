@@ -20,12 +20,15 @@ const (
 )
 
 // Versions of a disk's layout. Version 1 has the identity file and chunks/<hh>/; version 2 adds
-// packs, version 3 logs with pins and layers, and version 4 fragments and lostDir.
+// packs, version 3 logs with pins and layers, version 4 fragments and lostDir, and version 5 bases
+// with short tables of writers.
 const (
-	filesLayout     = 1
-	packsLayout     = 2
-	pinsLayout      = 3
-	fragmentsLayout = 4
+	filesLayout       = 1
+	packsLayout       = 2
+	pinsLayout        = 3
+	fragmentsLayout   = 4
+	shortTablesLayout = 5
+	latestLayout      = shortTablesLayout
 )
 
 // Identity names the cluster and server that own a disk. It is set when the disk is formatted.
@@ -49,8 +52,8 @@ func (id Identity) encode(layout int) []byte {
 // decodeIdentity accepts exactly what encode writes. It returns ErrFormat for a later layout
 // version, and ErrCorrupt for anything else.
 func decodeIdentity(b []byte) (id Identity, version int, _ error) {
-	if n, err := fmt.Sscanf(string(b), identityLayout, &version, (*uint64)(&id.Cluster), (*uint64)(&id.Server), &id.Disk); n >= 1 && version > fragmentsLayout {
-		return Identity{}, 0, dfserr.Errorf(dfserr.ErrFormat, "layout version %d, but this version of dfs supports %d", version, fragmentsLayout)
+	if n, err := fmt.Sscanf(string(b), identityLayout, &version, (*uint64)(&id.Cluster), (*uint64)(&id.Server), &id.Disk); n >= 1 && version > latestLayout {
+		return Identity{}, 0, dfserr.Errorf(dfserr.ErrFormat, "layout version %d, but this version of dfs supports %d", version, latestLayout)
 	} else if err != nil {
 		return Identity{}, 0, dfserr.Errorf(dfserr.ErrCorrupt, "cannot parse the identity file (%v)", err)
 	}

@@ -2,12 +2,9 @@ package store
 
 import (
 	"cmp"
-	"encoding/binary"
-	"fmt"
 	"slices"
 
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 )
 
 // markSpacing is how far apart in the log, in bytes, the entries of index.marks are.
@@ -47,6 +44,8 @@ type index struct {
 	pins     pinSet
 	pinned   []pinnedState // oldest first
 	retained int64         // the sum of their retained bytes
+	// overcounted says that retained may be too high, and that no recount is queued yet.
+	overcounted bool
 
 	extents extentMap
 	pending []pendingMut // ascending by seq, all above committed
@@ -119,7 +118,7 @@ func (x *index) applyInBase(r *record) {
 // put maps the range of a record to its payload.
 func (x *index) put(r *record) {
 	x.retain(r.off, r.rangeEnd())
-	x.extents.insert(extentOf(r))
+	x.extents.add(r, x.pinnedEnd())
 }
 
 // unmap makes [off, end) read as zero.
@@ -254,7 +253,8 @@ func (x *index) garbage() int64 {
 	return x.end - fileHeaderSize - x.extents.live - x.retained - x.baseOverhead
 }
 
-// encodeState appends the chunk state that base records and footers share.
+// encodeState appends the chunk state that base records and footers share. The table of writers
+// must follow.
 func (x *index) encodeState(e *encoder) {
 	e.u64(uint64(x.version))
 	e.u64(uint64(x.lastSeq))
@@ -268,7 +268,6 @@ func (x *index) encodeState(e *encoder) {
 		e.u64(uint64(p.Version))
 		e.u64(uint64(p.First))
 	}
-	x.writers.encode(e)
 }
 
 func (x *index) decodeState(d *decoder) {
@@ -288,7 +287,6 @@ func (x *index) decodeState(d *decoder) {
 		}
 		x.epochs = append(x.epochs, p)
 	}
-	x.writers = decodeWriters(d)
 	if x.baseSeq > x.committed || x.committed > x.lastSeq || len(x.epochs) == 0 ||
 		x.epochs[len(x.epochs)-1].Version > x.version {
 		d.fail("sequence numbers or epochs contradict one another")
@@ -296,7 +294,10 @@ func (x *index) decodeState(d *decoder) {
 }
 
 // encodeBase returns the payload of a base record: the index must have nothing uncommitted.
-func (x *index) encodeBase() []byte {
+func (x *index) encodeBase() []byte { return x.encodeBaseWith(x.writers.encode) }
+
+// encodeBaseWith is encodeBase with a given form of the table of writers.
+func (x *index) encodeBaseWith(table func(*encoder)) []byte {
 	var e encoder
 	base := *x
 	base.baseSeq, base.committed, base.committedLength = x.lastSeq, x.lastSeq, x.length
@@ -305,6 +306,7 @@ func (x *index) encodeBase() []byte {
 		base.epochs = base.epochs[1:]
 	}
 	base.encodeState(&e)
+	table(&e)
 	return e.b
 }
 
@@ -312,6 +314,7 @@ func (x *index) encodeBase() []byte {
 func (x *index) applyBase(r *record, payload []byte) error {
 	d := decoder{b: payload}
 	x.decodeState(&d)
+	x.writers = decodeWriters(&d)
 	if x.lastSeq != x.baseSeq || x.committed != x.baseSeq || x.committedLength != x.length {
 		d.fail("base has uncommitted mutations")
 	}
@@ -322,154 +325,4 @@ func (x *index) applyBase(r *record, payload []byte) error {
 	x.baseOverhead = r.end() - r.logOff
 	x.newest = cmp.Or(r.effective, x.lastMutationVersion())
 	return nil
-}
-
-// encodeFooter returns the index footer. ok is false when the index is too big for one.
-func (x *index) encodeFooter() (payload []byte, ok bool) {
-	if len(x.pending) > maxPending {
-		return nil, false
-	}
-	e := encoder{b: make([]byte, 0, 256+48*x.extents.count)}
-	x.encodeState(&e)
-	e.u64(uint64(x.baseEnd))
-	e.u64(uint64(x.baseExt))
-	e.u64(uint64(x.baseOverhead))
-	e.u32(uint32(len(x.pending)))
-	for _, p := range x.pending {
-		e.u64(uint64(p.seq))
-		e.u64(uint64(p.off))
-		e.u64(uint64(p.end))
-		e.u64(uint64(p.length))
-	}
-	e.u32(uint32(len(x.marks)))
-	for _, m := range x.marks {
-		e.u64(uint64(m.seq))
-		e.u64(uint64(m.off))
-	}
-	e.u32(uint32(x.extents.count))
-	for ext := range x.extents.all() {
-		t := ext.trimmed()
-		e.u64(uint64(t.off))
-		e.u64(uint64(t.end))
-		e.u64(uint64(t.recOff))
-		e.u64(uint64(t.recEnd))
-		e.u64(uint64(t.pos))
-		for _, c := range t.crcs {
-			e.u32(c)
-		}
-	}
-	x.encodePinned(&e)
-	return e.b, len(e.b) <= maxFooter
-}
-
-// decodeFooter restores the index of a log that ends at t.end. The error wraps ErrCorrupt; then the
-// log must be scanned.
-func decodeFooter(payload []byte, t *trailer) (*index, error) {
-	d := decoder{b: payload}
-	x := &index{end: t.end, chain: t.chain, synced: t.end, dirtyEnd: t.end}
-	x.decodeState(&d)
-	x.syncedSeq, x.newest = x.lastSeq, cmp.Or(t.newest, x.lastMutationVersion())
-	x.baseEnd, x.baseExt, x.baseOverhead = int64(d.u64()), int(d.u64()&0xffffffff), int64(d.u64())
-	for range d.count(32, maxPending) {
-		p := pendingMut{seq: dfs.Seq(d.u64()), off: d.off(), end: d.off(), length: d.off()}
-		if p.seq <= x.committed || p.seq > x.lastSeq {
-			d.fail("pending mutation %d", p.seq)
-		}
-		x.pending = append(x.pending, p)
-	}
-	for range d.count(16, maxFooter) {
-		x.marks = append(x.marks, mark{seq: dfs.Seq(d.u64()), off: int64(d.u64())})
-	}
-	last := int64(0)
-	for range d.count(44, maxFooter) {
-		t := extent{off: d.off(), end: d.off(), recOff: d.off(), recEnd: d.off(), pos: int64(d.u64())}
-		if d.err == nil && (t.off < last || !t.valid(x)) {
-			d.fail("extent %d to %d", t.off, t.end)
-		}
-		if d.err != nil {
-			break
-		}
-		t.crcs = make([]uint32, dfs.BlockPieces(t.recOff, t.recEnd-t.recOff))
-		for i := range t.crcs {
-			t.crcs[i] = d.u32()
-		}
-		x.extents.insert(t)
-		last = t.end
-	}
-	x.decodePinned(&d)
-	return x, d.finish()
-}
-
-// valid reports whether a decoded extent is consistent with the index.
-func (e *extent) valid(x *index) bool {
-	return e.off < e.end && e.recOff <= e.off && e.end <= e.recEnd && e.recEnd-e.recOff <= dfs.FrameSize &&
-		e.end <= x.length && e.pos >= fileHeaderSize && e.pos <= x.end-(e.recEnd-e.recOff)
-}
-
-// encoder appends little-endian integers.
-type encoder struct{ b []byte }
-
-func (e *encoder) u32(v uint32) { e.b = binary.LittleEndian.AppendUint32(e.b, v) }
-func (e *encoder) u64(v uint64) { e.b = binary.LittleEndian.AppendUint64(e.b, v) }
-
-// decoder reads little-endian integers; after the first failure it returns zeros.
-type decoder struct {
-	b   []byte
-	err error
-}
-
-func (d *decoder) fail(format string, args ...any) {
-	if d.err == nil {
-		d.err = dfserr.Errorf(dfserr.ErrCorrupt, "index: %s", fmt.Sprintf(format, args...))
-		d.b = nil
-	}
-}
-
-func (d *decoder) u32() uint32 {
-	if len(d.b) < 4 {
-		d.fail("truncated")
-		return 0
-	}
-	v := binary.LittleEndian.Uint32(d.b)
-	d.b = d.b[4:]
-	return v
-}
-
-func (d *decoder) u64() uint64 {
-	if len(d.b) < 8 {
-		d.fail("truncated")
-		return 0
-	}
-	v := binary.LittleEndian.Uint64(d.b)
-	d.b = d.b[8:]
-	return v
-}
-
-// off reads an offset in a chunk.
-func (d *decoder) off() int64 {
-	v := d.u64()
-	if v > dfs.MaxChunkSize {
-		d.fail("offset %d", v)
-		return 0
-	}
-	return int64(v)
-}
-
-// count reads how many items follow, each at least size bytes long and at most limit of them, so
-// that a loop over them allocates no more than the input justifies.
-func (d *decoder) count(size, limit int) int {
-	n := d.u32()
-	if int64(n) > int64(limit) || int64(n)*int64(size) > int64(len(d.b)) {
-		d.fail("%d items", n)
-		return 0
-	}
-	return int(n)
-}
-
-// finish returns the first failure, or one when input is left over.
-func (d *decoder) finish() error {
-	if d.err == nil && len(d.b) > 0 {
-		d.fail("%d bytes too many", len(d.b))
-	}
-	return d.err
 }

@@ -24,12 +24,12 @@ type layer struct {
 // starts at the beginning of the log. It begins a new layer wherever split holds for the effective
 // versions of two changes, and returns all layers from top on. The history must have passed replay,
 // or be part of an open log.
-func (l *logFile) merge(top layer, list []record, limit dfs.Seq, split func(last, next dfs.Version) bool) ([]layer, error) {
+func (h *history) merge(top layer, limit dfs.Seq, split func(last, next dfs.Version) bool) ([]layer, error) {
 	out := []layer{top}
-	for i := range list {
-		r, top := &list[i], &out[len(out)-1]
+	err := h.each(func(r *record) error {
+		top := &out[len(out)-1]
 		if r.typ.mutation() && r.seq > limit {
-			break
+			return nil
 		}
 		if first := r.firstVersion(); split(top.last, first) {
 			out = append(out, layer{first: first, last: top.last, length: top.length, logOff: r.logOff})
@@ -37,13 +37,15 @@ func (l *logFile) merge(top layer, list []record, limit dfs.Seq, split func(last
 		}
 		if r.typ != recBase {
 			top.apply(r)
-			continue
+			return nil
 		}
-		x, err := l.replay(list[i:i+1], noLimit)
-		if err != nil {
-			return nil, err
-		}
+		x := newIndex(&h.log.head)
+		err := h.log.readBase(r, x)
 		top.last, top.length = x.newest, x.length // the first layer record, if there is one, replaces both
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
 	if out[0].first == 0 {
 		out[0].holes = nil
@@ -58,7 +60,7 @@ func (l *logFile) merge(top layer, list []record, limit dfs.Seq, split func(last
 func (y *layer) apply(r *record) {
 	switch r.typ {
 	case recWrite, recExtent:
-		y.extents.insert(extentOf(r))
+		y.extents.add(r, 0)
 		y.length = max(y.length, r.rangeEnd())
 	case recZero, recHole:
 		y.punch(r.off, r.rangeEnd())

@@ -30,7 +30,7 @@ func (s *Store) findFragments() {
 		}
 	}
 	for _, d := range s.disks {
-		if !found[d] && d.layout < fragmentsLayout {
+		if !found[d] && d.layout != fragmentsLayout { // A later layout does not imply fragments.
 			continue
 		}
 		d.call(func() {

@@ -117,7 +117,11 @@ func asCorrupt(err error) error {
 
 // isPresent reports whether the last state of the base has some of an extent's bytes in [off, end).
 func (s *source) isPresent(e *extent, off, end int64) bool {
-	same := func(p extent) bool { return p.logPos(off) == e.logPos(off) }
+	want := dfs.Range{Off: off, Len: end - off}
+	same := func(p extent) bool { // The two may have divided the same records into different runs.
+		a, b := p.logRange(want), e.logRange(want)
+		return a.Off < b.End() && b.Off < a.End()
+	}
 	return s.present == nil || slices.ContainsFunc(s.present.overlapping(nil, off, end), same)
 }
 
@@ -146,6 +150,9 @@ func (r *Replica) CheckAsOf(asOf dfs.Index) error {
 func (l *logFile) checkLost(extents []extent) error {
 	lostBlock := LostCRC(dfs.BlockSize)
 	for i, e := range extents {
+		if e.isRun() { // Only a base has lost pieces.
+			continue
+		}
 		for off := e.off; off < e.end; off = e.pieceEnd(off + 1) {
 			if n := e.pieceEnd(off+1) - e.pieceStart(off); e.crc(off) != lostBlock && (n == dfs.BlockSize || e.crc(off) != LostCRC(n)) {
 				continue

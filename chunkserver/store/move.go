@@ -52,11 +52,13 @@ func (r *Replica) changeDisk(to *disk) {
 	defer r.s.mu.Unlock()
 	r.unmarkGarbageLocked() // if it is garbage, the master discards it again
 	r.dequeueLocked()
+	r.uncountDeadLocked()
 	if r.s.replicas[r.id] == r {
 		r.disk.replicas--
 		to.replicas++
 	}
 	r.disk = to
+	r.countDeadLocked(longAgo)
 }
 
 // drop removes a log that a newer one on another disk supersedes. If that fails, the disk is marked
@@ -237,11 +239,11 @@ func (r *Replica) move() error {
 	return r.rewrite(r.s.background, rewriteOptions{otherDisk: true})
 }
 
-// moveLogsAway moves logs, longest first, from a disk that is low on space to the server's other
-// disks, and reports whether it made progress. Unless space is critical, it pauses after each move
-// for as long as the move took.
+// moveLogsAway moves logs, longest first, to the server's other disks, while the disk would be low
+// on space even without its dead bytes. It reports whether it made progress. Unless space is
+// critical, it pauses after each move for as long as the move took.
 func (s *Store) moveLogsAway(d *disk) (moved bool) {
-	if !slices.ContainsFunc(s.disks, func(other *disk) bool {
+	if d.shortageWith(d.dead.Load()) == enoughSpace || !slices.ContainsFunc(s.disks, func(other *disk) bool {
 		spare, _, err := other.headroom()
 		return other != d && other.failed() == nil && err == nil && spare > 0
 	}) {
@@ -249,9 +251,9 @@ func (s *Store) moveLogsAway(d *disk) (moved bool) {
 	}
 	longest := d.toMove.batch(d, func(r *Replica) int64 { return r.bytes.Load() })
 	for _, c := range longest {
-		share := d.shortage()
-		if share == 0 || s.background.Err() != nil {
-			return true
+		short := d.shortageWith(d.dead.Load())
+		if short == enoughSpace || s.background.Err() != nil {
+			return moved
 		}
 		if c.r.left(d) || c.r.Discarded() {
 			d.toMove.pop()
@@ -264,7 +266,7 @@ func (s *Store) moveLogsAway(d *disk) (moved bool) {
 			continue
 		}
 		moved = true
-		if share == lowSpaceShare {
+		if short == lowSpace {
 			restAfter(s.background, began)
 		}
 	}

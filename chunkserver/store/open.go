@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"strings"
+	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -15,8 +16,9 @@ import (
 // listing is what one disk holds when the store is opened.
 type listing struct {
 	files []listedFile
-	packs []*pack // the latest first
-	boot  string  // the id in its bootFile, or ""
+	packs []*pack   // the latest first
+	boot  string    // the id in its bootFile, or ""
+	dead  *deadList // or nil
 }
 
 // listedFile is a replica's log in a file of its own.
@@ -61,11 +63,11 @@ func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
 	for _, i := range usable {
 		d := disks[i]
 		for _, f := range listings[i].files {
-			s.addFile(d, f)
+			s.addFile(d, f, listings[i].dead)
 		}
 		d.sortUnchecked()
 		for _, k := range listings[i].packs {
-			d.packs.addReplicas(k)
+			d.packs.addReplicas(k, listings[i].dead)
 		}
 	}
 	for _, i := range usable {
@@ -101,6 +103,7 @@ func (s *Store) identifyDisks(configs []Disk) ([]*disk, error) {
 		}
 		d := &disk{Disk: cfg, s: s, id: id.Disk, layout: layouts[i], logger: s.logger, syncing: make(chan struct{}, 1)}
 		d.packs, d.long = newPacks(d), map[*Replica]int64{}
+		d.wasteful, d.spaceWanted, d.savedAt = map[*Replica]time.Time{}, make(chan struct{}, 1), time.Now()
 		disks[i] = d
 	}
 	return disks, nil
@@ -164,7 +167,7 @@ func (d *disk) list(ctx context.Context) (l listing, err error) {
 			}
 		}
 	}
-	l.boot = d.readBootID()
+	l.boot, l.dead = d.readBootID(), d.readDeadList()
 	l.packs, err = d.packs.load()
 	return l, err
 }
@@ -194,7 +197,7 @@ func (d *disk) listFile(dir string, e fs.DirEntry) (listedFile, bool) {
 }
 
 // addFile adds a listed file as a replica, or as a duplicate of one on an earlier disk.
-func (s *Store) addFile(d *disk, f listedFile) {
+func (s *Store) addFile(d *disk, f listedFile, saved *deadList) {
 	d.hadReplicas = true
 	if other := s.replicas[f.id]; other != nil && other.disk.failed() == nil {
 		other.addDuplicate(place{d: d})
@@ -203,5 +206,5 @@ func (s *Store) addFile(d *disk, f listedFile) {
 	r := &Replica{s: s, id: f.id, disk: d}
 	r.setBytes(f.bytes)
 	s.putLocked(r)
-	d.noteUnchecked(r, f)
+	d.recallDead(r, f.modified, saved)
 }

@@ -271,7 +271,7 @@ func (p *packs) loadPack(name string, number uint64) (*pack, error) {
 }
 
 // addReplicas adds the logs of a loaded pack to the store, after the disk's unpacked replicas.
-func (p *packs) addReplicas(k *pack) {
+func (p *packs) addReplicas(k *pack, saved *deadList) {
 	d, s := p.d, p.d.s
 	for _, e := range k.live {
 		if e == nil {
@@ -286,6 +286,7 @@ func (p *packs) addReplicas(k *pack) {
 			r.packed.Store(e)
 			r.setBytes(e.size)
 			s.putLocked(r)
+			d.recallDead(r, 0, saved)
 		case r.disk == d:
 			p.scheduleWipe(e, false)
 			p.needSync = true
@@ -627,7 +628,7 @@ func (o *openLog) copyOut() error {
 	if err != nil {
 		return d.classify("write "+tmp, errors.Join(err, f.Close(), d.FS.Remove(tmp)))
 	}
-	if err := d.putInPlace(tmp, r.id); err != nil {
+	if err := d.putInPlace(tmp, r.id, false); err != nil {
 		return errors.Join(err, f.Close())
 	}
 	o.mu.Lock()

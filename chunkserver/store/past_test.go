@@ -137,7 +137,7 @@ func TestTimelinesAreBounded(t *testing.T) {
 
 // TestRangesOfSnapshots reads parts of snapshots, where TestSnapshotsNeverChange reads them whole.
 func TestRangesOfSnapshots(t *testing.T) {
-	h := newHistory(t, 7)
+	h := newPinnedReplica(t, 7)
 	for range 200 {
 		h.step()
 		for _, pin := range slices.Sorted(maps.Keys(h.pins)) {

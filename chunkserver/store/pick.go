@@ -13,7 +13,7 @@ import (
 // the new logs. A log that outgrows its disk has to move.
 const ampleSpace = dfs.GiB
 
-// diskOffer is a healthy disk, with its free space beyond the reserve.
+// diskOffer is a healthy disk, with its free space beyond the reserve, including dead bytes.
 type diskOffer struct {
 	d    *disk
 	free int64
@@ -52,7 +52,7 @@ func (s *Store) offers(need int64) (offers []diskOffer, lastErr error) {
 			lastErr = err
 			continue
 		}
-		free -= d.reserveGrowth(need)
+		free += d.dead.Load() - d.reserveGrowth(need)
 		if d.degraded() && dfs.MuchSlower(d.takes(), fastest, false) {
 			free = min(free, max(need, dfs.DefaultChunkSize)) // prefer other disks while they have more than this
 		}

@@ -89,6 +89,15 @@ func (x *index) beginChange(first dfs.Version, logOff int64) {
 	}
 }
 
+// pinnedEnd returns where the newest pinned state ends in the log, or 0. No run may cross that
+// position, because retain goes by the start of an extent.
+func (x *index) pinnedEnd() int64 {
+	if len(x.pinned) == 0 {
+		return 0
+	}
+	return x.pinned[len(x.pinned)-1].end
+}
+
 // retain is called before [off, end) is overwritten. It counts the bytes there that the newest
 // pinned state needs. An older state needs none of the others.
 func (x *index) retain(off, end int64) {
@@ -106,20 +115,23 @@ func (x *index) retain(off, end int64) {
 	}
 }
 
-// setPins replaces the pins, and reports whether that has released a state. The bytes of a released
-// state count as garbage, although an older state may need some of them. That can cause one
-// compaction too early, which then counts exactly.
-func (x *index) setPins(pins pinSet) (released bool) {
-	x.pins = pins
-	x.pinned = slices.DeleteFunc(x.pinned, func(s pinnedState) bool {
-		if pins.between(s.last, s.next) {
-			return false
+// setPins replaces the pins. The bytes that the oldest state has retained are garbage once it is
+// released. Those of another state may be needed by the one before it, so they count for that one
+// until recountRetained has scanned the log.
+func (x *index) setPins(pins pinSet) {
+	kept := x.pinned[:0]
+	for _, s := range x.pinned {
+		switch {
+		case pins.between(s.last, s.next):
+			kept = append(kept, s)
+		case len(kept) == 0:
+			x.retained -= s.retained
+		default:
+			kept[len(kept)-1].retained += s.retained
+			x.overcounted = true
 		}
-		x.retained -= s.retained
-		released = true
-		return true
-	})
-	return released
+	}
+	x.pins, x.pinned = pins, kept
 }
 
 // encodePinned appends the pins and their states to a footer. Without pins it appends nothing, so

@@ -52,8 +52,8 @@ func compactAll(t testing.TB, r *Replica) {
 	must(t, r.Compact(t.Context()))
 }
 
-// history is a replica with snapshots, and what each of them must contain.
-type history struct {
+// pinnedReplica is a replica with snapshots, and what each of them must contain.
+type pinnedReplica struct {
 	t     *testing.T
 	rng   *rand.Rand
 	fsys  *vfstest.Crashable
@@ -63,14 +63,15 @@ type history struct {
 	index dfs.Index            // the last Raft index that was used
 	taken map[dfs.Index][]byte // all snapshots, including the deleted ones
 	pins  map[dfs.Index]bool   // those that exist
+	lines bool                 // most mutations are short appends
 	held  bool                 // the next mutation needs a new version
 	lost  int                  // reads of deleted snapshots that have failed
 }
 
-func newHistory(t *testing.T, seed uint64) *history {
-	h := &history{
+func newPinnedReplica(t *testing.T, seed uint64) *pinnedReplica {
+	h := &pinnedReplica{
 		t: t, rng: rand.New(rand.NewPCG(seed, 43)), fsys: formatted(t, vfstest.NewCrashable()), m: newModel(),
-		index: 10, taken: map[dfs.Index][]byte{}, pins: map[dfs.Index]bool{},
+		index: 10, taken: map[dfs.Index][]byte{}, pins: map[dfs.Index]bool{}, lines: seed%2 == 1,
 	}
 	h.s = openStore(t, h.fsys, testOptions())
 	var err error
@@ -79,20 +80,30 @@ func newHistory(t *testing.T, seed uint64) *history {
 	return h
 }
 
-func (h *history) snapshot() {
+func (h *pinnedReplica) snapshot() {
 	h.index++
 	h.taken[h.index], h.pins[h.index], h.held = bytes.Clone(h.m.data), true, true
 }
 
-func (h *history) configure() {
+func (h *pinnedReplica) configure() {
 	h.index++
 	must(h.t, h.r.SetVersion(dfs.Version(h.index), slices.Collect(maps.Keys(h.pins))...))
 	h.held = false
 }
 
-func (h *history) mutate() {
+func (h *pinnedReplica) mutate() {
 	if h.held {
 		h.configure()
+	}
+	for n := h.rng.IntN(40); h.lines && n > 0; n-- {
+		line := write(int64(len(h.m.data)), fill(byte(n), 1+h.rng.IntN(200)))
+		next(h.t, h.r, line)
+		if h.m.apply(line); n%8 == 0 {
+			must(h.t, h.r.Sync())
+		}
+	}
+	if h.lines && h.rng.IntN(2) == 0 {
+		return
 	}
 	mut := randomMutation(h.rng, 20_000)
 	next(h.t, h.r, mut)
@@ -101,7 +112,7 @@ func (h *history) mutate() {
 
 // lateTruncation takes a snapshot after the master has ordered a truncation, and before the replica
 // has it.
-func (h *history) lateTruncation() {
+func (h *pinnedReplica) lateTruncation() {
 	h.index++
 	mut := &Mutation{Kind: KindTruncate, Off: h.rng.Int64N(int64(len(h.m.data)) + 1), TruncVersion: dfs.Version(h.index)}
 	h.m.apply(mut)
@@ -110,13 +121,13 @@ func (h *history) lateTruncation() {
 	next(h.t, h.r, mut)
 }
 
-func (h *history) reopen() {
+func (h *pinnedReplica) reopen() {
 	h.s = openStore(h.t, h.fsys, testOptions())
 	h.r = replica(h.t, h.s, testChunk)
 }
 
 // step makes one random change.
-func (h *history) step() {
+func (h *pinnedReplica) step() {
 	t, last := h.t, dfs.Seq(len(h.m.history)-1)
 	switch h.rng.IntN(20) {
 	case 0, 1, 2:
@@ -160,7 +171,7 @@ func (h *history) step() {
 }
 
 // check reads a snapshot. One that was deleted may be lost, but must not be wrong.
-func (h *history) check(asOf dfs.Index) {
+func (h *pinnedReplica) check(asOf dfs.Index) {
 	got, err := readAsOf(h.t, h.r, asOf)
 	if !h.pins[asOf] && errors.Is(err, dfserr.ErrStateLost) {
 		h.lost++
@@ -176,7 +187,7 @@ func (h *history) check(asOf dfs.Index) {
 func TestSnapshotsNeverChange(t *testing.T) {
 	lost := 0
 	for seed := range suite.SeedRange(t, suite.Scale(t, 4, 16)) {
-		h := newHistory(t, seed)
+		h := newPinnedReplica(t, seed)
 		for range 100 {
 			h.step()
 			wantAsOf(t, h.r, 0, h.m.data)
@@ -199,7 +210,7 @@ func TestSnapshotsNeverChange(t *testing.T) {
 // TestLayersKeepOnlyWhatDiffers overwrites 1% of a chunk after each of 24 snapshots.
 func TestLayersKeepOnlyWhatDiffers(t *testing.T) {
 	const size, blocks = 2 * dfs.MiB, 2 * dfs.MiB / dfs.BlockSize
-	h := newHistory(t, 1)
+	h := newPinnedReplica(t, 1)
 	for off := int64(0); off < size; off += dfs.FrameSize {
 		next(t, h.r, write(off, fill(1, dfs.FrameSize)))
 	}
@@ -236,15 +247,15 @@ func TestReleasedSpaceReturns(t *testing.T) {
 		must(t, r.SetVersion(dfs.Version(pin+1), pins[:i+1]...))
 		must(t, r.SetCommitted(next(t, r, write(0, fill(byte(pin), size)))))
 	}
-	if s.wg.Wait(); state(t, r).BaseSeq != 0 {
+	if reclaimAll(s); state(t, r).BaseSeq != 0 {
 		t.Error("a log without garbage was compacted")
 	}
 	must(t, s.Close()) // the footer must keep the counts
 	s = openStore(t, fsys, opts)
 	r = replica(t, s, testChunk)
-	for i, left := range [][]dfs.Index{{10, 30}, {30}, {}} {
+	for i, left := range [][]dfs.Index{{10}, {}} {
 		must(t, r.SetVersion(dfs.Version(40+i), left...))
-		s.wg.Wait()
+		reclaimAll(s)
 		if got, want := state(t, r).DiskBytes/size, int64(len(left)+1); got != want {
 			t.Errorf("with pins %v the log has %d copies of the chunk, want %d", left, got, want)
 		}
@@ -276,7 +287,8 @@ func TestReleaseDuringCompaction(t *testing.T) {
 		}
 	})
 	must(t, r.SetVersion(30, 20))
-	s.wg.Wait()
+	reclaimAll(s)
+	reclaimAll(s)
 	if got := state(t, r).DiskBytes / size; got != 1 {
 		t.Errorf("without pins the log has %d copies of the chunk", got)
 	}
@@ -439,7 +451,7 @@ func TestFirstPinAtEveryFault(t *testing.T) {
 
 // TestLayoutOnlyRises: a copy with pins raises the receiver's layout, and a pack does not lower it.
 func TestLayoutOnlyRises(t *testing.T) {
-	h := newHistory(t, 1)
+	h := newPinnedReplica(t, 1)
 	h.snapshot()
 	h.mutate()
 	fsys := formatted(t, vfstest.NewMem())

@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"os"
+	"slices"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -38,7 +39,7 @@ type PlanExtent struct {
 }
 
 // Plan locates up to n bytes of the chunk at offset off, up to the chunk's length, with all
-// mutations in the log applied. It reads no data, so it returns the errors of ReadAt except for
+// mutations in the log applied. It verifies no data, so it returns the errors of ReadAt except for
 // checksum failures.
 func (r *Replica) Plan(off, n int64) (*Plan, error) { return r.PlanAsOf(0, off, n) }
 
@@ -63,6 +64,12 @@ func (r *Replica) PlanAsOf(asOf dfs.Index, off, n int64) (*Plan, error) {
 	defer o.releaseLog(at.log)
 	p := &Plan{Seen: at.Seen, Log: at.log.head.nonce, budget: b}
 	extents, end := at.extents, max(off, min(off+n, at.Length))
+	if slices.ContainsFunc(extents, func(e extent) bool { return e.isRun() }) {
+		if extents, err = at.log.withoutRuns(extents, off, end, MaxPlanExtents); err != nil {
+			o.markCorruptIf(at.log, err)
+			return nil, err
+		}
+	}
 	if len(extents) > MaxPlanExtents {
 		extents, end = extents[:MaxPlanExtents], extents[MaxPlanExtents].off
 	}

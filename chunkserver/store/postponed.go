@@ -9,8 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// A log may never be written again after a pin is released, so nothing else would repeat a
-// compaction that found the disk full or the log busy. This file remembers and retries those.
+// A compaction fails if another program has used up the disk's reserve, or if the log cannot be
+// read. The log's dead bytes then stop counting as free, until a retry may succeed.
 
 // noRoomWarningInterval is the least time between two warnings that a disk cannot rewrite its logs.
 const noRoomWarningInterval = 5 * time.Minute
@@ -27,11 +27,12 @@ func (r *Replica) postpone(err error) {
 		r.disk.postponed = map[*Replica]int64{}
 	}
 	r.disk.postponed[r] = need
+	r.uncountDeadLocked()
 }
 
-// RetryPostponed queues the named disk's postponed compactions for which there is now space, and
-// warns of the others. It does not try those, because each attempt scans the log. The caller calls
-// RetryPostponed periodically, from one goroutine for each disk. It may wait for the disk.
+// RetryPostponed allows the named disk's postponed compactions for which there is now space, and
+// warns of the others. The caller calls it periodically, from one goroutine for each disk. It may
+// wait for the disk.
 func (s *Store) RetryPostponed(name string) {
 	d := s.diskNamed(name)
 	if d == nil {
@@ -56,12 +57,12 @@ func (s *Store) RetryPostponed(name string) {
 		}
 		d.s.mu.Lock()
 		delete(d.postponed, r)
+		r.countDeadLocked(longAgo)
 		d.s.mu.Unlock()
-		r.checkReleased()
 	}
 	if waiting > 0 && time.Since(d.warnedOfNoRoomAt) >= noRoomWarningInterval {
 		d.warnedOfNoRoomAt = time.Now()
-		d.s.logger.Warn("cannot free the space of deleted snapshots", "disk", d.Name, "logs", waiting,
+		d.s.logger.Warn("cannot free the space of overwritten data and deleted snapshots", "disk", d.Name, "logs", waiting,
 			"cause", fmt.Sprintf("the disk needs %d MiB to rewrite a log, has %d MiB", (most+dfs.MiB-1)/dfs.MiB, room/dfs.MiB))
 	}
 }

@@ -26,9 +26,11 @@ func TestReleasedSpaceReturnsOnceThereIsRoom(t *testing.T) {
 		must(t, r.SetVersion(100, pins[3:]...))
 		retry := func(wantLayers int64, wantWarnings int) {
 			t.Helper()
-			s.wg.Wait()
-			s.eachDisk(s.RetryPostponed)
-			s.wg.Wait()
+			reclaimAll(s)
+			reclaimAll(s)
+			if dead := s.Usage()[0].Dead; dead > 0 {
+				t.Errorf("%d bytes count as free that no compaction can free", dead)
+			}
 			layers, warnings := r.DiskBytes()/layeredChunk, strings.Count(log.String(), "needs 3 MiB to rewrite a log, has 1 MiB")
 			if layers != wantLayers || warnings != wantWarnings {
 				t.Fatalf("got %d layers and %d warnings, want %d and %d:\n%s", layers, warnings, wantLayers, wantWarnings, &log)
@@ -54,10 +56,9 @@ func TestReleasedSpaceReturnsAfterTheLogWasBusy(t *testing.T) {
 	defer r.release()
 	o.compactMu.Lock() // as by a repair that then fails
 	must(t, r.SetVersion(100))
-	s.wg.Wait()
+	reclaimAll(s)
 	o.compactMu.Unlock()
-	s.eachDisk(s.RetryPostponed)
-	s.wg.Wait()
+	reclaimAll(s)
 	if layers := r.DiskBytes() / layeredChunk; layers != 1 || len(s.disks[0].postponed) > 0 {
 		t.Errorf("the log has %d layers, and %d logs are postponed", layers, len(s.disks[0].postponed))
 	}

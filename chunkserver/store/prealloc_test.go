@@ -45,7 +45,7 @@ func TestPrealloc(t *testing.T) {
 			grown++
 		}
 		last = size
-		if used := s.Usage()[0].Used; used != size || state(t, r).DiskBytes != size {
+		if used := s.disks[0].used.Load(); used != size || state(t, r).DiskBytes != size {
 			t.Fatalf("sync %d: the file has %d bytes, %d are counted", i, size, used)
 		}
 		if end := r.open.x.end; size > end+min(end, maxPrealloc)+zeroPage {
@@ -111,8 +111,8 @@ func TestTrimIdlePrealloc(t *testing.T) {
 		}
 		s.eachDisk(s.TrimIdlePrealloc)
 		s.eachDisk(s.TrimIdlePrealloc)
-		if size := fileSize(t, fsys); hasPrealloc(r) || size != r.open.x.end || s.Usage()[0].Used != size {
-			t.Fatalf("the idle log has %d bytes, its file %d, of which %d are counted", r.open.x.end, size, s.Usage()[0].Used)
+		if size := fileSize(t, fsys); hasPrealloc(r) || size != r.open.x.end || s.disks[0].used.Load() != size {
+			t.Fatalf("the idle log has %d bytes, its file %d, of which %d are counted", r.open.x.end, size, s.disks[0].used.Load())
 		}
 	}
 }

@@ -158,6 +158,9 @@ func (l *logFile) request(extents []extent, want dfs.Range, maxGap int64) (scatt
 
 // logRange returns where the log has the extent's pieces that a range of the chunk touches.
 func (e *extent) logRange(want dfs.Range) dfs.Range {
+	if e.isRun() {
+		return dfs.Range{Off: e.pos, Len: e.runEnd - e.pos}
+	}
 	from, to := e.pieceStart(max(e.off, want.Off)), e.pieceEnd(min(e.end, want.End()))
 	return dfs.Range{Off: e.logPos(from), Len: to - from}
 }

@@ -167,8 +167,15 @@ func (rc *Receiver) begin() error {
 	if !rc.whole {
 		return nil
 	}
-	log := fileHeader{cluster: head.cluster, chunk: head.chunk, created: head.created, nonce: rc.s.opts.Nonce()}
-	rc.b, err = newBuilder(rc.d, chunkFile(rc.id)+copySuffix, log, rc.loan)
+	return rc.beginLog(head.created)
+}
+
+// beginLog creates the file of a whole copy.
+func (rc *Receiver) beginLog(created dfs.Version) (err error) {
+	head := fileHeader{cluster: rc.s.cluster, chunk: rc.id, created: created, nonce: rc.s.opts.Nonce()}
+	if rc.b, err = newBuilder(rc.d, chunkFile(rc.id)+copySuffix, head, rc.loan); err == nil {
+		rc.b.waits = true
+	}
 	return err
 }
 
@@ -187,7 +194,7 @@ func (rc *Receiver) record(rec *record, payload []byte) error {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: record of type %d in a copy of mutations", rc.id, rec.typ)
 	}
 	err := rc.appendTail(rec, payload)
-	for until := (time.Time{}); errors.Is(err, dfserr.ErrNoSpace) && rc.r.findSpace(&until); {
+	for since := (time.Time{}); errors.Is(err, dfserr.ErrNoSpace) && rc.r.findSpace(&since); {
 		err = rc.appendTail(rec, payload)
 	}
 	return err
@@ -258,6 +265,7 @@ func (rc *Receiver) commitWhole() error {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: the copy ends at seq %d, not %d", rc.id, x.lastSeq, rc.end.seq)
 	}
 	x.setCommitted(rc.end.committed)
+	rc.b.waits = false // Compactions need the locks that follow.
 	if rc.r == nil {
 		return rc.commitNew()
 	}

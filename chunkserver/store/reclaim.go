@@ -1,7 +1,10 @@
 package store
 
 import (
+	"context"
 	"errors"
+	"slices"
+	"sync"
 	"time"
 
 	"dfs/internal/async"
@@ -9,161 +12,245 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Overwritten bytes stay in a log until it is compacted, usually when they make up half of it. A
-// disk that is low on space first compacts the log that frees the most, and writes that find no
-// space wait for that. The fuller the disk, the smaller the share of a log that a compaction must
-// free, down to 1/32. Below that the disk is full of live data.
+// This file decides which logs a disk compacts, and when (docs/design/storage.md). While the disk
+// has more dead bytes (dead.go) than it may, it compacts those that gain the most for their work.
 
 const (
-	// minOverwritten is the least that a compaction must free, in bytes. Its syncs cost as much as
-	// writing a few hundred KiB.
-	minOverwritten = 128 * dfs.KiB
-	// A compaction must free 1/lowSpaceShare of a log when space is low, and 1/criticalSpaceShare
-	// when it is nearly exhausted.
-	lowSpaceShare      = 8
-	criticalSpaceShare = 32
-	// A disk is low on space when less than a twentieth of it is free beyond the reserve.
-	// minLowSpace and maxLowSpace bound that threshold.
-	minLowSpace = 4 * dfs.MiB
-	maxLowSpace = 8 * dfs.GiB
-	// compactWaitTimeout is how long a write waits for compactions to free space.
-	compactWaitTimeout = 10 * time.Second
+	// A log is idle once none of its bytes has died for idleAfter. Idle logs may have 1/idleShare
+	// as many dead bytes as the disk has live ones.
+	idleAfter = 5 * time.Minute
+	idleShare = 3
+	// deadPerFree is how many dead bytes a disk may have for each free one, not counting
+	// roomForWrites.
+	deadPerFree   = 3
+	roomForWrites = dfs.FrameSize + dfs.BlockSize
+	// logCost stands for the work of replacing a log besides copying it, in bytes.
+	logCost = 64 * dfs.KiB
+	// Up to logsPerRound logs are compacted together and share their syncs, if they have at most
+	// roundBytes to copy.
+	logsPerRound = 64
+	roundBytes   = dfs.MiB
+	// compactionRest is how many times as long as a round the store then leaves the disk to
+	// clients.
+	compactionRest = 3
 	// reclaimBackoff is how long the store does not retry after it found nothing to reclaim on a
 	// disk.
 	reclaimBackoff = 3 * time.Second
 )
 
-// updateOverwritten records how many bytes a compaction would free: none for a corrupt log, which
-// it cannot read. The caller holds mu and appendMu, or has not shared the log yet.
-func (o *openLog) updateOverwritten() {
-	n := o.x.garbage()
-	if o.corrupt != nil {
-		n = 0
+// mostDead returns how many dead bytes a disk or a long log may have beside its live ones. That is
+// more than the headers of lines of ordinary length, so a growing log file is not rewritten.
+func mostDead(live int64) int64 { return live + live/4 }
+
+// excess returns how many dead bytes the disk has too many, whether or not their logs are idle.
+func (d *disk) excess() int64 {
+	dead := d.dead.Load()
+	if dead == 0 || d.failed() != nil {
+		return 0
 	}
-	r := o.r
-	if before := r.overwritten.Swap(max(1, n)); before >= minOverwritten || n < minOverwritten {
+	allowed := max(mostDead(d.live()), d.s.opts.CompactMin)
+	if spare, limit, err := d.headroom(); err == nil {
+		allowed = min(allowed, deadPerFree*max(0, spare+limit-roomForWrites))
+	}
+	return dead - allowed
+}
+
+// idleExcess returns how many of the given dead bytes idle logs may not have.
+func (d *disk) idleExcess(dead int64) int64 { return dead - d.live()/idleShare }
+
+// dueLogs returns the logs that the disk may compact, the best first, and how many bytes it should
+// free.
+func (d *disk) dueLogs() (best []candidate, excess int64) {
+	s, now := d.s, time.Now()
+	excess = d.excess()
+	if excess <= 0 && d.idleExcess(d.dead.Load()) <= 0 || d.failed() != nil {
+		return nil, 0
+	}
+	var dead int64
+	s.mu.Lock()
+	for r, diedAt := range d.wasteful {
+		if (excess > 0 || now.Sub(diedAt) >= idleAfter) && s.replicas[r.id] == r { // A new copy is not listed at once.
+			dead += r.dead.Load()
+			best = append(best, candidate{r, r.dead.Load() * dfs.KiB / (r.live() + logCost)})
+		}
+		s.yieldLocked()
+	}
+	s.mu.Unlock()
+	if excess <= 0 {
+		excess = d.idleExcess(dead)
+	}
+	if excess <= 0 {
+		return nil, 0
+	}
+	return sortCandidates(best), excess
+}
+
+// compactBest compacts some of the due logs, and reports whether any compaction has succeeded.
+func (s *Store) compactBest(d *disk) (won bool) {
+	best, excess := d.dueLogs()
+	// A ranking serves for more logs if it took longer.
+	least, most := len(best)/scanBatch, max(scanBatch, len(best)/scanBatch)
+	for done := 0; done < len(best) && s.background.Err() == nil; {
+		if won && (done >= most || done >= least && excess <= 0) {
+			break
+		}
+		round := nextRound(best[done:])
+		for _, r := range round {
+			excess -= r.dead.Load()
+		}
+		won, done = s.compactRound(d, round) || won, done+len(round)
+	}
+	return won
+}
+
+// nextRound returns the first logs of a ranking that are compacted together.
+func nextRound(best []candidate) (round []*Replica) {
+	var bytes int64
+	for _, c := range best[:min(len(best), logsPerRound)] {
+		if bytes += c.r.live(); bytes > roundBytes && len(round) > 0 {
+			break
+		}
+		round = append(round, c.r)
+	}
+	return round
+}
+
+// compactRound compacts logs together, and reports whether any compaction has succeeded. Then it
+// leaves the disk to its clients for a while, unless they need the space.
+func (s *Store) compactRound(d *disk, round []*Replica) (won bool) {
+	began, errs := time.Now(), make([]error, len(round))
+	var all sync.WaitGroup
+	for i, r := range round {
+		all.Go(func() { errs[i] = r.compact(len(round) > 1) })
+	}
+	all.Wait()
+	for i, r := range round {
+		if len(round) > 1 && errors.Is(errs[i], dfserr.ErrNoSpace) { // The others may have had the reserve.
+			errs[i] = r.compact(false)
+		}
+		r.compactionEnded(errs[i])
+	}
+	if b := d.budget; b.now() < b.clientsUntil.Load() && d.shortage() < criticalSpace {
+		_, _ = async.WaitFor(s.background, d.spaceWanted, async.Rest(compactionRest, time.Since(began), maxRest)) // The caller checks the context.
+	}
+	return slices.Contains(errs, nil)
+}
+
+// compact runs one background compaction.
+func (r *Replica) compact(sharedSync bool) error {
+	s := r.s
+	s.mu.Lock()
+	r.dequeueLocked()
+	r.queued = true // Writes must not queue it for the dead bytes that are about to go.
+	discarded := r.garbage != nil
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		r.queued = false
+	}()
+	if discarded {
+		return dfserr.Errorf(dfserr.ErrNotExist, "chunk %v was deleted", r.id)
+	}
+	before := r.dead.Load()
+	how := rewriteOptions{speculative: true, sharedSync: sharedSync}
+	err := r.rewrite(s.background, how)
+	if how.speculative = false; errors.Is(err, errUncommitted) {
+		if err = r.rewrite(s.background, how); err == nil {
+			r.skipIfUncommitted(before)
+		}
+	}
+	return err
+}
+
+// skipIfUncommitted is called after a compaction of a log that had so many dead bytes. If most are
+// left because their mutations are not committed, they do not count until the next commit.
+func (r *Replica) skipIfUncommitted(before int64) {
+	o := r.logIfOpen()
+	if o == nil {
 		return
 	}
-	r.s.mu.Lock()
-	defer r.s.mu.Unlock()
-	if !r.gone {
-		r.s.wasteful[r.id] = r
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.x.committed < o.x.lastSeq && r.dead.Load() > before/2 {
+		r.setDead(0, longAgo)
 	}
 }
 
-// headroom returns how many bytes a disk can take until it is low on space, which is negative once
-// it is. limit is the low-space threshold, in bytes beyond the reserve.
-func (d *disk) headroom() (spare, limit int64, err error) {
-	capacity, free, err := d.usage()
-	limit = max(minLowSpace, min(capacity/20, maxLowSpace))
-	return free + d.reclaimable() - d.reserved() - limit, limit, err
+// compactionEnded logs the outcome of a background compaction, and postpones the next after a
+// failure.
+func (r *Replica) compactionEnded(err error) {
+	switch logger := r.s.logger; {
+	case err == nil:
+		logger.Debug("compacted", "chunk", r.id)
+	case errors.Is(err, dfserr.ErrBusy), errors.Is(err, dfserr.ErrClosed), errors.Is(err, dfserr.ErrNotExist), errors.Is(err, context.Canceled):
+		logger.Debug("compaction abandoned", "chunk", r.id, "error", err)
+	case errors.Is(err, dfserr.ErrNoSpace):
+		logger.Debug("compaction abandoned", "chunk", r.id, "error", err)
+		r.postpone(err)
+	default:
+		logger.Warn("compaction failed; the log is unchanged", "chunk", r.id, "error", err)
+		r.postpone(err)
+	}
 }
 
-// shortage returns lowSpaceShare or criticalSpaceShare, or 0 if the disk has enough space.
-func (d *disk) shortage() (share int64) {
-	spare, limit, err := d.headroom()
-	switch {
-	case err != nil || spare >= 0 || d.failed() != nil:
-		return 0
-	case spare >= -limit/2:
-		return lowSpaceShare
-	}
-	return criticalSpaceShare
-}
-
-// awaitSpace waits briefly, after a write found no space, for compactions on the given disks, or
-// for a running one if no disk is given. It reports whether to retry: false if no space can be
-// expected or the deadline has passed. *until is zero on the first call, which always allows a
-// retry. The caller must hold no replica's lock, because compactions need them.
-func (s *Store) awaitSpace(until *time.Time, disks ...*disk) bool {
-	first, hope := until.IsZero(), len(disks) == 0
-	for _, d := range disks {
-		hope = d.shortage() > 0 && s.startCompacting(d) || hope
-	}
-	if !beforeDeadline(until) {
+// startCompacting starts reclaiming space on a disk in the background. It returns false if it
+// cannot, or if the disk has no dead bytes and a recent attempt found nothing else to reclaim.
+func (s *Store) startCompacting(d *disk) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.opts.NoCompaction || s.closed || d.failed() != nil {
 		return false
 	}
-	return hope && async.Sleep(s.background, spaceRetryInterval) == nil || first
+	if !d.compacting && d.dead.Load() == 0 && time.Since(d.nothingToReclaimAt) < reclaimBackoff {
+		return false
+	}
+	s.startCompactingLocked(d)
+	return true
 }
 
-// beforeDeadline reports whether a write that found no space may retry. It sets a zero *until.
-func beforeDeadline(until *time.Time) bool {
-	if until.IsZero() {
-		*until = time.Now().Add(compactWaitTimeout)
+func (s *Store) startCompactingLocked(d *disk) {
+	if !d.compacting {
+		d.compacting = true
+		s.wg.Add(1)
+		go s.compactDisk(d)
 	}
-	return time.Now().Before(*until)
 }
 
-// findSpace is called after a write found no space. It frees blocks that were allocated ahead, or
-// moves the replica to another disk, or else waits as awaitSpace does. It reports whether to retry
-// the write.
-func (r *Replica) findSpace(until *time.Time) bool {
-	if r.s.freeAllocated(r.onDisk()) {
-		return true
-	}
-	err := r.move()
-	if errors.Is(err, dfserr.ErrBusy) { // the replica is being compacted or moved
-		return r.s.awaitSpace(until)
-	}
-	return err == nil && beforeDeadline(until) || r.s.awaitSpace(until, r.onDisk())
-}
-
-// reclaimSpace frees space on a disk that is low on it. It moves replicas to other disks, or
-// compacts those with the most overwritten bytes. It returns false if there is nothing to reclaim.
-func (s *Store) reclaimSpace(d *disk, share int64) (won bool) {
-	if s.moveLogsAway(d) {
-		return true
-	}
-	worth := s.rank(s.wasteful, d, func(r *Replica) int64 {
-		switch n := r.overwritten.Load(); {
-		case n < minOverwritten:
-			delete(s.wasteful, r.id)
-		case n*share >= r.bytes.Load() && s.replicas[r.id] == r: // a new copy is not listed at once
-			return n
-		}
-		return 0
-	})
-	for _, c := range worth[:min(len(worth), scanBatch)] {
-		if s.background.Err() != nil || d.shortage() == 0 {
-			return true
-		}
+// compactDisk reclaims space on a disk, and compacts its queued logs, until nothing is left to do.
+// Store.close waits for it.
+func (s *Store) compactDisk(d *disk) {
+	defer s.wg.Done()
+	for {
+		low := d.shortage() > enoughSpace
 		s.mu.Lock()
-		c.r.dequeueLocked()
+		queued := len(d.toCompact) > 0
 		s.mu.Unlock()
-		if s.compact(c.r) != nil {
+		if (low || !queued) && s.reclaimSpace(d, low) && s.background.Err() == nil {
 			continue
 		}
-		won = true
 		s.mu.Lock()
-		if c.r.overwritten.Load() > c.bytes/2 && !c.r.queued { // the rest is uncommitted, so skip the log until the next write
-			c.r.overwritten.Store(1)
+		if low {
+			d.nothingToReclaimAt = time.Now()
 		}
+		if len(d.toCompact) == 0 || s.closed {
+			d.compacting = false
+			s.mu.Unlock()
+			return
+		}
+		r := d.toCompact[0]
+		d.toCompact = d.toCompact[1:]
 		s.mu.Unlock()
+		s.compactRound(d, []*Replica{r})
 	}
-	return won || s.learnOverwritten(d)
 }
 
-// learnOverwritten opens the longest logs that have not been opened since the start, to learn how
-// much a compaction would free. It returns false if there are none.
-func (s *Store) learnOverwritten(d *disk) bool {
-	if d.overwrittenKnown {
-		return false
+// reclaimSpace compacts due logs. If the disk is low on space, it also moves logs away, and looks
+// for dead bytes that it does not know yet. It returns false if it had nothing to do.
+func (s *Store) reclaimSpace(d *disk, low bool) bool {
+	if !low {
+		return s.compactBest(d)
 	}
-	unknown := d.toLearn.batch(d, func(r *Replica) int64 {
-		if r.overwritten.Load() == 0 && r.bytes.Load() >= minOverwritten {
-			return r.bytes.Load()
-		}
-		return 0
-	})
-	work := pace{began: time.Now()}
-	for _, c := range unknown {
-		d.toLearn.pop()
-		if _, err := c.r.acquire(); err == nil { // this opens the log
-			c.r.release()
-		}
-		c.r.overwritten.CompareAndSwap(0, 1) // still 0 if the log cannot be opened
-		work.step(s.background)
-	}
-	d.overwrittenKnown = len(unknown) == 0
-	return !d.overwrittenKnown
+	moved := s.moveLogsAway(d)
+	return s.compactBest(d) || moved || d.checkLogs()
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"maps"
 	"slices"
 	"testing"
 
@@ -30,28 +31,55 @@ func TestReleasedSpaceReturnsAfterARestart(t *testing.T) {
 				}
 				opts.NoCompaction = false
 				s = openStore(t, fsys, opts)
-				s.eachDisk(s.FindReleased)
-				s.wg.Wait()
-				for id, left := range []int64{0, 1, 2} {
-					st := state(t, replica(t, s, dfs.ChunkID(id+1)))
-					if st.DiskBytes/layeredChunk != left+1 || (st.BaseSeq == 0) != (left == 2) {
-						t.Errorf("with %d pins of 2 left, the log has %d bytes and its base is %d", left, st.DiskBytes, st.BaseSeq)
-					}
+				if s.eachDisk(s.FindReleased); (s.Usage()[0].Dead+4*dfs.BlockSize)/layeredChunk != 3 {
+					t.Errorf("three released states have %d dead bytes", s.Usage()[0].Dead)
+				}
+				reclaimAll(s)
+				if st := state(t, replica(t, s, 1)); st.DiskBytes/layeredChunk != 1 || state(t, replica(t, s, 3)).BaseSeq != 0 {
+					t.Errorf("the log without pins has %d bytes, or that with all pins was compacted", st.DiskBytes)
 				}
 			})
 		})
 	}
 }
 
-func TestDiskWithoutPinsIsNotSearched(t *testing.T) {
-	fsys, opts := formatted(t, vfstest.NewMem()), testOptions()
-	s := openStore(t, fsys, opts)
-	addLayers(t, s, testChunk, 0)
-	must(t, s.Close())
+// The count of dead bytes stays exact, whichever snapshots are deleted, and also across a restart.
+func TestReleasedBytesAreCountedExactly(t *testing.T) {
+	opts, recounts := testOptions(), 0
 	opts.NoCompaction = false
-	s = openStore(t, fsys, opts)
-	if s.eachDisk(s.FindReleased); len(s.open) > 0 {
-		t.Error("a log was opened")
+	for seed := range uint64(20) {
+		h := newPinnedReplica(t, seed)
+		for range 30 {
+			h.mutate()
+			h.mutate()
+			h.snapshot()
+		}
+		h.configure()
+		must(t, h.r.SetCommitted(state(t, h.r).LastSeq))
+		must(t, h.s.Close())
+		h.s = openStore(t, h.fsys, opts)
+		for len(h.pins) > 0 {
+			h.r = replica(t, h.s, testChunk)
+			pins := slices.Sorted(maps.Keys(h.pins))
+			delete(h.pins, pins[h.rng.IntN(len(pins))])
+			h.configure()
+			want, err := h.r.Retained()
+			must(t, err)
+			if got := h.r.open.x.retained; got < want.Total {
+				t.Fatalf("seed %d: %d bytes count as retained before the recount, of %d", seed, got, want.Total)
+			} else if got > want.Total {
+				recounts++
+			}
+			h.r.closeUnused()
+			h.s.eachDisk(h.s.FindReleased)
+			h.r.closeUnused()
+			if state(t, h.r); h.r.open.x.retained != want.Total {
+				t.Fatalf("seed %d: %d bytes count as retained, want %d", seed, h.r.open.x.retained, want.Total)
+			}
+		}
+	}
+	if recounts == 0 {
+		t.Error("no release needed a recount")
 	}
 }
 
@@ -69,7 +97,7 @@ func TestReleaseKeepsTheVersion(t *testing.T) {
 	}
 	later := dfs.Index(version + 5)
 	must(t, r.Release(version+10, []dfs.Index{pins[1], later}))
-	s.wg.Wait()
+	reclaimAll(s)
 	s.Kill()
 	r = replica(t, openStore(t, fsys, opts), testChunk)
 	if st := state(t, r); st.Version != version || st.DiskBytes/layeredChunk != 2 {

@@ -27,9 +27,7 @@ type Replica struct {
 	disk *disk
 
 	bytes atomic.Int64 // size of the log file, as counted in disk.used
-	// overwritten is how many bytes a compaction would save, at least 1; 0: not known, because the
-	// log was not opened since the start.
-	overwritten atomic.Int64
+	dead  atomic.Int64 // the part of bytes that a compaction would free (dead.go); changed under s.mu
 
 	// packed locates the log in a pack; nil: the log has its own file. It is changed under openMu
 	// while the log is closed, and otherwise under appendMu.
@@ -51,7 +49,6 @@ type Replica struct {
 	recent        bool // used since the last PackIdle
 	gone          bool // deleted
 	queued        bool // for compaction
-	released      bool // a pin has gone since the last queued compaction began
 	preallocTicks int8 // calls of TrimIdlePrealloc until the preallocation is trimmed; 0: there is none
 	garbage       *garbage
 	users         int32 // calls in progress
@@ -133,7 +130,7 @@ type openLog struct {
 
 func newOpenLog(r *Replica, log *logFile, x *index) *openLog {
 	o := &openLog{r: r, log: log, x: x, preMark: -1}
-	o.updateOverwritten()
+	o.updateDead(longAgo)
 	return o
 }
 
@@ -407,7 +404,7 @@ func (r *Replica) openLocked() (*openLog, error) {
 	o.dirDirty = rec.x.synced <= fileHeaderSize || e == nil && d.packs.has(r.id)
 	if rec.corrupt != nil {
 		o.corrupt, o.structural = rec.corrupt, true
-		o.updateOverwritten()
+		o.updateDead(longAgo)
 		r.s.logger.Error("replica is corrupt and quarantined", "chunk", r.id, "disk", d.Name, "error", rec.corrupt)
 	}
 	if rec.tornAt >= 0 && d.failed() == nil {
@@ -569,7 +566,7 @@ func (o *openLog) markCorrupt(log *logFile, err error, structural bool) {
 	first, d := false, o.r.disk
 	if o.log == log && (o.corrupt == nil || structural && !o.structural) {
 		o.corrupt, o.structural, first = err, structural, true
-		o.r.overwritten.Store(1) // a compaction would fail
+		o.updateDead(longAgo)
 	}
 	o.mu.Unlock()
 	if first {
@@ -649,7 +646,7 @@ func (r *Replica) SetCommitted(seq dfs.Seq) error {
 		return err
 	}
 	o.x.setCommitted(seq)
-	o.updateOverwritten() // reclaimSpace may have skipped the log while it had uncommitted mutations
+	o.updateDead(time.Now()) // It may have had none while it had uncommitted mutations (skipIfUncommitted).
 	return nil
 }
 

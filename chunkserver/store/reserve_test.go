@@ -56,12 +56,12 @@ func TestOneReleaseFreesAFullDisk(t *testing.T) {
 		fsys, opts := smallDisk(t)
 		s := openStore(t, fsys, opts)
 		r, pins := addLayers(t, s, testChunk, 100)
-		if len(pins) < 2*releasedShare || len(pins) == 100 {
+		if len(pins) < 16 || len(pins) == 100 {
 			t.Fatalf("the disk was full after %d snapshots", len(pins))
 		}
 		before := state(t, r)
 		must(t, r.SetVersion(before.Version+1, pins[1:]...))
-		s.wg.Wait()
+		reclaimAll(s)
 		if freed := before.DiskBytes - state(t, r).DiskBytes; freed < layeredChunk*9/10 {
 			t.Errorf("the release of one pin of %d has freed %d bytes", len(pins), freed)
 		}
@@ -78,7 +78,7 @@ func TestReserveFollowsTheLongestLog(t *testing.T) {
 		t.Helper()
 		_, free, err := fsys.Usage()
 		must(t, err)
-		got, most := free+s.disks[0].reclaimable()-s.Usage()[0].Free, max(opts.Reserve, log+log/8+dfs.FrameSize+opts.Reserve/8)
+		got, most := free+s.disks[0].reclaimable()+s.Usage()[0].Dead-s.Usage()[0].Free, max(opts.Reserve, log+log/8+dfs.FrameSize+opts.Reserve/8)
 		if got < max(log, opts.Reserve) || got > most {
 			t.Errorf("%s, %d bytes are reserved for a log of %d", when, got, log)
 		}

@@ -25,7 +25,7 @@ func storedWith(t *testing.T, r *Replica, pins []dfs.Index) int64 {
 func TestRetainedIsWhatAReleaseFrees(t *testing.T) {
 	var alone, total int64
 	for seed := range suite.SeedRange(t, suite.Scale(t, 3, 10)) {
-		h := newHistory(t, seed)
+		h := newPinnedReplica(t, seed)
 		for range 80 {
 			h.step()
 		}

@@ -70,12 +70,12 @@ type candidate struct {
 	bytes int64
 }
 
-// rank returns those of the given replicas that are on disk d, in descending order of value. It
+// rank returns the replicas on disk d, in descending order of value. It
 // omits garbage and replicas whose value is 0. It calls value with mu held.
-func (s *Store) rank(replicas map[dfs.ChunkID]*Replica, d *disk, value func(r *Replica) int64) []candidate {
+func (s *Store) rank(d *disk, value func(r *Replica) int64) []candidate {
 	var list []candidate
 	s.mu.Lock()
-	s.scanLocked(replicas, func(r *Replica) {
+	s.scanLocked(s.replicas, func(r *Replica) {
 		if r.disk != d || r.garbage != nil {
 			return
 		}
@@ -84,6 +84,11 @@ func (s *Store) rank(replicas map[dfs.ChunkID]*Replica, d *disk, value func(r *R
 		}
 	})
 	s.mu.Unlock()
+	return sortCandidates(list)
+}
+
+// sortCandidates sorts a list in descending order of value.
+func sortCandidates(list []candidate) []candidate {
 	slices.SortFunc(list, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(b.bytes, a.bytes), cmp.Compare(a.r.id, b.r.id))
 	})
@@ -102,7 +107,7 @@ type ranking struct {
 // were ranked. The caller calls pop for each one that it has handled.
 func (k *ranking) batch(d *disk, value func(r *Replica) int64) []candidate {
 	if len(k.top) == 0 && k.more || !time.Now().Before(k.expires) {
-		all, count := d.s.rank(d.s.replicas, d, value), d.s.count()
+		all, count := d.s.rank(d, value), d.s.count()
 		k.top = slices.Clone(all[:min(len(all), max(scanBatch, count/scanBatch))])
 		k.more = len(k.top) < len(all)
 		k.expires = time.Now().Add(time.Duration(count/rankedPerSecond) * time.Second)

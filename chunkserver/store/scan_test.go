@@ -78,14 +78,15 @@ func TestPeriodicWorkVisitsNoReplica(t *testing.T) {
 		s.SuspendGarbage()
 		time.Sleep(2 * minGarbageAge)
 		d := s.disks[0]
-		s.reclaimSpace(d, lowSpaceShare) // the first call looks for logs that were never opened
+		d.checkLogs()
 		if got := steps(s, func() {
 			s.Usage()
 			s.SuspectReplicas()
 			s.eachDisk(s.TrimIdlePrealloc)
 			s.CompactIdle()
 			s.eachDisk(s.CollectGarbage)
-			s.reclaimSpace(d, lowSpaceShare)
+			s.compactBest(d)
+			s.eachDisk(s.FindReleased)
 		}); got != 0 {
 			t.Errorf("periodic work took %d steps", got)
 		}

@@ -68,7 +68,7 @@ func (t *timeline) extend(log *logFile, end int64) (*timeline, error) {
 	n := len(t.layers) - 1
 	top := t.layers[n]
 	top.holes, top.extents = slices.Clone(top.holes), top.extents.clone()
-	added, err := log.merge(top, records, noLimit, func(last, next dfs.Version) bool { return last < next })
+	added, err := records.merge(top, noLimit, func(last, next dfs.Version) bool { return last < next })
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (t *timeline) state(asOf dfs.Index) []layer {
 
 // memory estimates the timeline's size in bytes.
 func (t *timeline) memory() (n int64) {
-	const perLayer, perSpan, perExtent, perHole, perBlock = 128, 24, 72, 16, 4
+	const perLayer, perSpan, perExtent, perHole, perBlock = 128, 24, 80, 16, 4
 	for i := range t.layers {
 		y := &t.layers[i]
 		n += perLayer + perSpan*int64(cap(y.extents.spans)) + perHole*int64(cap(y.holes)) + perBlock*y.extents.live/dfs.BlockSize

@@ -106,37 +106,67 @@ func (t *writerTable) lacks(id, request uint64) bool {
 	return id != 0 && request != 0 && !found && err == nil && t.byID.Len() < maxWriters
 }
 
+// These values in the place of a table's number of writers say that the table has another form.
+const (
+	shortTable  = math.MaxUint32     // see encodeShort
+	tableInBase = math.MaxUint32 - 1 // only in a footer: the log has no mutation after its base
+)
+
+// hasLongTable reports whether the table of writers would add much to the size of the chunk. Each
+// open of a file is a new writer, so small files that are often updated have such tables.
+func (x *index) hasLongTable() bool {
+	var bytes int64
+	for w := range x.writers.byID.Values() {
+		bytes += 20 + 24*int64(len(w.recent))
+	}
+	return bytes > max(dfs.KiB, x.length/64)
+}
+
 // encode appends the table to e, the writer that wrote longest ago first.
 func (t *writerTable) encode(e *encoder) {
 	e.u32(uint32(t.byID.Len()))
+	t.encodeWriters(e, e.u64, func(n uint64) { e.u32(uint32(n)) })
+}
+
+// encodeShort is like encode, but takes a third of the space. Releases up to 0.7.0 cannot read the
+// result, so the store never sends it.
+func (t *writerTable) encodeShort(e *encoder) {
+	e.u32(shortTable)
+	e.u32(uint32(t.byID.Len()))
+	t.encodeWriters(e, e.varint, e.varint)
+}
+
+func (t *writerTable) encodeWriters(e *encoder, number, count func(uint64)) {
 	for w := range t.byID.Values() {
 		e.u64(w.id)
-		e.u64(w.highest)
-		e.u32(uint32(len(w.recent)))
+		number(w.highest)
+		count(uint64(len(w.recent)))
 		for _, request := range slices.Sorted(maps.Keys(w.recent)) {
 			d := w.recent[request]
-			e.u64(request)
-			e.u64(uint64(d.off))
-			e.u64(uint64(d.seq))
+			number(request)
+			number(uint64(d.off))
+			number(uint64(d.seq))
 		}
 	}
 }
 
-// decodeWriters reads what encode wrote.
+// decodeWriters reads what encode or encodeShort wrote.
 func decodeWriters(d *decoder) *writerTable {
+	number, count := d.u64, func() uint64 { return uint64(d.u32()) }
+	if d.skip(shortTable) {
+		number, count = d.varint, d.varint
+	}
 	t := new(writerTable)
-	writers := d.count(20, maxWriters)
-	for range writers {
-		id, highest := d.u64(), d.u64()
-		if id == 0 || t.byID.Peek(id) != nil {
+	for range d.count(10, maxWriters) {
+		id, highest, requests := d.u64(), number(), count()
+		if id == 0 || t.byID.Peek(id) != nil || requests > dfs.WriterWindow {
 			d.fail("writer %d is listed twice or is invalid", id)
 			return t
 		}
 		w := &writer{id: id, highest: highest, recent: map[uint64]done{}}
-		requests := d.count(24, dfs.WriterWindow)
 		for range requests {
-			request := d.u64()
-			w.recent[request] = done{off: int64(d.u64()), seq: dfs.Seq(d.u64())}
+			request := number()
+			w.recent[request] = done{off: int64(number()), seq: dfs.Seq(number())}
 			if request > highest || highest-request >= dfs.WriterWindow {
 				d.fail("request %d outside the window of %d", request, highest)
 				return t

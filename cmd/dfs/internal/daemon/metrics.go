@@ -274,6 +274,7 @@ func (s *chunkServer) CollectMetrics(to MetricSink) error {
 		to.gauge("disk_capacity_bytes", "Capacity of the disk", float64(d.Capacity), "disk", d.Name)
 		to.gauge("disk_free_bytes", "Free space on the disk, excluding the reserve", float64(d.Free), "disk", d.Name)
 		to.gauge("disk_used_bytes", "Space that replicas use on the disk", float64(d.Used), "disk", d.Name)
+		to.gauge("disk_dead_bytes", "Overwritten data on the disk, which counts as free until a compaction frees it", float64(d.Dead), "disk", d.Name)
 		to.gauge("disk_failed", "1 if the disk has failed and receives no more writes", oneIf(d.Failed != nil), "disk", d.Name)
 		to.gauge("replicas", "Number of replicas on the disk", float64(d.Replicas), "disk", d.Name)
 	}

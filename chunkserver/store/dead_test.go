@@ -1,0 +1,302 @@
+package store
+
+import (
+	"bytes"
+	"io"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"dfs/internal/bubble"
+	"dfs/internal/dfs"
+	"dfs/internal/vfs"
+	"dfs/internal/vfs/vfstest"
+)
+
+// compacting returns the options of a store that compacts by itself, and has the default reserve.
+func compacting() Options {
+	opts := testOptions()
+	opts.NoCompaction, opts.Reserve = false, 0
+	return opts
+}
+
+// memOf returns a formatted disk of a capacity.
+func memOf(t *testing.T, capacity int64) *vfstest.Mem {
+	fsys := formatted(t, vfstest.NewMem())
+	fsys.SetCapacity(capacity)
+	return fsys
+}
+
+// rewriteAll overwrites each of some small replicas a number of times.
+func (o *overwriter) rewriteAll(t *testing.T, times int) {
+	t.Helper()
+	for i := range times {
+		for id := dfs.ChunkID(1); int(id) <= len(o.want); id++ {
+			must(t, o.write(t, id, 0, fill(byte(i), len(o.want[id]))))
+		}
+	}
+}
+
+func TestDeadBytesCountAsFree(t *testing.T) {
+	const size = 100 * dfs.BlockSize
+	fsys := memOf(t, 64*dfs.MiB)
+	s := openStore(t, fsys, testOptions())
+	o, d := fillDisk(t, s, 2, size), s.disks[0]
+	want := func(when string, blocks int64) {
+		t.Helper()
+		_, free, err := fsys.Usage()
+		must(t, err)
+		if got := s.Usage()[0].Free - free - d.reclaimable(); got != blocks*dfs.BlockSize {
+			t.Errorf("%s, %d dead bytes count as free, want %d blocks", when, got, blocks)
+		}
+	}
+	must(t, o.write(t, 1, 0, fill(1, 3*dfs.BlockSize)))
+	want("with too little to gain", 0)
+	must(t, o.write(t, 1, 0, fill(2, dfs.BlockSize)))
+	want("with enough", 4)
+	must(t, o.write(t, 2, 0, fill(3, size)))
+	want("with two logs", 104)
+	must(t, s.Discard(2, 1, time.Hour))
+	want("with one discarded", 4)
+	must(t, replica(t, s, 2).SetVersion(2))
+	want("with that revived", 104)
+	compactAll(t, replica(t, s, 1))
+	want("with one compacted", 100)
+	must(t, s.Delete(2, 2))
+	want("with the other deleted", 0)
+}
+
+// Logs of less than 1 MiB were never compacted, and filled the disk for good.
+func TestSmallLogsDoNotFillTheDisk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		o := fillDisk(t, openStore(t, memOf(t, 8*dfs.MiB), compacting()), 60, 8*dfs.KiB)
+		o.rewriteAll(t, 40)
+		o.check(t)
+	})
+}
+
+// Logs that are still being overwritten wait, because they gain more later. Of the idle ones,
+// packed or not, those go first that gain the most for their work.
+func TestIdleLogsAreCompactedBestFirst(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const size, packed = 600 * dfs.KiB, dfs.ChunkID(4)
+		opts := compacting()
+		opts.PackLeast = 1
+		s := openStore(t, memOf(t, dfs.GiB), opts)
+		o := fillDisk(t, s, 3, size)
+		for id, n := range []int{size / 2, size, size / 4} {
+			must(t, o.write(t, dfs.ChunkID(id+1), 0, fill(9, n)))
+		}
+		_, err := s.Create(packed, 1)
+		must(t, err)
+		o.want[packed] = make([]byte, dfs.KiB)
+		for range 55 {
+			must(t, o.write(t, packed, 0, fill(9, dfs.KiB)))
+		}
+		must(t, packAll(s))
+		want := func(packs bool, compacted ...bool) {
+			t.Helper()
+			reclaimAll(s)
+			for i, want := range compacted {
+				if got := state(t, replica(t, s, dfs.ChunkID(i+1))).BaseSeq > 0; got != want {
+					t.Errorf("log %d was compacted: %v", i+1, got)
+				}
+			}
+			if inPack(t, s, packed) != packs {
+				t.Errorf("the small log is packed: %v", !packs)
+			}
+		}
+		want(true, false, false, false, false)
+		time.Sleep(idleAfter)
+		want(false, false, true, false, true)
+		o.check(t)
+	})
+}
+
+// delayed returns the fault of an operation that takes d.
+func delayed(d time.Duration) *vfstest.Fault {
+	over := make(chan struct{})
+	time.AfterFunc(d, func() { close(over) })
+	return &vfstest.Fault{Hang: over}
+}
+
+func delaySyncs(op vfstest.Op) *vfstest.Fault {
+	if isSync(op) {
+		return delayed(20 * time.Millisecond)
+	}
+	return nil
+}
+
+// slowSyncs returns a disk on which each sync takes a moment.
+func slowSyncs(fsys vfs.FS) *vfstest.Inject {
+	in := vfstest.NewInject(fsys)
+	in.SetFaults(delaySyncs)
+	return in
+}
+
+func isSync(op vfstest.Op) bool {
+	return op.Kind == vfstest.OpSync || op.Kind == vfstest.OpSyncDir || op.Kind == vfstest.OpSyncAll
+}
+
+func TestCompactionsShareSyncsAndYieldToClients(t *testing.T) {
+	const logs = 4 * logsPerRound
+	took := map[bool]time.Duration{}
+	for _, reading := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			in := slowSyncs(memOf(t, dfs.GiB))
+			s := openStore(t, in, compacting())
+			fillDisk(t, s, logs, 8*dfs.KiB).rewriteAll(t, 8)
+			time.Sleep(time.Minute)
+			in.Record()
+			if reading {
+				s.disks[0].budget.noteClient()
+			}
+			began := time.Now()
+			reclaimAll(s)
+			took[reading] = time.Since(began)
+			syncs, renames := 0, 0
+			for _, op := range in.Log() {
+				if isSync(op) {
+					syncs++
+				} else if op.Kind == vfstest.OpRename {
+					renames++
+				}
+			}
+			if renames < logs/2 || syncs > renames/8 {
+				t.Errorf("%d compactions took %d syncs", renames, syncs)
+			}
+		})
+	}
+	if took[true] < 3*took[false] {
+		t.Errorf("the compactions took %v beside a client, and %v alone", took[true], took[false])
+	}
+}
+
+// A power failure at any step of a round loses no synced byte, nor any that was synced afterwards.
+func TestCrashDuringARound(t *testing.T) {
+	for step, ended := 0, false; !ended; step++ {
+		bubble.Test(t, func(t *testing.T) {
+			fsys := formatted(t, vfstest.NewCrashable())
+			in := slowSyncs(fsys)
+			s := openStore(t, in, compacting())
+			o := fillDisk(t, s, 4, 2*dfs.BlockSize)
+			o.rewriteAll(t, 1)
+			for id := range o.want {
+				o.want[id] = appendLines(t, replica(t, s, id), o.want[id], 50)
+				must(t, replica(t, s, id).Sync())
+			}
+			time.Sleep(idleAfter)
+			resume, left := make(chan struct{}), step
+			defer close(resume)
+			in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+				if !op.Kind.Mutates() && !isSync(op) { // Some run under a mutex.
+					return nil
+				}
+				if left--; left < 0 {
+					return &vfstest.Fault{Hang: resume}
+				}
+				return delaySyncs(op)
+			})
+			s.CompactIdle()
+			time.Sleep(time.Minute)
+			if in.SetFaults(delaySyncs); left >= 0 {
+				ended = true
+				for id := range o.want {
+					if state(t, replica(t, s, id)).BaseSeq == 0 {
+						t.Fatalf("log %v was not compacted", id)
+					}
+					o.want[id] = appendLines(t, replica(t, s, id), o.want[id], 1)
+					must(t, replica(t, s, id).Sync())
+				}
+			}
+			for _, after := range []*vfstest.Crashable{fsys.CrashKeepNothing(), fsys.Crash(rand.New(rand.NewPCG(uint64(step), 0)))} {
+				o.s = openStore(t, after, testOptions())
+				o.check(t)
+			}
+		})
+	}
+}
+
+// The leader sends copies to a disk whose free space consists of dead bytes.
+func TestCopyWaitsForCompactions(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const id = 100
+		source := streamed(t, openStore(t, formatted(t, vfstest.NewMem()), testOptions()), id, 2*dfs.MiB, dfs.MiB)
+		s := openStore(t, slowSyncs(memOf(t, 12*dfs.MiB)), compacting())
+		fillDisk(t, s, 20, 256*dfs.KiB).rewriteAll(t, 1)
+		lr, err := source.LogReader(0, true)
+		must(t, err)
+		defer lr.Close()
+		if most := s.MaxCopySize(id); most < lr.Size() {
+			t.Errorf("a copy may have only %d bytes", most)
+		}
+		rc, err := s.Receive(id, ReceiveOptions{Whole: true, Size: lr.Size()})
+		must(t, err)
+		_, err = io.Copy(rc, lr)
+		must(t, err)
+		copied, err := rc.Commit()
+		if must(t, err); !bytes.Equal(readAll(t, copied), readAll(t, source)) {
+			t.Error("the copy has other bytes")
+		}
+	})
+}
+
+// A write failed after ten seconds, although a compaction on its slow disk was about to free space.
+func TestWriteWaitsForASlowCompaction(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		in := vfstest.NewInject(memOf(t, 24*dfs.MiB))
+		in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpWrite && strings.HasSuffix(op.Name, compactSuffix) {
+				return delayed(3 * time.Second)
+			}
+			return nil
+		})
+		o, began := fillDisk(t, openStore(t, in, compacting()), 2, 6*dfs.MiB), time.Now()
+		for time.Since(began) < compactWaitTimeout {
+			must(t, o.write(t, 1, 0, fill(1, dfs.MiB)))
+			must(t, o.write(t, 2, 0, fill(1, 10)))
+		}
+		o.s.wg.Wait()
+		o.check(t)
+	})
+}
+
+// A start knows the dead bytes at once, and opens only the logs that have changed since the list
+// was saved. Without a usable list it opens all.
+func TestDeadBytesAfterARestart(t *testing.T) {
+	const logs, size = 10, 16 * dfs.KiB
+	for name, tc := range map[string]struct {
+		spoil  func(list []byte) []byte
+		opened int
+	}{
+		"intact":    {func(b []byte) []byte { return b }, 2},
+		"damaged":   {func(b []byte) []byte { b[len(b)-5]++; return b }, logs},
+		"truncated": {func(b []byte) []byte { return b[:len(b)-deadEntrySize] }, logs},
+		"empty":     {func([]byte) []byte { return nil }, logs},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				fsys := memOf(t, dfs.GiB)
+				s := openStore(t, fsys, compacting())
+				o := fillDisk(t, s, logs, size)
+				for id := dfs.ChunkID(2); id <= logs; id++ {
+					must(t, o.write(t, id, 0, fill(1, size)))
+				}
+				time.Sleep(saveDeadEvery)
+				s.eachDisk(s.FindReleased)
+				must(t, o.write(t, 1, 0, fill(2, size)))
+				compactAll(t, replica(t, s, 2))
+				want := s.Usage()[0].Dead
+				s.Kill()
+				list, err := vfs.ReadFile(fsys, deadListFile, dfs.MiB)
+				must(t, err)
+				must(t, vfs.WriteFile(fsys, deadListFile, tc.spoil(list), 0o644))
+				s = openStore(t, fsys, compacting())
+				if s.eachDisk(s.FindReleased); s.Usage()[0].Dead != want || len(s.open) != tc.opened {
+					t.Errorf("%d open logs give %d dead bytes, want %d and %d", len(s.open), s.Usage()[0].Dead, tc.opened, want)
+				}
+			})
+		})
+	}
+}

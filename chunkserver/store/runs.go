@@ -1,0 +1,126 @@
+package store
+
+import (
+	"bytes"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+// A program that appends short lines would need an extent for each. So one extent, a run, stands
+// for short writes that follow one another in both the chunk and the log. It has no checksums: a
+// read takes them from the records' headers.
+
+const (
+	// runsFrom is the number of extents from which a map has runs.
+	runsFrom = 16
+	// maxRun bounds the bytes of the log that a run covers, all of which each read of it needs.
+	maxRun = 64 * dfs.KiB
+)
+
+func (e *extent) isRun() bool { return e.runEnd != 0 }
+
+// logEnd returns where the extent's last record ends in the log.
+func (e *extent) logEnd() int64 {
+	if e.isRun() {
+		return e.runEnd
+	}
+	return e.logPos(e.recEnd)
+}
+
+// add maps the range of a record to its payload. It joins the record to no run that begins before
+// position notBefore of the log.
+func (m *extentMap) add(r *record, notBefore int64) {
+	last, ok := m.continuedBy(r)
+	switch {
+	case !ok:
+		m.insert(extentOf(r))
+	case last.isRun() && last.pos >= notBefore && r.end()-last.pos <= maxRun:
+		last.end, last.recEnd, last.runEnd = r.rangeEnd(), r.rangeEnd(), r.end()
+		m.insert(last)
+	default:
+		m.insert(extent{off: r.off, end: r.rangeEnd(), recOff: r.off, recEnd: r.rangeEnd(), pos: r.logOff, runEnd: r.end()})
+	}
+}
+
+// continuedBy returns the run or short extent that a short write continues. One record without
+// data, such as a mark, may lie between them. A dropped write cannot, so a run never contains one.
+func (m *extentMap) continuedBy(r *record) (last extent, ok bool) {
+	if r.typ != recWrite || r.len >= dfs.BlockSize || r.off == 0 || m.count < runsFrom {
+		return last, false
+	}
+	var local [1]extent
+	for _, e := range m.overlapping(local[:0], r.off-1, r.off) {
+		short := e.isRun() || e.recEnd-e.recOff < dfs.BlockSize
+		return e, short && e.recEnd == r.off && r.logOff-e.logEnd() <= recordHeaderSize
+	}
+	return last, false
+}
+
+// readRun reads a run's part of the log into buf, which must have maxRun bytes. It returns an
+// ordinary extent for each record that has bytes of [from, to).
+func (l *logFile) readRun(run *extent, from, to int64, buf []byte) (parts []extent, _ error) {
+	buf = buf[:run.runEnd-run.pos]
+	if err := readFull(l.f, buf, run.pos); err != nil {
+		return nil, l.damage(err, run.pos)
+	}
+	for i := int64(0); from < to && i < int64(len(buf)); {
+		r, _, err := decodeRecord(buf[i:], l.seed, run.pos+i)
+		if err != nil || r.end() > run.runEnd { // The read may need only later records.
+			next := bytes.Index(buf[i+1:], recordMagic[:])
+			if next < 0 {
+				break
+			}
+			i += 1 + int64(next)
+			continue
+		}
+		if r.typ == recWrite && r.off <= from && from < r.rangeEnd() {
+			e := extentOf(&r)
+			e.off, e.end = from, min(e.end, to)
+			parts, from = append(parts, e), e.end
+		}
+		i = r.end() - run.pos
+	}
+	if from < to {
+		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: the record of byte %d is damaged (after %d of the log)", l.head.chunk, from, run.pos)
+	}
+	return parts, nil
+}
+
+// run is like rangeReader.extent for a run.
+func (rr *rangeReader) run(e *extent) error {
+	buf := mediumBufs.Get().(*[]byte)
+	defer mediumBufs.Put(buf)
+	parts, err := rr.log.readRun(e, max(e.off, rr.off), min(e.end, rr.end), *buf)
+	if err != nil {
+		return err
+	}
+	rr.loaded, rr.loadedPos = *buf, e.pos
+	defer func() { rr.loaded = nil }()
+	for i := range parts {
+		if err := rr.extent(&parts[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// withoutRuns replaces the runs among the extents of [off, end) by ordinary extents. It stops once
+// it has more than limit.
+func (l *logFile) withoutRuns(extents []extent, off, end int64, limit int) (list []extent, _ error) {
+	buf := mediumBufs.Get().(*[]byte)
+	defer mediumBufs.Put(buf)
+	for i := 0; i < len(extents) && len(list) <= limit; i++ {
+		e := &extents[i]
+		if !e.isRun() {
+			list = append(list, *e)
+			continue
+		}
+		parts, err := l.readRun(e, max(e.off, off), min(e.end, end), *buf)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, parts...)
+	}
+	return list, nil
+}

@@ -1,0 +1,279 @@
+package testcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"dfs/chunkserver"
+	"dfs/client"
+	"dfs/internal/dfs"
+	"dfs/internal/suite"
+	"dfs/internal/vfs/vfstest"
+	"dfs/master"
+)
+
+// agedFile is what a file should contain. Each of its blocks has the number of its last write, so
+// that a block which snapshots share counts once.
+type agedFile struct {
+	data   []byte
+	blocks []int
+}
+
+// agedCluster is a cluster whose files are changed for long, with a copy of what they should
+// contain.
+type agedCluster struct {
+	t   *testing.T
+	ctx context.Context
+	cl  *Cluster
+	c   *client.Client
+	rng *rand.Rand
+
+	files     map[string]agedFile
+	snapshots map[string]map[string]agedFile
+	numbers   int // the last one given to a block or a name
+
+	disk   *vfstest.Mem // of the first chunkserver, which has a replica of everything
+	empty  int64        // the bytes that it used without files
+	stored atomic.Int64 // the bytes of its writes to logs since the last phase
+	sent   int64        // those of the client
+}
+
+func withAgedCluster(t *testing.T, capacity int64, scenario func(a *agedCluster)) {
+	a := &agedCluster{rng: suite.Rand(t), files: map[string]agedFile{}, snapshots: map[string]map[string]agedFile{}}
+	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) { c.GarbageGrace = time.Second }}
+	cfg.Chunkserver = func(i int, c *chunkserver.Config) {
+		disk := c.Disks[0].FS.(*vfstest.Mem)
+		if disk.SetCapacity(capacity); i > 0 {
+			return
+		}
+		in := vfstest.NewInject(disk)
+		in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpWrite && strings.HasPrefix(op.Name, "chunks/") {
+				a.stored.Add(int64(op.Len))
+			}
+			return nil
+		})
+		a.disk, c.Disks[0].FS = disk, in
+	}
+	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		a.t, a.ctx, a.cl, a.c = t, ctx, cl, cl.dial(ctx, t)
+		time.Sleep(time.Minute)
+		a.empty = a.onDisk()
+		scenario(a)
+		for name, f := range a.files {
+			wantContent(ctx, t, a.c, name, f.data)
+		}
+		for snapshot, files := range a.snapshots {
+			for name, f := range files {
+				wantContent(ctx, t, a.c, "/.snapshot/"+snapshot+name, f.data)
+			}
+		}
+	})
+}
+
+func (a *agedCluster) onDisk() int64 {
+	capacity, free, err := a.disk.Usage()
+	check(a.t, err)
+	return capacity - free - a.empty
+}
+
+// inDF returns the used space that df shows for each chunkserver.
+func (a *agedCluster) inDF() int64 {
+	totals, err := a.c.StatFS(a.ctx)
+	check(a.t, err)
+	return totals.Used / 3
+}
+
+// live returns the bytes of all files and snapshots in whole blocks, with one more for each
+// unpacked log.
+func (a *agedCluster) live() int64 {
+	blocks := map[int]bool{}
+	for _, files := range append(slices.Collect(maps.Values(a.snapshots)), a.files) {
+		for _, f := range files {
+			for _, b := range f.blocks {
+				blocks[b] = true
+			}
+		}
+	}
+	n := len(blocks)
+	for i := range 256 {
+		logs, err := a.disk.ReadDir(fmt.Sprintf("chunks/%02x", i))
+		check(a.t, err)
+		n += len(logs)
+	}
+	return int64(n) * dfs.BlockSize
+}
+
+func (a *agedCluster) next() int {
+	a.numbers++
+	return a.numbers
+}
+
+// write changes n bytes of an open file.
+func (a *agedCluster) write(f *client.File, off, n int) {
+	a.t.Helper()
+	data, model := pattern(n, a.rng.Uint64()), a.files[f.Name()]
+	model.data = append(model.data, make([]byte, max(0, off+n-len(model.data)))...)
+	copy(model.data[off:], data)
+	for b := off / dfs.BlockSize; b*dfs.BlockSize < off+n; b++ {
+		if b == len(model.blocks) {
+			model.blocks = append(model.blocks, 0)
+		}
+		model.blocks[b] = a.next()
+	}
+	a.files[f.Name()], a.sent = model, a.sent+int64(n)
+	check(a.t, second(f.WriteAt(data, int64(off))))
+}
+
+// open calls use with an open file, which it creates if necessary.
+func (a *agedCluster) open(name string, use func(f *client.File)) {
+	f, err := a.c.OpenFile(a.ctx, name, os.O_RDWR|os.O_CREATE, 0o644)
+	check(a.t, err)
+	use(f)
+	check(a.t, f.Close())
+}
+
+// updateSmallFiles opens and overwrites each of n files a number of times.
+func (a *agedCluster) updateSmallFiles(n, times int) {
+	for range times {
+		for i := range n {
+			a.open(fmt.Sprint("/small", i), func(f *client.File) { a.write(f, 0, 8*dfs.KiB) })
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+func (a *agedCluster) appendLines(n int) {
+	a.open("/log", func(f *client.File) {
+		for range n {
+			a.write(f, len(a.files["/log"].data), 100)
+		}
+	})
+}
+
+// writeAtRandom overwrites an image a number of times, in pages.
+func (a *agedCluster) writeAtRandom(size, times int) {
+	const page = 4 * dfs.BlockSize
+	a.open(fmt.Sprint("/image", a.rng.IntN(3)), func(f *client.File) {
+		if have := len(a.files[f.Name()].data); have < size {
+			a.write(f, have, size-have)
+		}
+		for range times * size / page {
+			a.write(f, a.rng.IntN(size/page)*page, page)
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
+}
+
+// deleteSome removes a third of the files, and cuts the long ones among the others.
+func (a *agedCluster) deleteSome() {
+	for _, name := range slices.Sorted(maps.Keys(a.files)) {
+		f := a.files[name]
+		if n := len(f.blocks) / 2; a.rng.IntN(3) == 0 {
+			check(a.t, a.c.Remove(a.ctx, name))
+			delete(a.files, name)
+		} else if n > 10 {
+			check(a.t, a.c.Truncate(a.ctx, name, int64(n)*dfs.BlockSize))
+			a.files[name] = agedFile{f.data[:n*dfs.BlockSize], f.blocks[:n]}
+		}
+	}
+}
+
+// changeSnapshots takes a snapshot, and deletes any one if there are more than two.
+func (a *agedCluster) changeSnapshots() {
+	name, files := fmt.Sprint("s", a.next()), map[string]agedFile{}
+	for name, f := range a.files {
+		files[name] = agedFile{slices.Clone(f.data), slices.Clone(f.blocks)}
+	}
+	a.snapshots[name] = files
+	check(a.t, second(a.c.CreateSnapshot(a.ctx, "/", name)))
+	if names := slices.Sorted(maps.Keys(a.snapshots)); len(names) > 2 {
+		name = names[a.rng.IntN(len(names))]
+		check(a.t, a.c.DeleteSnapshot(a.ctx, "/", name))
+		delete(a.snapshots, name)
+	}
+}
+
+func (a *agedCluster) restart() {
+	for i := range a.cl.Chunkservers() {
+		check(a.t, errors.Join(a.cl.KillChunkserver(a.ctx, i), a.cl.StartChunkserver(a.ctx, i)))
+		time.Sleep(5 * time.Second)
+	}
+}
+
+// settle compares the space with the live data: the reported space after a minute, and the real one
+// after ten. It also bounds the bytes that a replica has written for each of the client's, unless
+// the bound is 0.
+func (a *agedCluster) settle(phase string, mostWritten float64) {
+	a.t.Helper()
+	time.Sleep(time.Minute)
+	reported := float64(a.inDF()) / float64(a.live())
+	time.Sleep(9 * time.Minute)
+	stored, written := float64(a.onDisk())/float64(a.live()), float64(a.stored.Swap(0))/float64(max(1, a.sent))
+	a.t.Logf("after %s, df has %.2f and the disk %.2f times the %d live bytes", phase, reported, stored, a.live())
+	if reported > 1.2 || stored > 1.5 {
+		a.t.Errorf("after %s, the space does not follow the live data", phase)
+	}
+	if a.sent = 0; mostWritten > 0 {
+		if a.t.Logf("a replica has written %.2f bytes for each", written); written > mostWritten {
+			a.t.Errorf("after %s, that is more than %v", phase, mostWritten)
+		}
+	}
+}
+
+// Small files that were updated in place filled the disks for good.
+func TestSmallFilesAreUpdatedForEver(t *testing.T) {
+	suite.Long(t)
+	files, capacity := 500, int64(64*dfs.MiB)
+	if os.Getenv(suite.CIVariable) != "" {
+		files, capacity = files/16, capacity/8
+	}
+	withAgedCluster(t, capacity, func(a *agedCluster) {
+		a.updateSmallFiles(files, 200)
+		a.settle("updates of small files", 2.5)
+	})
+}
+
+// TestAging runs what a year brings, in a random order.
+func TestAging(t *testing.T) {
+	suite.Long(t)
+	rounds := 6
+	if os.Getenv(suite.CIVariable) != "" {
+		rounds = 2
+	}
+	withAgedCluster(t, 96*dfs.MiB, func(a *agedCluster) {
+		phases := []struct {
+			name        string
+			mostWritten float64
+			run         func()
+		}{
+			{"updates of small files", 4, func() { a.updateSmallFiles(100, 10) }},
+			{"random writes", 4, func() { a.writeAtRandom(3*dfs.MiB, 3) }},
+			{"short lines", 5, func() { a.appendLines(5000) }},
+			{"deletions", 0, a.deleteSome},
+		}
+		for range rounds {
+			for _, phase := range phases {
+				phase.run()
+				if a.rng.IntN(3) == 0 {
+					a.restart()
+				}
+				a.settle(phase.name, phase.mostWritten)
+				if a.rng.IntN(2) == 0 {
+					a.changeSnapshots()
+					a.settle("a change of snapshots", 0)
+				}
+			}
+			a.rng.Shuffle(len(phases), func(i, j int) { phases[i], phases[j] = phases[j], phases[i] })
+		}
+	})
+}
