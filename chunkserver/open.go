@@ -149,6 +149,7 @@ func (s *Server) openStore(ctx context.Context) error {
 		s.start(func() { s.repeat(idleInterval, func() { st.IndexIdle(d.Name) }) })
 		s.start(func() { s.repeat(idleInterval, func() { st.RetryPostponed(d.Name) }) })
 		s.start(func() { s.repeat(garbageInterval, func() { st.CollectGarbage(d.Name) }) })
+		s.start(func() { s.repeat(garbageInterval, func() { st.SaveGarbageMarks(d.Name) }) })
 		s.start(func() { s.repeat(garbageInterval, func() { st.FindReleased(d.Name) }) })
 		if s.cfg.PackAfter > 0 {
 			s.start(func() { s.repeat(s.cfg.PackAfter, func() { st.PackIdle(s.ctx, d.Name) }) })

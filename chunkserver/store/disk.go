@@ -59,6 +59,7 @@ type disk struct {
 
 	garbage      atomic.Int64 // the part of used that is garbage; changed under Store.mu
 	garbageQueue []*garbage   // oldest first, and may have obsolete entries; guarded by Store.mu
+	saved        savedMarks
 
 	// Guarded by Store.mu.
 	replicas           int        // listed in Store.replicas

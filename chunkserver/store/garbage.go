@@ -37,6 +37,9 @@ type garbage struct {
 	since      time.Time
 	until      time.Time
 	round      uint64 // Store.garbageRound at the last Discard
+	// Both are set for a mark that Open has loaded (savedmarks.go).
+	unconfirmed bool // this process has not been told to discard the replica
+	unchecked   bool // the log has not been opened, so its version may be above maxVersion
 }
 
 // current reports whether a queue entry still describes its replica; Store.mu is held. A scan finds
@@ -93,6 +96,7 @@ func (r *Replica) markGarbageLocked(g garbage) {
 		r.disk.removable++
 	}
 	r.updateReserveLocked()
+	r.queueMarkLocked(g.maxVersion)
 }
 
 // refreshGarbage updates a replica that is already garbage, and reports whether it was.
@@ -103,10 +107,17 @@ func (s *Store) refreshGarbage(r *Replica, maxVersion dfs.Version, keep time.Dur
 	if g == nil {
 		return false
 	}
+	if g.unconfirmed && maxVersion < g.maxVersion { // a saved mark must not widen the order
+		r.unmarkGarbageLocked()
+		return false
+	}
 	if g.round != s.garbageRound {
 		r.disk.removable++
 	}
-	g.maxVersion, g.until, g.round = max(g.maxVersion, maxVersion), g.since.Add(keep), s.garbageRound
+	if !g.unchecked { // otherwise the order may rest on the mark, which the log may yet contradict
+		g.maxVersion = max(g.maxVersion, maxVersion)
+	}
+	g.until, g.round, g.unconfirmed = g.since.Add(keep), s.garbageRound, false
 	return true
 }
 
@@ -131,10 +142,12 @@ func (r *Replica) unmarkGarbageLocked() {
 		r.garbage = nil
 		r.countDeadLocked(longAgo)
 		r.updateReserveLocked()
+		r.queueMarkLocked(0)
 	}
 }
 
-// Discarded returns the chunks whose replicas are garbage, in ascending order.
+// Discarded returns the chunks whose replicas are garbage, in ascending order. It includes those
+// that only a mark from before the last restart names.
 func (s *Store) Discarded() []dfs.ChunkID {
 	var ids []dfs.ChunkID
 	s.mu.Lock()
@@ -161,7 +174,7 @@ func (s *Store) SuspendGarbage() {
 	}
 }
 
-// GarbageRound returns how often SuspendGarbage has been called.
+// GarbageRound returns a number that rises with each call of SuspendGarbage.
 func (s *Store) GarbageRound() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -225,6 +238,18 @@ func (d *disk) sweepPacks() {
 // takeGarbage claims the oldest removable garbage of a disk, if space is needed or the garbage has
 // expired. The replica is unusable from then on, and the caller must call removeGarbage.
 func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
+	for {
+		g, claimed := s.nextGarbage(d, needed)
+		if g == nil || claimed {
+			return g
+		}
+		g.checkLog()
+	}
+}
+
+// nextGarbage is like takeGarbage, but does no I/O. It does not claim a replica whose mark is
+// unchecked.
+func (s *Store) nextGarbage(d *disk, needed bool) (_ *garbage, claimed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for len(d.garbageQueue) > 0 && !d.garbageQueue[0].current() {
@@ -235,19 +260,22 @@ func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
 	now := time.Now()
 	for _, g := range d.garbageQueue {
 		if s.closed || d.removable == 0 {
-			return nil
+			return nil, false
 		}
 		if g != nil && (now.Sub(g.since) < minGarbageAge || !needed && now.Before(g.until)) {
-			return nil // all later entries are younger
+			return nil, false // all later entries are younger
 		}
 		if g.current() && g.round == s.garbageRound && g.r.users == 0 && !d.packs.has(g.r.id) {
+			if g.unchecked {
+				return g, false
+			}
 			g.r.gone = true
 			g.r.unmarkGarbageLocked()
-			return g
+			return g, true
 		}
 		s.yieldLocked()
 	}
-	return nil
+	return nil, false
 }
 
 // removeGarbage removes the file of a replica that takeGarbage has claimed. If a crash brings the
@@ -305,9 +333,10 @@ func (s *Store) reclaimAndAllocate(d *disk, n int64) error {
 	}
 }
 
-// Discarded reports whether the replica is garbage: its chunk was deleted.
+// Discarded reports whether the replica is garbage: its chunk was deleted. A mark from before the
+// last restart does not count until the replica is discarded again.
 func (r *Replica) Discarded() bool {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
-	return r.garbage != nil
+	return r.garbage != nil && !r.garbage.unconfirmed
 }

@@ -19,6 +19,7 @@ type listing struct {
 	packs []*pack   // the latest first
 	boot  string    // the id in its bootFile, or ""
 	dead  *deadList // or nil
+	marks []byte    // the contents of its savedMarksFile
 }
 
 // listedFile is a replica's log in a file of its own.
@@ -71,6 +72,7 @@ func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
 		}
 	}
 	for _, i := range usable {
+		disks[i].loadSavedMarks(listings[i].marks)
 		disks[i].adoptBootID(listings[i].boot)
 	}
 	s.findFragments()
@@ -148,7 +150,7 @@ func (d *disk) prepare() error {
 	return nil
 }
 
-// list reads the disk's directories, the tables of its packs and its boot id.
+// list reads the disk's directories, the tables of its packs, its boot id and its saved counts.
 func (d *disk) list(ctx context.Context) (l listing, err error) {
 	for i := range 256 {
 		if ctx.Err() != nil {
@@ -167,7 +169,7 @@ func (d *disk) list(ctx context.Context) (l listing, err error) {
 			}
 		}
 	}
-	l.boot, l.dead = d.readBootID(), d.readDeadList()
+	l.boot, l.marks, l.dead = d.readBootID(), d.readSavedMarks(), d.readDeadList()
 	l.packs, err = d.packs.load()
 	return l, err
 }

@@ -215,6 +215,7 @@ func (s *Store) opened(r *Replica, o *openLog) bool {
 	if s.closed {
 		return false
 	}
+	r.checkSavedMarkLocked(o.x.version)
 	r.open, s.open = o, append(s.open, r)
 	return true
 }
@@ -441,8 +442,8 @@ func (r *Replica) removeIncomplete(cause error) error {
 }
 
 // LostLogs counts the logs that Chunks may have listed, but that turned out to be empty. A crash
-// leaves such files, and so does damage. A disk that returns from being set aside counts too,
-// because it also outdates the chunk report.
+// leaves such files, and so does damage. A disk that returns from being set aside and a saved
+// garbage mark that proves wrong count too, because they also outdate the chunk report.
 func (s *Store) LostLogs() uint64 { return s.lostLogs.Load() }
 
 // shutdown closes the log. With clean set it first syncs the log, unless it is corrupt, and writes
