@@ -27,8 +27,8 @@ func (x *index) deadBytes() int64 {
 	return 0
 }
 
-// longAgo is the time of death for bytes that no writer has just overwritten.
-var longAgo time.Time
+// longAgo returns the time of death for bytes that no writer has just overwritten.
+func longAgo() time.Time { return time.Time{} }
 
 // updateDead records the log's dead bytes, of which any new ones have died at the given time. A
 // corrupt log has none, because a compaction cannot read it. The caller holds mu, or has not shared

@@ -114,7 +114,7 @@ func (d *disk) recallDead(r *Replica, modified int64, saved *deadList) {
 	}
 	if saved != nil && modified < saved.savedAt-int64(mtimeSlack) {
 		if e, listed := saved.logs[r.id]; !listed || e.bytes == r.bytes.Load() {
-			r.setDead(e.dead, longAgo)
+			r.setDead(e.dead, longAgo())
 			return
 		}
 	}

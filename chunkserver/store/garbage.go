@@ -140,7 +140,7 @@ func (r *Replica) unmarkGarbageLocked() {
 			r.disk.removable--
 		}
 		r.garbage = nil
-		r.countDeadLocked(longAgo)
+		r.countDeadLocked(longAgo())
 		r.updateReserveLocked()
 		r.queueMarkLocked(0)
 	}

@@ -58,7 +58,7 @@ func (r *Replica) changeDisk(to *disk) {
 		to.replicas++
 	}
 	r.disk = to
-	r.countDeadLocked(longAgo)
+	r.countDeadLocked(longAgo())
 }
 
 // drop removes a log that a newer one on another disk supersedes. If that fails, the disk is marked

@@ -57,7 +57,7 @@ func (s *Store) RetryPostponed(name string) {
 		}
 		d.s.mu.Lock()
 		delete(d.postponed, r)
-		r.countDeadLocked(longAgo)
+		r.countDeadLocked(longAgo())
 		d.s.mu.Unlock()
 	}
 	if waiting > 0 && time.Since(d.warnedOfNoRoomAt) >= noRoomWarningInterval {

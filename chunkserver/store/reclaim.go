@@ -173,7 +173,7 @@ func (r *Replica) skipIfUncommitted(before int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.x.committed < o.x.lastSeq && r.dead.Load() > before/2 {
-		r.setDead(0, longAgo)
+		r.setDead(0, longAgo())
 	}
 }
 

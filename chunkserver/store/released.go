@@ -39,7 +39,7 @@ func (o *openLog) recountRetained() {
 	for _, s := range x.pinned {
 		x.retained += s.retained
 	}
-	o.updateDead(longAgo)
+	o.updateDead(longAgo())
 	o.mu.Unlock()
 	if o.footer { // It has the old counts, and any record removes it.
 		_ = o.markSyncedLocked(x.synced, x.syncedSeq) // A failed disk has been marked.

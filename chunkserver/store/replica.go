@@ -130,7 +130,7 @@ type openLog struct {
 
 func newOpenLog(r *Replica, log *logFile, x *index) *openLog {
 	o := &openLog{r: r, log: log, x: x, preMark: -1}
-	o.updateDead(longAgo)
+	o.updateDead(longAgo())
 	return o
 }
 
@@ -405,7 +405,7 @@ func (r *Replica) openLocked() (*openLog, error) {
 	o.dirDirty = rec.x.synced <= fileHeaderSize || e == nil && d.packs.has(r.id)
 	if rec.corrupt != nil {
 		o.corrupt, o.structural = rec.corrupt, true
-		o.updateDead(longAgo)
+		o.updateDead(longAgo())
 		r.s.logger.Error("replica is corrupt and quarantined", "chunk", r.id, "disk", d.Name, "error", rec.corrupt)
 	}
 	if rec.tornAt >= 0 && d.failed() == nil {
@@ -567,7 +567,7 @@ func (o *openLog) markCorrupt(log *logFile, err error, structural bool) {
 	first, d := false, o.r.disk
 	if o.log == log && (o.corrupt == nil || structural && !o.structural) {
 		o.corrupt, o.structural, first = err, structural, true
-		o.updateDead(longAgo)
+		o.updateDead(longAgo())
 	}
 	o.mu.Unlock()
 	if first {

@@ -12,7 +12,7 @@ import (
 // read takes them from the records' headers.
 
 const (
-	// runsFrom is the number of extents from which a map has runs.
+	// A map has runs only if it has runsFrom extents, and one more for each maxRun of its bytes.
 	runsFrom = 16
 	// maxRun bounds the bytes of the log that a run covers, all of which each read of it needs.
 	maxRun = 64 * dfs.KiB
@@ -46,7 +46,7 @@ func (m *extentMap) add(r *record, notBefore int64) {
 // continuedBy returns the run or short extent that a short write continues. One record without
 // data, such as a mark, may lie between them. A dropped write cannot, so a run never contains one.
 func (m *extentMap) continuedBy(r *record) (last extent, ok bool) {
-	if r.typ != recWrite || r.len >= dfs.BlockSize || r.off == 0 || m.count < runsFrom {
+	if r.typ != recWrite || r.len >= dfs.BlockSize || r.off == 0 || int64(m.count) < runsFrom+m.live/maxRun {
 		return last, false
 	}
 	var local [1]extent
