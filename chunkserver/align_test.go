@@ -34,6 +34,8 @@ func TestCopyPlan(t *testing.T) {
 		{"below the target's base", logEnd{true, 9, 0, e(10, 1, 20, 4)}, logEnd{true, 6, 5, e(10, 1)}, 3, true, 1},
 		{"below the source's base", logEnd{true, 9, 6, e(10, 1)}, logEnd{true, 4, 0, e(10, 1)}, 4, true, 1},
 		{"at the source's base", logEnd{true, 9, 4, e(10, 1)}, logEnd{true, 4, 0, e(10, 1)}, 4, false, 1},
+		{"longest tail", logEnd{true, 3 + maxTailCopy, 0, e(10, 1)}, logEnd{true, 3, 0, e(10, 1)}, 3, false, 1},
+		{"tail too long", logEnd{true, 4 + maxTailCopy, 0, e(10, 1)}, logEnd{true, 3, 0, e(10, 1)}, 3, true, 1},
 	}
 	for _, tt := range tests {
 		keep, whole := copyPlan(tt.source, tt.target)

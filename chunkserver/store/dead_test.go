@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"io"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
 )
@@ -299,4 +301,152 @@ func TestDeadBytesAfterARestart(t *testing.T) {
 			})
 		})
 	}
+}
+
+// withDeadBytes returns a new replica whose bytes have all been overwritten once.
+func withDeadBytes(t *testing.T, s *Store) (*overwriter, *Replica) {
+	t.Helper()
+	o := fillDisk(t, s, 1, 16*dfs.BlockSize)
+	o.rewriteAll(t, 1)
+	wantDead(t, s, 16)
+	return o, replica(t, s, 1)
+}
+
+func wantDead(t *testing.T, s *Store, blocks int64) {
+	t.Helper()
+	if got := s.Usage()[0].Dead; got != blocks*dfs.BlockSize {
+		t.Errorf("the disk has %d dead bytes, want %d blocks", got, blocks)
+	}
+}
+
+// No compaction can free the dead bytes of a corrupt log.
+func TestCorruptLogHasNoDeadBytes(t *testing.T) {
+	fsys := memOf(t, dfs.GiB)
+	s := openStore(t, fsys, testOptions())
+	o, r := withDeadBytes(t, s)
+	f, err := fsys.OpenFile(chunkFile(r.id), os.O_RDWR, 0)
+	must(t, err)
+	must(t, writeAt(f, []byte("bad"), r.open.x.end-100))
+	must(t, f.Close())
+	_, err = r.ReadAt(0, int64(len(o.want[r.id])))
+	wantErr(t, err, dfserr.ErrCorrupt)
+	wantDead(t, s, 0)
+}
+
+// All bytes of a discarded log count as free already, also after a late write.
+func TestDiscardedLogHasNoDeadBytes(t *testing.T) {
+	s := openStore(t, memOf(t, dfs.GiB), testOptions())
+	o, r := withDeadBytes(t, s)
+	must(t, s.Discard(r.id, 1, time.Hour))
+	next(t, r, write(0, o.want[r.id]))
+	wantDead(t, s, 0)
+}
+
+// The dead bytes of a postponed log do not count even if they grow, but the next start knows them.
+func TestDeadBytesOfAPostponedLog(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fsys := memOf(t, dfs.GiB)
+		s := openStore(t, fsys, compacting())
+		o, r := withDeadBytes(t, s)
+		r.postpone(dfserr.ErrNoSpace)
+		o.rewriteAll(t, 1)
+		wantDead(t, s, 0)
+		time.Sleep(saveDeadEvery)
+		s.eachDisk(s.FindReleased)
+		s.Kill()
+		wantDead(t, openStore(t, fsys, compacting()), 32)
+	})
+}
+
+// A list says that all other logs have no dead bytes, so it must wait for the unchecked ones.
+func TestDeadListWaitsForUncheckedLogs(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fsys := memOf(t, dfs.GiB)
+		s := openStore(t, fsys, compacting())
+		withDeadBytes(t, s)
+		s.Kill()
+		s = openStore(t, fsys, compacting())
+		time.Sleep(saveDeadEvery)
+		s.disks[0].saveDeadList()
+		s.Kill()
+		s = openStore(t, fsys, compacting())
+		s.eachDisk(s.FindReleased)
+		wantDead(t, s, 16)
+	})
+}
+
+// Once the clock has gone back, a log that has changed seems to be older than the list.
+func TestDeadListAfterTheClockWentBack(t *testing.T) {
+	fsys := memOf(t, dfs.GiB)
+	bubble.Test(t, func(t *testing.T) {
+		s := openStore(t, fsys, compacting())
+		fillDisk(t, s, 1, 16*dfs.BlockSize)
+		time.Sleep(saveDeadEvery)
+		s.eachDisk(s.FindReleased)
+	})
+	bubble.Test(t, func(t *testing.T) { // Each bubble starts at the same time.
+		s := openStore(t, fsys, compacting())
+		next(t, replica(t, s, 1), write(0, fill(1, 16*dfs.BlockSize)))
+		s.Kill()
+		s = openStore(t, fsys, compacting())
+		s.eachDisk(s.FindReleased)
+		wantDead(t, s, 16)
+	})
+}
+
+// A compaction cannot free what uncommitted mutations have overwritten, so the next one waits for a
+// commit.
+func TestUncommittedOverwritesAreCompactedOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const size = 16 * dfs.BlockSize
+		in, renames := vfstest.NewInject(memOf(t, dfs.GiB)), 0
+		s := openStore(t, in, compacting())
+		fillDisk(t, s, 1, size)
+		r := replica(t, s, 1)
+		seq := next(t, r, write(0, fill(2, size)))
+		in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+			if op.Kind == vfstest.OpRename && strings.Contains(op.Name, compactSuffix) {
+				if renames++; renames > 1 {
+					return &vfstest.Fault{} // This ends an endless loop.
+				}
+			}
+			return nil
+		})
+		time.Sleep(idleAfter)
+		if reclaimAll(s); renames != 1 {
+			t.Fatalf("the log was compacted %d times", renames)
+		}
+		wantDead(t, s, 0)
+		must(t, r.SetCommitted(seq))
+		wantDead(t, s, 16)
+	})
+}
+
+// The rename of a compacted log may not be durable then, so later writes could be lost with it.
+func TestFailedSharedSyncOfADirectoryFailsTheDisk(t *testing.T) {
+	in := vfstest.NewInject(memOf(t, dfs.GiB))
+	s := openStore(t, in, testOptions())
+	_, r := withDeadBytes(t, s)
+	in.SetFaults(func(op vfstest.Op) *vfstest.Fault {
+		if op.Kind == vfstest.OpSyncDir && op.Name == chunkDir(r.id) {
+			return &vfstest.Fault{}
+		}
+		return nil
+	})
+	wantErr(t, r.compact(true), dfserr.ErrDiskFailed)
+	wantErr(t, s.disks[0].failed(), dfserr.ErrDiskFailed)
+}
+
+// Other writers may take all the space that compactions free.
+func TestWriteStopsWaitingDespiteProgress(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := openStore(t, memOf(t, dfs.GiB), testOptions())
+		var since time.Time
+		for d := s.disks[0]; s.mayWait(&since) && time.Since(since) <= maxCompactWait; time.Sleep(time.Second) {
+			d.compactedAt.Store(d.budget.now())
+		}
+		if waited := time.Since(since); waited != maxCompactWait {
+			t.Errorf("the write has waited %v, want %v", waited, maxCompactWait)
+		}
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"time"
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
@@ -80,6 +81,36 @@ func TestReleasedBytesAreCountedExactly(t *testing.T) {
 	}
 	if recounts == 0 {
 		t.Error("no release needed a recount")
+	}
+}
+
+// A recount scans the log without a lock, and must allow for what happens meanwhile.
+func TestLogChangesDuringARecount(t *testing.T) {
+	for _, change := range []string{"write", "release"} {
+		t.Run(change, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				in := vfstest.NewInject(memOf(t, dfs.GiB))
+				s := openStore(t, in, compacting())
+				r, pins := addLayers(t, s, testChunk, 2)
+				must(t, r.SetVersion(100, pins[0], pins[1], 99))
+				next(t, r, write(0, fill(7, dfs.BlockSize)))
+				must(t, r.SetVersion(101, pins[0], 99))
+				in.SetFaults(func(vfstest.Op) *vfstest.Fault { return delayed(time.Minute) })
+				go s.eachDisk(s.FindReleased)
+				time.Sleep(time.Second)
+				if in.SetFaults(nil); change == "write" {
+					next(t, r, write(dfs.BlockSize, fill(8, dfs.BlockSize)))
+				} else {
+					must(t, r.SetVersion(102, pins[0]))
+				}
+				time.Sleep(time.Minute)
+				s.eachDisk(s.FindReleased)
+				want, err := r.Retained()
+				if must(t, err); r.open.x.retained != want.Total {
+					t.Errorf("%d bytes count as retained, want %d", r.open.x.retained, want.Total)
+				}
+			})
+		})
 	}
 }
 

@@ -201,3 +201,39 @@ func TestLongTableOfWriters(t *testing.T) {
 		t.Error("the last writer is forgotten")
 	}
 }
+
+// A snapshot retains only the lines before it, although the next ones continue them in the log.
+func TestRunEndsAtASnapshot(t *testing.T) {
+	const lines = 100
+	r, data := withLines(t, vfstest.NewMem(), testOptions(), 0)
+	must(t, r.SetVersion(2, 5)) // Between the lines, the pin's record would end the run anyway.
+	data = appendLines(t, r, data, lines)
+	must(t, r.SetVersion(10, 5))
+	data = appendLines(t, r, data, lines)
+	next(t, r, write(0, fill(1, len(data))))
+	if got := r.open.x.retained; got != lines*lineBytes {
+		t.Errorf("%d bytes count as retained, want %d", got, lines*lineBytes)
+	}
+}
+
+// A read takes the bounds of a run on trust, so a footer with impossible ones must be refused.
+func TestFooterWithAnImpossibleRun(t *testing.T) {
+	const pos, end = dfs.MiB, 2 * dfs.MiB
+	for name, tc := range map[string]struct {
+		pos, runEnd int64
+		valid       bool
+	}{
+		"longest":        {pos, pos + maxRun, true},
+		"too long":       {pos, pos + maxRun + 1, false},
+		"backwards":      {pos, pos - 1, false},
+		"beyond the log": {end - dfs.KiB, end + 1, false},
+	} {
+		x := newIndex(&fileHeader{cluster: 1, chunk: 2, created: 3})
+		x.length = lineBytes
+		x.extents.insert(extent{end: lineBytes, recEnd: lineBytes, pos: tc.pos, runEnd: tc.runEnd})
+		payload, _ := x.encodeFooter()
+		if _, err := decodeFooter(payload, &trailer{end: end}, nil); (err == nil) != tc.valid {
+			t.Errorf("%s: decodeFooter returns %v", name, err)
+		}
+	}
+}

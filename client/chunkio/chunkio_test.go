@@ -430,6 +430,23 @@ func TestWriteSurvivesPrimary(t *testing.T) {
 	})
 }
 
+// An append's least offset holds up to the version for which the client has learned it.
+func TestLeastOffsetOfAnAppend(t *testing.T) {
+	run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
+		m := appendOf([]byte("line"))
+		m.MinOff, m.MinOffVersion = 100, b.loc().Version
+		if res, err := b.x.NewWriter(b.loc()).Do(t.Context(), m); err != nil || res.Off != 100 {
+			t.Errorf("with that version, the append went to %d: %v", res.Off, err)
+		}
+		b.Reconfigure(b.chunk, b.Servers[2], b.Servers[0])
+		m = appendOf([]byte("line"))
+		m.MinOff, m.MinOffVersion = 200, b.loc().Version-1
+		if res, err := b.x.NewWriter(b.loc()).Do(t.Context(), m); err != nil || res.Off != 104 {
+			t.Errorf("with a later version, the append went to %d: %v", res.Off, err)
+		}
+	})
+}
+
 // TestAppendIsNotRepeated loses acknowledgements, and the configuration changes under the writer:
 // each append is there once.
 func TestAppendIsNotRepeated(t *testing.T) {
