@@ -450,3 +450,23 @@ func TestWriteStopsWaitingDespiteProgress(t *testing.T) {
 		}
 	})
 }
+
+// A start forgot the dead bytes of a log that was overwritten and packed after the list was saved.
+func TestDeadBytesInANewPackAfterARestart(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fsys, opts := memOf(t, dfs.GiB), compacting()
+		opts.PackLeast = 1
+		s := openStore(t, fsys, opts)
+		o := fillDisk(t, s, 1, dfs.KiB)
+		time.Sleep(saveDeadEvery)
+		s.eachDisk(s.FindReleased)
+		o.rewriteAll(t, 50)
+		must(t, packAll(s))
+		want := s.Usage()[0].Dead
+		s.Kill()
+		s = openStore(t, fsys, opts)
+		if s.eachDisk(s.FindReleased); s.Usage()[0].Dead != want || !inPack(t, s, 1) {
+			t.Errorf("%d dead bytes are known of %d, or the log is not packed", s.Usage()[0].Dead, want)
+		}
+	})
+}

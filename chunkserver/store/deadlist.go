@@ -103,7 +103,7 @@ func (d *disk) saveDeadList() {
 // uncheckedLog is a log whose dead bytes are not known.
 type uncheckedLog struct {
 	r        *Replica
-	modified int64 // in nanoseconds since 1970; 0 for a packed log
+	modified int64 // in nanoseconds since 1970
 }
 
 // recallDead takes a log's dead bytes from the saved list, which may be nil, or else leaves the log

@@ -60,6 +60,7 @@ type packs struct {
 // pack is one pack file.
 type pack struct {
 	packHeader
+	modified int64 // its mtime in nanoseconds since 1970, if Open has listed it
 	// Changed under sweepMu.
 	live []*packed // the logs that are not wiped, by slot
 	logs int       // the number of those, plus lost
@@ -239,6 +240,9 @@ func (p *packs) load() (list []*pack, err error) {
 		d.s.opts.Listed.Add(1)
 		p.last = max(p.last, number)
 		if k, err := p.loadPack(name, number); err == nil {
+			if info, err := entry.Info(); err == nil {
+				k.modified = info.ModTime().UnixNano()
+			}
 			list = append(list, k)
 		} else if !errors.Is(err, dfserr.ErrCorrupt) {
 			return nil, diskError(d.Disk, "read "+name+" of", err)
@@ -286,7 +290,7 @@ func (p *packs) addReplicas(k *pack, saved *deadList) {
 			r.packed.Store(e)
 			r.setBytes(e.size)
 			s.putLocked(r)
-			d.recallDead(r, 0, saved)
+			d.recallDead(r, k.modified, saved)
 		case r.disk == d:
 			p.scheduleWipe(e, false)
 			p.needSync = true

@@ -10,7 +10,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
 )
@@ -76,7 +75,6 @@ func TestLineCostsTheSameInALongFile(t *testing.T) {
 // The scan of a long log keeps no list of its records, and gives the same results as that of a
 // short one.
 func TestLongHistory(t *testing.T) {
-	suite.Long(t)
 	fsys := vfstest.NewCrashable()
 	r, data := withLines(t, fsys, testOptions(), maxKeptRecords+100)
 	snapshot := slices.Clone(data)
