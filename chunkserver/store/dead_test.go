@@ -470,3 +470,51 @@ func TestDeadBytesInANewPackAfterARestart(t *testing.T) {
 		}
 	})
 }
+
+// The headers of scattered writes counted as dead, although a base needs as many.
+func TestHeadersOfScatteredWritesAreLive(t *testing.T) {
+	s := openStore(t, memOf(t, dfs.GiB), testOptions())
+	r, err := s.Create(testChunk, 1)
+	must(t, err)
+	rng := rand.New(rand.NewPCG(1, 2))
+	for step := range 3000 {
+		m := write(rng.Int64N(3000)*8+int64(step%2)*dfs.FrameSize, fill(1, 8))
+		if step%10 == 0 {
+			m = &Mutation{Kind: KindZero, Off: m.Off, Len: 12}
+		}
+		must(t, r.SetCommitted(next(t, r, m)))
+		if x := &r.open.x.extents; x.stretches != len(x.ranges()) {
+			t.Fatalf("step %d: %d stretches are counted of %d", step, x.stretches, len(x.ranges()))
+		}
+	}
+	before, dead := r.DiskBytes(), s.Usage()[0].Dead
+	compactAll(t, r)
+	if freed := before - r.DiskBytes(); max(freed-dead, dead-freed) > 2*dfs.BlockSize {
+		t.Errorf("%d bytes counted as dead, and a compaction has freed %d", dead, freed)
+	}
+}
+
+// The zeros after the logs of busy databases made writers of other files fail.
+func TestPreallocationGivesWay(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const logs, size = 60, 256 * dfs.KiB
+		s := openStore(t, memOf(t, 40*dfs.MiB), compacting())
+		o := fillDisk(t, s, logs, size)
+		update := func() {
+			for id := range o.want {
+				must(t, o.write(t, id, 0, fill(1, 100)))
+				must(t, replica(t, s, id).Sync())
+			}
+		}
+		for range 2 * preallocAfterSyncs {
+			update()
+		}
+		if used := s.Usage()[0].Used; used < logs*size*3/2 || s.disks[0].shortage() > enoughSpace {
+			t.Fatalf("the logs and their zeros take %d bytes", used)
+		}
+		for id := range dfs.ChunkID(20) {
+			streamed(t, s, 100+id, dfs.MiB, dfs.MiB)
+			update()
+		}
+	})
+}

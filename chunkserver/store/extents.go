@@ -59,6 +59,8 @@ type extentMap struct {
 	spans [][]extent // by offset / extentSpan
 	count int
 	live  int64 // total length
+	// stretches counts the groups of adjacent extents in a span. A base needs a record for each.
+	stretches int
 }
 
 // all iterates over the extents in order. The caller must not modify them.
@@ -156,5 +158,18 @@ func (m *extentMap) replace(off, end int64, with *extent) {
 		m.live += e.end - e.off
 	}
 	m.count += n - (j - i)
-	m.spans[off/extentSpan] = slices.Replace(span, i, j, put[:n]...)
+	m.stretches -= stretchesAt(span, i, j)
+	span = slices.Replace(span, i, j, put[:n]...)
+	m.stretches += stretchesAt(span, i, i+n)
+	m.spans[off/extentSpan] = span
+}
+
+// stretchesAt returns how many stretches begin with one of the extents from first to last.
+func stretchesAt(span []extent, first, last int) (n int) {
+	for k := first; k <= last && k < len(span); k++ {
+		if k == 0 || span[k-1].end != span[k].off {
+			n++
+		}
+	}
+	return n
 }

@@ -250,7 +250,8 @@ func (x *index) seen(off, n int64) Seen {
 
 // garbage returns how many bytes of the log compaction would save, roughly.
 func (x *index) garbage() int64 {
-	return x.end - fileHeaderSize - x.extents.live - x.retained - x.baseOverhead
+	newHeaders := int64(max(0, x.extents.stretches-x.baseExt)) * (recordHeaderSize + 4)
+	return x.end - fileHeaderSize - x.extents.live - x.retained - x.baseOverhead - newHeaders
 }
 
 // encodeState appends the chunk state that base records and footers share. The table of writers

@@ -48,6 +48,10 @@ func (o *openLog) preallocateLocked() error {
 	if from-x.end >= fresh { // the next append is probably as long as the last
 		return nil
 	}
+	if spare, limit, err := d.headroom(); err != nil || spare < limit { // Zeros must not make a disk low on space.
+		o.smallSyncs = 0
+		return nil
+	}
 	n := (x.end+min(x.end, maxPrealloc)-from)/zeroPage + 1
 	err := d.tryAllocate(n * zeroPage)
 	if err == nil {
@@ -112,25 +116,29 @@ func (s *Store) TrimIdlePrealloc(name string) {
 	s.trimPrealloc(idle)
 }
 
-// trimPrealloc frees the preallocation of the given replicas.
-func (s *Store) trimPrealloc(list []*Replica) {
+// trimPrealloc frees the preallocation of the given replicas, and reports whether they had any.
+func (s *Store) trimPrealloc(list []*Replica) (freed bool) {
 	for _, r := range list {
-		if err := r.trimPrealloc(); err != nil {
+		had, err := r.trimPrealloc()
+		if err != nil {
 			s.logger.Warn("cannot truncate preallocation", "chunk", r.id, "error", err)
 		}
+		freed = freed || had
 	}
+	return freed
 }
 
 // trimPrealloc frees the preallocation of an open log. Closing a log has already done so.
-func (r *Replica) trimPrealloc() error {
+func (r *Replica) trimPrealloc() (had bool, err error) {
 	o := r.logIfOpen()
 	if o == nil {
-		return nil
+		return false, nil
 	}
 	o.appendMu.Lock()
 	defer o.appendMu.Unlock()
 	if o.checkIntact() != nil || r.disk.failed() != nil {
-		return nil
+		return false, nil
 	}
-	return o.trimPreallocLocked()
+	had = o.preallocEnd > o.x.end
+	return had, o.trimPreallocLocked()
 }

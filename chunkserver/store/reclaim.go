@@ -245,12 +245,14 @@ func (s *Store) compactDisk(d *disk) {
 	}
 }
 
-// reclaimSpace compacts due logs. If the disk is low on space, it also moves logs away, and looks
-// for dead bytes that it does not know yet. It returns false if it had nothing to do.
+// reclaimSpace compacts due logs. If the disk is low on space, it also frees preallocation, moves
+// logs away, and looks for dead bytes that it does not know yet. It returns false if it had nothing
+// to do.
 func (s *Store) reclaimSpace(d *disk, low bool) bool {
 	if !low {
 		return s.compactBest(d)
 	}
+	s.freeAllocated(d)
 	moved := s.moveLogsAway(d)
 	return s.compactBest(d) || moved || d.checkLogs()
 }
