@@ -62,7 +62,7 @@ func TestChunkPermitNamesItsSnapshot(t *testing.T) {
 }
 
 // Snapshots of an unchanged file take no space on the chunkservers. Those of an overwritten file
-// give it back without any further use of the file.
+// give it back without any further use of the file. A disk may keep a third more than it counts.
 func TestSnapshotSpaceOnChunkservers(t *testing.T) {
 	suite.Long(t)
 	const size = 256 * dfs.KiB
@@ -74,7 +74,10 @@ func TestSnapshotSpaceOnChunkservers(t *testing.T) {
 			t.Helper()
 			time.Sleep(time.Minute)
 			for i, disk := range disks {
-				if capacity, free, err := disk.Usage(); err != nil || (capacity-free)/size != want {
+				if used := cl.ChunkserverFigures(i).Disks[0].Used; (used+size/8)/size != want {
+					t.Fatalf("%s, chunkserver %d counts %d bytes as used, want %d copies of %d", when, i, used, want, size)
+				}
+				if capacity, free, err := disk.Usage(); err != nil || (capacity-free)/size > want+want/3 {
 					t.Fatalf("%s, chunkserver %d uses %d bytes, want %d copies of %d (%v)", when, i, capacity-free, want, size, err)
 				}
 			}

@@ -11,7 +11,7 @@ import (
 
 // maxKeptRecords is how many record headers a history keeps in memory. A log of short lines can
 // have millions, so a longer history reads them again for each use.
-const maxKeptRecords = 1 << 14
+const maxKeptRecords = 1 << 16
 
 // history is the record headers of a part of a log.
 type history struct {

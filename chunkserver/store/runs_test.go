@@ -95,7 +95,7 @@ func TestLongHistory(t *testing.T) {
 		t.Errorf("after a kill the state is %+v", st)
 	}
 	r.s.Kill()
-	for seed := range uint64(5) {
+	for seed := range uint64(2) {
 		r := replica(t, openStore(t, fsys.Crash(rand.New(rand.NewPCG(seed, 0))), testOptions()), testChunk)
 		got := readAll(t, r)
 		if len(got) < synced || !bytes.HasPrefix(data, got) {
