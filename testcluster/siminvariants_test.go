@@ -124,7 +124,7 @@ func wrongRecord(index dfs.Index, before, after *chunks.Record) string {
 		return "a server is listed twice"
 	case (after.Coded == nil) == (len(after.Replicas) == 0):
 		return "the chunk must have either replicas or a stripe"
-	case before.Born && !after.Born:
+	case before.Born && !after.Born && after.Counted.Version != dfs.Version(index): // A revert restarts a chunk without logs.
 		return "the chunk is no longer born"
 	case slices.Contains(after.Joining, members[0]):
 		return "the primary is joining"
