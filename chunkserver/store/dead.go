@@ -41,7 +41,7 @@ func (o *openLog) updateDead(diedAt time.Time) {
 	o.r.setDead(o.x.deadBytes(), diedAt)
 	if o.x.overcounted {
 		o.x.overcounted = false
-		o.r.checkLater()
+		o.r.countLater()
 	}
 }
 

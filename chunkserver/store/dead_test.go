@@ -359,7 +359,7 @@ func TestDeadBytesOfAPostponedLog(t *testing.T) {
 }
 
 // A list says that all other logs have no dead bytes, so it must wait for the unchecked ones.
-func TestDeadListWaitsForUncheckedLogs(t *testing.T) {
+func TestDeadListWaitsForUncountedLogs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := memOf(t, dfs.GiB)
 		s := openStore(t, fsys, compacting())

@@ -25,8 +25,8 @@ const (
 	saveDeadEvery = 10 * time.Minute
 	// mtimeSlack covers the coarse clock of a file system.
 	mtimeSlack = 5 * time.Second
-	// checkTime is how long the store opens logs at a time.
-	checkTime = 100 * time.Millisecond
+	// countTime is how long the store opens logs at a time.
+	countTime = 100 * time.Millisecond
 )
 
 // deadList is the contents of deadListFile. Logs without an entry had no dead bytes.
@@ -40,7 +40,10 @@ type deadEntry struct{ bytes, dead int64 }
 // readDeadList returns the disk's list, or nil if it has none that can be trusted.
 func (d *disk) readDeadList() *deadList {
 	b, err := vfs.ReadFile(d.FS, deadListFile, maxDeadList)
-	if errors.Is(err, fs.ErrNotExist) {
+	if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			d.logger.Warn("cannot read the list of dead bytes; will count them again", "disk", d.Name, "error", err)
+		}
 		return nil
 	}
 	b, ok := bytes.CutPrefix(b, []byte(deadListMagic))
@@ -73,7 +76,7 @@ func (d *disk) saveDeadList() {
 		entries.u64(uint64(r.dead.Load()))
 	}
 	s.mu.Lock()
-	known := len(d.unchecked) == 0
+	known := len(d.uncounted) == 0
 	if known {
 		for r := range d.postponed {
 			add(r)
@@ -100,14 +103,14 @@ func (d *disk) saveDeadList() {
 	d.savedSums = sums
 }
 
-// uncheckedLog is a log whose dead bytes are not known.
-type uncheckedLog struct {
+// uncountedLog is a log whose dead bytes are not known.
+type uncountedLog struct {
 	r        *Replica
 	modified int64 // in nanoseconds since 1970
 }
 
 // recallDead takes a log's dead bytes from the saved list, which may be nil, or else leaves the log
-// to checkLogs. Open calls it for each replica.
+// to countLogs. Open calls it for each replica.
 func (d *disk) recallDead(r *Replica, modified int64, saved *deadList) {
 	if r.id.IsStripe() || r.bytes.Load() <= dfs.BlockSize || d.s.opts.NoCompaction {
 		return
@@ -118,22 +121,22 @@ func (d *disk) recallDead(r *Replica, modified int64, saved *deadList) {
 			return
 		}
 	}
-	d.unchecked = append(d.unchecked, uncheckedLog{r, modified})
+	d.uncounted = append(d.uncounted, uncountedLog{r, modified})
 }
 
-// sortUnchecked puts the most recently written logs first, because they have the most dead bytes.
-func (d *disk) sortUnchecked() {
-	slices.SortFunc(d.unchecked, func(a, b uncheckedLog) int {
+// sortUncounted puts the most recently written logs first, because they have the most dead bytes.
+func (d *disk) sortUncounted() {
+	slices.SortFunc(d.uncounted, func(a, b uncountedLog) int {
 		return cmp.Or(cmp.Compare(b.modified, a.modified), cmp.Compare(a.r.id, b.r.id))
 	})
 }
 
-// checkLater leaves the log to checkLogs.
-func (r *Replica) checkLater() {
+// countLater leaves the log to countLogs.
+func (r *Replica) countLater() {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
 	if !r.s.opts.NoCompaction {
-		r.disk.unchecked = append(r.disk.unchecked, uncheckedLog{r: r})
+		r.disk.uncounted = append(r.disk.uncounted, uncountedLog{r: r})
 	}
 }
 
@@ -141,15 +144,15 @@ func (r *Replica) checkLater() {
 // after a start, or after the deletion of a snapshot. Now and then it saves the counts. The caller
 // calls FindReleased periodically, from one goroutine for each disk.
 func (s *Store) FindReleased(name string) {
-	if d := s.diskNamed(name); d != nil && !d.checkLogs() {
+	if d := s.diskNamed(name); d != nil && !d.countLogs() {
 		d.saveDeadList()
 	}
 }
 
-// checkLogs counts the dead bytes of some unchecked logs. It returns false if there are none.
-func (d *disk) checkLogs() (some bool) {
-	for until := time.Now().Add(checkTime); time.Now().Before(until); some = true {
-		r := d.nextUnchecked()
+// countLogs counts the dead bytes of some uncounted logs. It returns false if there are none.
+func (d *disk) countLogs() (some bool) {
+	for until := time.Now().Add(countTime); time.Now().Before(until); some = true {
+		r := d.nextUncounted()
 		if r == nil {
 			break
 		}
@@ -164,14 +167,14 @@ func (d *disk) checkLogs() (some bool) {
 	return some
 }
 
-func (d *disk) nextUnchecked() *Replica {
+func (d *disk) nextUncounted() *Replica {
 	d.s.mu.Lock()
 	defer d.s.mu.Unlock()
-	if len(d.unchecked) == 0 {
-		d.unchecked = nil
+	if len(d.uncounted) == 0 {
+		d.uncounted = nil
 		return nil
 	}
-	r := d.unchecked[0].r
-	d.unchecked = d.unchecked[1:]
+	r := d.uncounted[0].r
+	d.uncounted = d.uncounted[1:]
 	return r
 }

@@ -66,7 +66,7 @@ type disk struct {
 	discarded          int        // those that are garbage
 	removable          int        // those that were discarded in the current Store.garbageRound
 	duplicated         []*Replica // those of which Open found a second log here
-	unchecked          []uncheckedLog
+	uncounted          []uncountedLog
 	toCompact          []*Replica
 	compacting         bool      // compactDisk is running
 	nothingToReclaimAt time.Time // when it last found no space to reclaim

@@ -162,7 +162,7 @@ func (s *Store) SuspectReplicas() (stale, readOnly []dfs.ChunkID) {
 		return nil, nil
 	}
 	s.mu.Lock()
-	s.scanLocked(s.replicas, func(r *Replica) {
+	s.scanLocked(func(r *Replica) {
 		if r.staleLocked() {
 			stale = append(stale, r.id)
 		}

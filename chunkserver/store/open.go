@@ -66,7 +66,7 @@ func (s *Store) openDisks(ctx context.Context, configs []Disk) error {
 		for _, f := range listings[i].files {
 			s.addFile(d, f, listings[i].dead)
 		}
-		d.sortUnchecked()
+		d.sortUncounted()
 		for _, k := range listings[i].packs {
 			d.packs.addReplicas(k, listings[i].dead)
 		}

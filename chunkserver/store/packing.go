@@ -67,7 +67,7 @@ func (s *Store) PackIdle(ctx context.Context, name string) {
 func (s *Store) takeIdle(d *disk) []*Replica {
 	var idle []*Replica
 	s.mu.Lock()
-	s.scanLocked(s.replicas, func(r *Replica) {
+	s.scanLocked(func(r *Replica) {
 		if r.disk != d || r.bytes.Load() > maxPacked || r.packed.Load() != nil {
 			return
 		}

@@ -254,5 +254,5 @@ func (s *Store) reclaimSpace(d *disk, low bool) bool {
 	}
 	s.freeAllocated(d)
 	moved := s.moveLogsAway(d)
-	return s.compactBest(d) || moved || d.checkLogs()
+	return s.compactBest(d) || moved || d.countLogs()
 }

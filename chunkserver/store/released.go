@@ -30,7 +30,7 @@ func (o *openLog) recountRetained() {
 		return
 	}
 	if !slices.Equal(exact.pins, pins) || !x.pins.includes(pins) || len(x.pinned) < n { // A pin has gone meanwhile.
-		o.r.checkLater()
+		o.r.countLater()
 		return
 	}
 	o.mu.Lock()

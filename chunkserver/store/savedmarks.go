@@ -16,7 +16,7 @@ import (
 // Each disk saves its garbage marks in a file, so that garbage still counts as free space after a
 // restart. The file is never synced, and may be incomplete, damaged or outdated. A replica with a
 // mark from it is therefore removed only after two more steps: the present leader has discarded it
-// again, and its log has shown that it was not revived or created anew since the mark was saved.
+// again, and its log has shown that it was not revived or created again since the mark was saved.
 // Each record is valid by itself, so any mixture of old and new contents is a usable file.
 
 const (
@@ -35,8 +35,7 @@ type savedMarks struct {
 
 	saving atomic.Bool // saveMarks is running, and owns the fields below
 	length int64       // of the file's records
-	// retryAt is set if the file's contents are unknown. The file is then written anew at that
-	// time.
+	// retryAt is set if the file's contents are unknown. The file is then rewritten at that time.
 	retryAt time.Time
 }
 
@@ -157,7 +156,7 @@ func (s *Store) saveLastMarks() {
 	}
 }
 
-// saveMarks appends the pending records. It writes the file anew once most of its records are
+// saveMarks appends the pending records. It rewrites the file once most of its records are
 // obsolete, so that the work for each deletion is constant on average. last overrides the backoff.
 func (d *disk) saveMarks(last bool) {
 	m := &d.saved

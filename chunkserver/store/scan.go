@@ -48,11 +48,11 @@ func (s *Store) yieldLocked() {
 	}
 }
 
-// scanLocked calls visit for the replicas in a map that mu guards, and yields in between. Go allows
-// a map to change during iteration: a replica that stays in it is visited exactly once, and one
-// that is added or removed may be skipped. A chunk that is removed and added may be visited twice.
-func (s *Store) scanLocked(replicas map[dfs.ChunkID]*Replica, visit func(r *Replica)) {
-	for _, r := range replicas {
+// scanLocked calls visit for the store's replicas, and yields in between. Go allows a map to change
+// during iteration: a replica that stays in it is visited exactly once, and one that is added or
+// removed may be skipped. A chunk that is removed and added may be visited twice.
+func (s *Store) scanLocked(visit func(r *Replica)) {
+	for _, r := range s.replicas {
 		visit(r)
 		s.yieldLocked()
 	}
@@ -70,12 +70,12 @@ type candidate struct {
 	bytes int64
 }
 
-// rank returns the replicas on disk d, in descending order of value. It
-// omits garbage and replicas whose value is 0. It calls value with mu held.
+// rank returns the replicas on disk d, in descending order of value. It omits garbage and replicas
+// whose value is 0. It calls value with mu held.
 func (s *Store) rank(d *disk, value func(r *Replica) int64) []candidate {
 	var list []candidate
 	s.mu.Lock()
-	s.scanLocked(s.replicas, func(r *Replica) {
+	s.scanLocked(func(r *Replica) {
 		if r.disk != d || r.garbage != nil {
 			return
 		}

@@ -78,7 +78,7 @@ func TestPeriodicWorkVisitsNoReplica(t *testing.T) {
 		s.SuspendGarbage()
 		time.Sleep(2 * minGarbageAge)
 		d := s.disks[0]
-		d.checkLogs()
+		d.countLogs()
 		if got := steps(s, func() {
 			s.Usage()
 			s.SuspectReplicas()

@@ -41,7 +41,7 @@ func (s *Store) SaveScrubPosition(name string, p ScrubPosition) error {
 func (s *Store) Unscrubbed(name string, after dfs.ChunkID) (ids []dfs.ChunkID, bytes int64) {
 	d := s.diskNamed(name)
 	s.mu.Lock()
-	s.scanLocked(s.replicas, func(r *Replica) {
+	s.scanLocked(func(r *Replica) {
 		if r.disk == d && r.id > after {
 			ids, bytes = append(ids, r.id), bytes+r.DiskBytes()
 		}
