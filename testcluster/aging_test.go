@@ -277,3 +277,12 @@ func TestAging(t *testing.T) {
 		}
 	})
 }
+
+// Each open of a file left a writer in its logs, until they were many times as long as the file.
+func TestOpensDoNotAddUp(t *testing.T) {
+	suite.Long(t)
+	withAgedCluster(t, 64*dfs.MiB, func(a *agedCluster) {
+		a.updateSmallFiles(2, 500)
+		a.settle("many opens", 0)
+	})
+}

@@ -176,6 +176,7 @@ type IO struct {
 	read, written atomic.Int64 // bytes; see Transferred
 	retrying      atomic.Int64 // reads whose first round has failed, and Writers that recover
 
+	writerID sharedID
 	planner  planner
 	plans    planCache
 	local    localCounts
@@ -224,6 +225,7 @@ func New(cfg Config) *IO {
 		hedges: hedgeBurst, hedgeBytes: hedgeCredit,
 	}
 	x.ctx, x.cancel = context.WithCancel(context.Background())
+	x.writerID.id, x.writerID.busy = newWriterID(), map[dfs.ChunkID]bool{}
 	x.turns.Capacity = crowdedReads
 	x.logs = logs{x: x, m: map[logKey]*openLog{}}
 	x.planner = planner{x: x, m: map[planKey]*planning{}}

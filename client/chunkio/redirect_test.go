@@ -20,7 +20,7 @@ func TestWriterLeavesSlowFormerPrimary(t *testing.T) {
 	run(t, chunkio.Config{OpTimeout: arrival / 2}, func(t *testing.T, b *bench) {
 		w, old, began := b.x.NewWriter(b.loc()), b.Primary(b.chunk), time.Now()
 		old.OnWrite = func(ctx context.Context, h *dfsv1.WriteHeader) error {
-			_ = async.Sleep(ctx, time.Duration(h.GetRequest())*arrival)
+			_ = async.Sleep(ctx, time.Duration(1+h.GetOffset()>>16)*arrival)
 			return dfserr.ErrNotPrimary
 		}
 		b.Reconfigure(b.chunk, b.Servers[(slices.Index(b.Servers, old)+1)%3])
@@ -65,7 +65,7 @@ func TestRedirectResendsOnce(t *testing.T) {
 		w, old := b.x.NewWriter(b.loc()), b.Primary(b.chunk)
 		next := b.Servers[(slices.Index(b.Servers, old)+1)%3]
 		old.OnWrite = func(ctx context.Context, h *dfsv1.WriteHeader) error {
-			_ = async.Sleep(ctx, time.Duration(h.GetRequest())*200*time.Millisecond)
+			_ = async.Sleep(ctx, time.Duration(1+h.GetOffset()>>16)*200*time.Millisecond)
 			return dfserr.ErrNotPrimary
 		}
 		var attempts atomic.Int32

@@ -22,6 +22,7 @@ type unsynced struct {
 
 // acked is an acknowledgement; the zero value is none.
 type acked struct {
+	writer     uint64
 	request    uint64
 	seq        dfs.Seq
 	version    dfs.Version
@@ -59,7 +60,7 @@ func (w *Writer) Sync(ctx context.Context) (last bool, err error) {
 	w.mu.Unlock()
 	req := new(dfsv1.SyncRequest)
 	if u.last != (acked{}) {
-		req.AckedWriter, req.AckedRequest, req.AckedSeq = w.id, u.last.request, uint64(u.last.seq)
+		req.AckedWriter, req.AckedRequest, req.AckedSeq = u.last.writer, u.last.request, uint64(u.last.seq)
 	}
 	if u.lost {
 		err = dfserr.Errorf(dfserr.ErrUnsyncedLost, "sync chunk %s", l.Chunk)

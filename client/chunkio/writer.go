@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -78,14 +77,14 @@ type Ack struct {
 // Writer sends mutations of one chunk. Safe for concurrent use. A Writer holds no resources while
 // nothing is outstanding.
 type Writer struct {
-	x  *IO
-	id uint64 // identifies this Writer to the replicas; never changes
+	x *IO
 
 	ackedAt atomic.Int64 // Unix nanoseconds, of the last acknowledgement
 
 	mu         sync.Mutex
 	loc        Location        // guarded by mu
-	next       uint64          // guarded by mu: the next request number
+	id         uint64          // guarded by mu: changes only while queue is empty (writerid.go)
+	next       uint64          // guarded by mu: the next request number; 0 before the first request
 	queue      []*Pending      // guarded by mu: outstanding, by request number
 	bytes      int64           // guarded by mu: payload of queue
 	changed    async.Broadcast // guarded by mu: notified when queue shrinks
@@ -101,6 +100,7 @@ type Writer struct {
 type Pending struct {
 	w           *Writer
 	m           Mutation
+	writer      uint64
 	request     uint64
 	startedAt   time.Time
 	ackedBefore int64 // uplink.acked at startedAt
@@ -125,11 +125,7 @@ type Pending struct {
 
 // NewWriter returns a Writer for the chunk at l, which must have been located for writing.
 func (x *IO) NewWriter(l Location) *Writer {
-	id := rand.Uint64()
-	for id == 0 {
-		id = rand.Uint64()
-	}
-	return &Writer{x: x, id: id, loc: l, next: 1}
+	return &Writer{x: x, id: x.writerID.id, loc: l}
 }
 
 // Location returns the configuration that the Writer uses now.
@@ -220,10 +216,11 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 	}
 	if len(w.queue) == 0 {
 		w.wide = w.wantsWideLocked(&m)
+		w.beginRequestsLocked()
 	}
 	now := time.Now()
 	p := &Pending{
-		w: w, m: m, guard: m.Guard, unchecked: unchecked, request: w.next, done: make(chan struct{}),
+		w: w, m: m, guard: m.Guard, unchecked: unchecked, writer: w.id, request: w.next, done: make(chan struct{}),
 		startedAt: now, ackedBefore: w.x.uplink.acked.Load(), deadline: now.Add(w.x.cfg.OpTimeout),
 	}
 	w.next++
@@ -340,6 +337,9 @@ func (w *Writer) finishLocked(p *Pending, res Result, err error) {
 	if i := slices.Index(w.queue, p); i >= 0 {
 		w.queue = slices.Delete(w.queue, i, i+1)
 	}
+	if len(w.queue) == 0 {
+		w.endRequestsLocked()
+	}
 	w.changed.Notify()
 	close(p.done)
 }
@@ -360,7 +360,7 @@ func (w *Writer) sendLocked(p *Pending) *stream {
 	}
 	h := &dfsv1.WriteHeader{
 		Chunk: uint64(w.loc.Chunk), Version: uint64(p.version), Kind: p.m.Kind, Offset: p.m.Off, Length: p.m.Len,
-		Writer: w.id, Request: p.request, Crcs: p.m.CRCs, AppendCrc: p.m.CRC, MinOffset: p.m.MinOff,
+		Writer: p.writer, Request: p.request, Crcs: p.m.CRCs, AppendCrc: p.m.CRC, MinOffset: p.m.MinOff,
 		Sync: p.m.Sync, Permit: []byte(r.Permit), FirstVersion: uint64(p.first), UncheckedFrom: p.unchecked,
 	}
 	if p.m.MinOffVersion != 0 && p.version > p.m.MinOffVersion {
@@ -396,11 +396,11 @@ func (w *Writer) acked(s *sending, ack *dfsv1.WriteAck, from *server) {
 		return
 	}
 	w.measureLocked(s.p, from)
-	w.unsynced.record(acked{s.p.request, dfs.Seq(ack.GetSeq()), s.version, ack.GetActivation(), dfs.Seq(ack.GetBeganSeq())}, ack.GetOffset())
+	w.unsynced.record(acked{s.p.writer, s.p.request, dfs.Seq(ack.GetSeq()), s.version, ack.GetActivation(), dfs.Seq(ack.GetBeganSeq())}, ack.GetOffset())
 	w.finishLocked(s.p, Result{
 		Off: ack.GetOffset(), ChunkLength: ack.GetChunkLength(), Version: s.version,
 		Seq: dfs.Seq(ack.GetSeq()), Counted: ack.GetCounted(), Holes: ack.GetHoles(),
-		Synced: ack.GetSynced(), Ack: Ack{w.id, s.p.request, s.version, dfs.Seq(ack.GetSeq())},
+		Synced: ack.GetSynced(), Ack: Ack{s.p.writer, s.p.request, s.version, dfs.Seq(ack.GetSeq())},
 	}, nil)
 }
 

@@ -144,8 +144,8 @@ type WriteHeader struct {
 	Kind    MutationKind           `protobuf:"varint,4,opt,name=kind,proto3,enum=dfs.v1.MutationKind" json:"kind,omitempty"`
 	Offset  int64                  `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"` // in the chunk
 	Length  int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"` // bytes of data, or of the zeroed range
-	Writer  uint64                 `protobuf:"varint,7,opt,name=writer,proto3" json:"writer,omitempty"` // random id that identifies the writer permanently
-	// Counts from 1 per writer and chunk. Fewer than WriterWindow requests may be outstanding.
+	Writer  uint64                 `protobuf:"varint,7,opt,name=writer,proto3" json:"writer,omitempty"` // a random id, which the client may also use for other chunks
+	// Grows for each writer and chunk, and is never 0. The outstanding requests must be less than WriterWindow apart.
 	Request uint64 `protobuf:"varint,8,opt,name=request,proto3" json:"request,omitempty"`
 	// For WRITE: the CRC32C of each piece of data, split at block boundaries.
 	Crcs []uint32 `protobuf:"fixed32,9,rep,packed,name=crcs,proto3" json:"crcs,omitempty"`
