@@ -52,6 +52,9 @@ func (s *source) nextByPieces(y *sourceLayer, span dfs.Range) (record, []byte, e
 	for off := span.Off; off < span.End(); {
 		e := y.extents.overlapping(nil, off, off+1)[0]
 		end := min(e.end, e.pieceEnd(off+1))
+		if e.isRun() {
+			end = s.log.repairEnd(&e, off, end)
+		}
 		piece, err := s.readPiece(&y.layer, e, off, end)
 		if errors.Is(err, dfserr.ErrStateLost) {
 			if len(data) == 0 {

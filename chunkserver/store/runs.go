@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"iter"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -57,6 +58,27 @@ func (m *extentMap) continuedBy(r *record) (last extent, ok bool) {
 	return last, false
 }
 
+// intactWrites iterates over the writes with an intact header in buf, a run's part of the log.
+func (l *logFile) intactWrites(run *extent, buf []byte) iter.Seq[extent] {
+	return func(yield func(extent) bool) {
+		for i := int64(0); i < int64(len(buf)); {
+			r, _, err := decodeRecord(buf[i:], l.seed, run.pos+i)
+			if err != nil || r.end() > run.runEnd { // The caller may need only later records.
+				next := bytes.Index(buf[i+1:], recordMagic[:])
+				if next < 0 {
+					return
+				}
+				i += 1 + int64(next)
+				continue
+			}
+			if r.typ == recWrite && !yield(extentOf(&r)) {
+				return
+			}
+			i = r.end() - run.pos
+		}
+	}
+}
+
 // readRun reads a run's part of the log into buf, which must have maxRun bytes. It returns an
 // ordinary extent for each record that has bytes of [from, to).
 func (l *logFile) readRun(run *extent, from, to int64, buf []byte) (parts []extent, _ error) {
@@ -64,27 +86,45 @@ func (l *logFile) readRun(run *extent, from, to int64, buf []byte) (parts []exte
 	if err := readFull(l.f, buf, run.pos); err != nil {
 		return nil, l.damage(err, run.pos)
 	}
-	for i := int64(0); from < to && i < int64(len(buf)); {
-		r, _, err := decodeRecord(buf[i:], l.seed, run.pos+i)
-		if err != nil || r.end() > run.runEnd { // The read may need only later records.
-			next := bytes.Index(buf[i+1:], recordMagic[:])
-			if next < 0 {
-				break
-			}
-			i += 1 + int64(next)
-			continue
+	for e := range l.intactWrites(run, buf) {
+		if from >= to {
+			break
 		}
-		if r.typ == recWrite && r.off <= from && from < r.rangeEnd() {
-			e := extentOf(&r)
+		if e.off <= from && from < e.end {
 			e.off, e.end = from, min(e.end, to)
 			parts, from = append(parts, e), e.end
 		}
-		i = r.end() - run.pos
 	}
 	if from < to {
 		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: the record of byte %d is damaged (after %d of the log)", l.head.chunk, from, run.pos)
 	}
 	return parts, nil
+}
+
+// repairEnd returns how far from off on a repair may treat [off, end) of a run as one piece. If the
+// range is corrupt, that is only to the next known boundary of a record, because the other replicas
+// may be corrupt in other records of the same block.
+func (l *logFile) repairEnd(run *extent, off, end int64) int64 {
+	var res ReadResult
+	err := l.readRange([]extent{*run}, off, end-off, &res)
+	if res.Release(); err == nil {
+		return end
+	}
+	pooled := mediumBufs.Get().(*[]byte)
+	defer mediumBufs.Put(pooled)
+	buf := (*pooled)[:run.runEnd-run.pos]
+	if readFull(l.f, buf, run.pos) != nil {
+		return end
+	}
+	for e := range l.intactWrites(run, buf) {
+		switch {
+		case e.off > off: // The header of the record at off is damaged.
+			return min(end, e.off)
+		case e.end > off:
+			return min(end, e.end)
+		}
+	}
+	return end
 }
 
 // run is like rangeReader.extent for a run.

@@ -129,7 +129,7 @@ func TestPlanOfRuns(t *testing.T) {
 	}
 }
 
-// Damage in a run affects only its own line, and a repair fetches only that block.
+// Damage in a run affects only its own line, and a repair fetches only that line.
 func TestDamagedRun(t *testing.T) {
 	const line = 100
 	for name, at := range map[string]int64{"magic": 0, "header": 60, "checksum": recordHeaderSize, "payload": recordHeaderSize + 50} {
@@ -153,7 +153,7 @@ func TestDamagedRun(t *testing.T) {
 				fetched += n
 				return data[off : off+n], nil
 			}))
-			if !bytes.Equal(readAll(t, r), data) || fetched > dfs.BlockSize {
+			if !bytes.Equal(readAll(t, r), data) || fetched != lineBytes {
 				t.Errorf("the chunk has other bytes, or the repair has fetched too many: %d", fetched)
 			}
 		})
