@@ -54,7 +54,7 @@ func TestFsckListsSurvivingReplicas(t *testing.T) {
 
 /d: CORRUPT chunk 0 00000000000000af: 0 of 1 replicas are good
   h5:7410: corrupt, some bytes cannot be read
-  To do: overwrite the lost bytes, which are corrupt in every replica. The rest of the file is readable.
+  To do: copy what you can read of the file, because every replica is corrupt. Overwrite any bytes that stay unreadable. If the chunk stays listed, replace the file by the copy, and delete the snapshots that have it.
 
 /e:  Under replicated 00000000000000ae. Target Replicas is 3 but found 2 live replica(s).`
 	if diff := cmp.Diff(want, out); code != 1 || diff != "" {

@@ -193,9 +193,11 @@ func (s *survivors) advice(inSnapshot bool) string {
 		return "To do: check again in a few minutes. Repair rebuilds fragments from the intact blocks of the others. " +
 			"If the chunk is still listed, some bytes are corrupt in too many fragments: copy what you need, and replace the file."
 	case inSnapshot && !s.owned:
-		return "To do: copy what you need of the file, and delete the snapshots that have it. Some bytes are corrupt in every replica."
+		return "To do: copy what you need of the file, and delete the snapshots that have it. Every replica is corrupt."
 	}
-	return "To do: overwrite the lost bytes, which are corrupt in every replica. The rest of the file is readable."
+	// Repair may be pending, or may have failed on a record header, so no byte need be lost.
+	return "To do: copy what you can read of the file, because every replica is corrupt. Overwrite any bytes that stay unreadable. " +
+		"If the chunk stays listed, replace the file by the copy, and delete the snapshots that have it."
 }
 
 // advise prints what to do about the last file in found, if it has chunks that cannot be read.
