@@ -144,6 +144,7 @@ func (s *Server) openStore(ctx context.Context) error {
 	s.start(func() { s.repeat(idleInterval, st.CompactIdle) })
 	s.start(func() { s.repeat(diskProbeInterval, st.ProbeDisks) })
 	s.start(func() { s.watchLinkRate(st) })
+	s.start(func() { s.learnCommits(st) })
 	for _, d := range s.cfg.Disks { // each has its own goroutines, so that a hung one delays no other
 		s.start(func() { s.repeat(idleInterval, func() { st.TrimIdlePrealloc(d.Name) }) })
 		s.start(func() { s.repeat(idleInterval, func() { st.IndexIdle(d.Name) }) })

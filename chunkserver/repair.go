@@ -29,19 +29,7 @@ func (c *chunk) repair(ctx context.Context) error {
 
 // fetcher returns the local replica, and a function that reads its corrupt blocks from the others.
 func (c *chunk) fetcher(ctx context.Context) (*store.Replica, store.Fetch, error) {
-	v, err := c.readable(ctx, 0)
-	if err != nil {
-		return nil, nil, err
-	}
-	// The store can repair only committed bytes, so first have it learn that the whole log is
-	// committed.
-	if v.primary {
-		err = v.rep.SetCommitted(v.committed)
-	} else if upTo, dirtyErr := v.rep.DirtyUpTo(0, dfs.MaxChunkSize); dirtyErr != nil {
-		err = dirtyErr
-	} else if upTo != 0 {
-		err = c.confirmCommit(ctx, v, upTo)
-	}
+	v, err := c.learnCommit(ctx) // The store can repair only committed bytes.
 	if err != nil {
 		return nil, nil, err
 	}

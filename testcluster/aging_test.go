@@ -24,6 +24,7 @@ import (
 // agedFile is what a file should contain. Each of its blocks has the number of its last write, so
 // that a block which snapshots share counts once.
 type agedFile struct {
+	number int // tells it from other files that have had its name
 	data   []byte
 	blocks []int
 }
@@ -39,7 +40,8 @@ type agedCluster struct {
 
 	files     map[string]agedFile
 	snapshots map[string]map[string]agedFile
-	numbers   int // the last one given to a block or a name
+	removed   map[int]agedFile // by number, as they were last
+	numbers   int              // the last one given to a block or a name
 
 	disk   *vfstest.Mem // of the first chunkserver, which has a replica of everything
 	empty  int64        // the bytes that it used without files
@@ -48,7 +50,7 @@ type agedCluster struct {
 }
 
 func withAgedCluster(t *testing.T, capacity int64, scenario func(a *agedCluster)) {
-	a := &agedCluster{rng: suite.Rand(t), files: map[string]agedFile{}, snapshots: map[string]map[string]agedFile{}}
+	a := &agedCluster{rng: suite.Rand(t), files: map[string]agedFile{}, snapshots: map[string]map[string]agedFile{}, removed: map[int]agedFile{}}
 	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) { c.GarbageGrace = time.Second }}
 	cfg.Chunkserver = func(i int, c *chunkserver.Config) {
 		disk := c.Disks[0].FS.(*vfstest.Mem)
@@ -94,12 +96,12 @@ func (a *agedCluster) inDF() int64 {
 }
 
 // live returns the bytes of all files and snapshots in whole blocks, with one more for each
-// unpacked log.
+// unpacked log. While a snapshot has a removed file, it also keeps that file's last state.
 func (a *agedCluster) live() int64 {
 	blocks := map[int]bool{}
 	for _, files := range append(slices.Collect(maps.Values(a.snapshots)), a.files) {
 		for _, f := range files {
-			for _, b := range f.blocks {
+			for _, b := range slices.Concat(f.blocks, a.removed[f.number].blocks) {
 				blocks[b] = true
 			}
 		}
@@ -122,6 +124,9 @@ func (a *agedCluster) next() int {
 func (a *agedCluster) write(f *client.File, off, n int) {
 	a.t.Helper()
 	data, model := pattern(n, a.rng.Uint64()), a.files[f.Name()]
+	if model.number == 0 {
+		model.number = a.next()
+	}
 	model.data = append(model.data, make([]byte, max(0, off+n-len(model.data)))...)
 	copy(model.data[off:], data)
 	for b := off / dfs.BlockSize; b*dfs.BlockSize < off+n; b++ {
@@ -181,9 +186,10 @@ func (a *agedCluster) deleteSome() {
 		if n := len(f.blocks) / 2; a.rng.IntN(3) == 0 {
 			check(a.t, a.c.Remove(a.ctx, name))
 			delete(a.files, name)
+			a.removed[f.number] = f
 		} else if n > 10 {
 			check(a.t, a.c.Truncate(a.ctx, name, int64(n)*dfs.BlockSize))
-			a.files[name] = agedFile{f.data[:n*dfs.BlockSize], f.blocks[:n]}
+			a.files[name] = agedFile{f.number, f.data[:n*dfs.BlockSize], f.blocks[:n]}
 		}
 	}
 }
@@ -192,7 +198,7 @@ func (a *agedCluster) deleteSome() {
 func (a *agedCluster) changeSnapshots() {
 	name, files := fmt.Sprint("s", a.next()), map[string]agedFile{}
 	for name, f := range a.files {
-		files[name] = agedFile{slices.Clone(f.data), slices.Clone(f.blocks)}
+		files[name] = agedFile{f.number, slices.Clone(f.data), slices.Clone(f.blocks)}
 	}
 	a.snapshots[name] = files
 	check(a.t, second(a.c.CreateSnapshot(a.ctx, "/", name)))
@@ -211,22 +217,30 @@ func (a *agedCluster) restart() {
 }
 
 // settle compares the space with the live data: the reported space after a minute, and the real one
-// after ten. It also bounds the bytes that a replica has written for each of the client's, unless
-// the bound is 0.
-func (a *agedCluster) settle(phase string, mostWritten float64) {
+// after ten. It returns what was written since the last call.
+func (a *agedCluster) settle(phase string) agedWrites {
 	a.t.Helper()
 	time.Sleep(time.Minute)
 	reported := float64(a.inDF()) / float64(a.live())
 	time.Sleep(9 * time.Minute)
-	stored, written := float64(a.onDisk())/float64(a.live()), float64(a.stored.Swap(0))/float64(max(1, a.sent))
+	stored := float64(a.onDisk()) / float64(a.live())
 	a.t.Logf("after %s, df has %.2f and the disk %.2f times the %d live bytes", phase, reported, stored, a.live())
 	if reported > 1.2 || stored > 1.5 {
 		a.t.Errorf("after %s, the space does not follow the live data", phase)
 	}
-	if a.sent = 0; mostWritten > 0 {
-		if a.t.Logf("a replica has written %.2f bytes for each", written); written > mostWritten {
-			a.t.Errorf("after %s, that is more than %v", phase, mostWritten)
-		}
+	w := agedWrites{a.sent, a.stored.Swap(0)}
+	a.sent = 0
+	return w
+}
+
+// agedWrites counts the bytes that the client and one replica have written.
+type agedWrites struct{ sent, stored int64 }
+
+func (a *agedCluster) wantWritten(phase string, w agedWrites, most float64) {
+	a.t.Helper()
+	written := float64(w.stored) / float64(w.sent)
+	if a.t.Logf("for %s, a replica has written %.2f bytes for each", phase, written); written > most {
+		a.t.Errorf("for %s, that is more than %v", phase, most)
 	}
 }
 
@@ -239,7 +253,7 @@ func TestSmallFilesAreUpdatedForEver(t *testing.T) {
 	}
 	withAgedCluster(t, capacity, func(a *agedCluster) {
 		a.updateSmallFiles(files, 200)
-		a.settle("updates of small files", 2.5)
+		a.wantWritten("updates of small files", a.settle("updates of small files"), 2.5)
 	})
 }
 
@@ -261,19 +275,27 @@ func TestAging(t *testing.T) {
 			{"short lines", 5, func() { a.appendLines(5000) }},
 			{"deletions", 0, a.deleteSome},
 		}
+		// One phase may compact what earlier ones have left, so the bounds hold for the sums.
+		sums := map[string]agedWrites{}
 		for range rounds {
 			for _, phase := range phases {
 				phase.run()
 				if a.rng.IntN(3) == 0 {
 					a.restart()
 				}
-				a.settle(phase.name, phase.mostWritten)
+				w, sum := a.settle(phase.name), sums[phase.name]
+				sums[phase.name] = agedWrites{sum.sent + w.sent, sum.stored + w.stored}
 				if a.rng.IntN(2) == 0 {
 					a.changeSnapshots()
-					a.settle("a change of snapshots", 0)
+					a.settle("a change of snapshots")
 				}
 			}
 			a.rng.Shuffle(len(phases), func(i, j int) { phases[i], phases[j] = phases[j], phases[i] })
+		}
+		for _, phase := range phases {
+			if phase.mostWritten > 0 {
+				a.wantWritten(phase.name, sums[phase.name], phase.mostWritten)
+			}
 		}
 	})
 }
@@ -283,6 +305,20 @@ func TestOpensDoNotAddUp(t *testing.T) {
 	suite.Long(t)
 	withAgedCluster(t, 64*dfs.MiB, func(a *agedCluster) {
 		a.updateSmallFiles(2, 500)
-		a.settle("many opens", 0)
+		a.settle("many opens")
+	})
+}
+
+// A crash takes a log's commit point. The bytes that its last mutation had cut off then counted as
+// used until somebody wrote the chunk again.
+func TestCutBytesAreFreedAfterACrash(t *testing.T) {
+	withAgedCluster(t, 64*dfs.MiB, func(a *agedCluster) {
+		const kept = 256
+		a.open("/image", func(f *client.File) { a.write(f, 0, 4*kept*dfs.BlockSize) })
+		check(a.t, a.c.Truncate(a.ctx, "/image", kept*dfs.BlockSize))
+		f := a.files["/image"]
+		a.files["/image"] = agedFile{f.number, f.data[:kept*dfs.BlockSize], f.blocks[:kept]}
+		a.restart()
+		a.settle("a truncation and a crash")
 	})
 }

@@ -174,7 +174,20 @@ func (r *Replica) skipIfUncommitted(before int64) {
 	defer o.mu.Unlock()
 	if o.x.committed < o.x.lastSeq && r.dead.Load() > before/2 {
 		r.setDead(0, longAgo())
+		r.s.mu.Lock()
+		defer r.s.mu.Unlock()
+		r.s.uncommitted = append(r.s.uncommitted, r.id)
 	}
+}
+
+// TakeUncommitted returns the chunks whose compactions have begun to wait for SetCommitted since
+// the last call. Their dead bytes count as used until then.
+func (s *Store) TakeUncommitted() []dfs.ChunkID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ids := s.uncommitted
+	s.uncommitted = nil
+	return ids
 }
 
 // compactionEnded logs the outcome of a background compaction, and postpones the next after a
