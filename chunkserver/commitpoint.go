@@ -7,6 +7,7 @@ import (
 
 	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 )
 
 // A log's commit point is saved only with a later record or the footer, so a crash can take it. The
@@ -61,6 +62,15 @@ func (s *Server) learnCommitOf(id dfs.ChunkID) error {
 	defer s.chunks.release(c)
 	ctx, cancel := context.WithTimeout(s.ctx, busyFactor*s.cfg.StallTimeout)
 	defer cancel()
-	_, err = c.learnCommit(ctx)
-	return err
+	// The first call may only activate the chunk, and then the store learns nothing from it.
+	for range maxTries {
+		v, err := c.learnCommit(ctx)
+		if err != nil {
+			return err
+		}
+		if upTo, err := v.rep.DirtyUpTo(0, dfs.MaxChunkSize); upTo == 0 || err != nil {
+			return err
+		}
+	}
+	return dfserr.Errorf(dfserr.ErrBusy, "the log still has uncommitted mutations")
 }

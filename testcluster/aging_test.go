@@ -314,11 +314,15 @@ func TestOpensDoNotAddUp(t *testing.T) {
 func TestCutBytesAreFreedAfterACrash(t *testing.T) {
 	withAgedCluster(t, 64*dfs.MiB, func(a *agedCluster) {
 		const kept = 256
-		a.open("/image", func(f *client.File) { a.write(f, 0, 4*kept*dfs.BlockSize) })
-		check(a.t, a.c.Truncate(a.ctx, "/image", kept*dfs.BlockSize))
-		f := a.files["/image"]
-		a.files["/image"] = agedFile{f.number, f.data[:kept*dfs.BlockSize], f.blocks[:kept]}
-		a.restart()
-		a.settle("a truncation and a crash")
+		for i := range 3 { // The restarts find each file's primary at another moment.
+			name := fmt.Sprint("/image", i)
+			a.open(name, func(f *client.File) { a.write(f, 0, 4*kept*dfs.BlockSize) })
+			time.Sleep(time.Duration(i) * time.Minute)
+			check(a.t, a.c.Truncate(a.ctx, name, kept*dfs.BlockSize))
+			f := a.files[name]
+			a.files[name] = agedFile{f.number, f.data[:kept*dfs.BlockSize], f.blocks[:kept]}
+			a.restart()
+			a.settle("a truncation and a crash")
+		}
 	})
 }

@@ -173,6 +173,7 @@ func (r *Replica) skipIfUncommitted(before int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.x.committed < o.x.lastSeq && r.dead.Load() > before/2 {
+		o.skipped = true
 		r.setDead(0, longAgo())
 		r.s.mu.Lock()
 		defer r.s.mu.Unlock()

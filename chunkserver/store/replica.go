@@ -126,6 +126,7 @@ type openLog struct {
 	structural   bool    // the damage is to the log as a whole
 	ended        error   // why the log is closed, nil while it is open
 	idleCheckSeq dfs.Seq // the last seq at the previous CompactIdle
+	skipped      bool    // skipIfUncommitted has hidden its dead bytes
 }
 
 func newOpenLog(r *Replica, log *logFile, x *index) *openLog {
@@ -647,7 +648,10 @@ func (r *Replica) SetCommitted(seq dfs.Seq) error {
 		return err
 	}
 	o.x.setCommitted(seq)
-	o.updateDead(time.Now()) // It may have had none while it had uncommitted mutations (skipIfUncommitted).
+	if o.skipped { // Its compaction is due already.
+		o.skipped = false
+		o.updateDead(longAgo())
+	}
 	return nil
 }
 
