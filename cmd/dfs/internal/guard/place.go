@@ -146,12 +146,7 @@ func (g *Guard) addLocalLineage(p *Place, real string) (id ID) {
 // part of its file system.
 func (g *Guard) addHiddenLineage(ctx context.Context, p *Place, real string) {
 	table, err := cli.MountTable()
-	var m cli.Mount
-	for _, other := range table {
-		if _, ok := below(other.Dir, real); ok && len(other.Dir) >= len(m.Dir) {
-			m = other
-		}
-	}
+	m := mountWith(table, real)
 	p.partial, p.mount = p.partial || err != nil, m.Dir
 	for _, wider := range table {
 		if rest, ok := below(wider.Root, m.Root); ok && rest != "" && wider.Device == m.Device {
@@ -161,16 +156,11 @@ func (g *Guard) addHiddenLineage(ctx context.Context, p *Place, real string) {
 	if !m.IsCluster() {
 		return
 	}
-	origin, err := fusefs.OriginOf(m.Dir)
-	if errors.Is(err, dfserr.ErrUnsupported) {
-		origin = m.Source
-	}
-	_, subdir, known := strings.Cut(origin, ":/")
+	_, top, known := originOf(m)
 	if !known {
 		p.partial = true
 		return
 	}
-	top := path.Join("/", subdir, m.Root)
 	rest, _ := below(m.Dir, real)
 	p.clusterPath = path.Join(top, rest)
 	switch {
@@ -180,6 +170,27 @@ func (g *Guard) addHiddenLineage(ctx context.Context, p *Place, real string) {
 	case !g.addMountedLineage(ctx, p, top, m.Dir):
 		p.partial, p.clusterPath = true, ""
 	}
+}
+
+// mountWith returns the mount that has a path without symbolic links.
+func mountWith(table []cli.Mount, real string) (m cli.Mount) {
+	for _, other := range table {
+		if _, ok := below(other.Dir, real); ok && len(other.Dir) >= len(m.Dir) {
+			m = other
+		}
+	}
+	return m
+}
+
+// originOf returns the masters of a cluster's mount, and the path that its top directory had in the
+// cluster when it was mounted.
+func originOf(m cli.Mount) (masters, top string, known bool) {
+	origin, err := fusefs.OriginOf(m.Dir)
+	if errors.Is(err, dfserr.ErrUnsupported) {
+		origin = m.Source
+	}
+	masters, subdir, known := strings.Cut(origin, ":/")
+	return masters, path.Join("/", subdir, m.Root), known
 }
 
 // addMountedLineage adds the lineage of the cluster's directory top. It returns false unless that
