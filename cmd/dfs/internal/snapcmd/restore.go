@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"time"
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
@@ -35,7 +34,7 @@ func runRestore(ctx context.Context, sh *shell.Shell, args []string) error {
 		isMatch := shell.HasMeta(args[0]) && src.Path != shell.Locate(sh.Env, args[0]).Path
 		switch {
 		case len(args) == 1:
-			return putBack(ctx, sh, src.Path, "")
+			return putBack(ctx, sh, restoration{src: src.Path}, "")
 		case dst.IsDir() && (!src.IsDir() || isMatch):
 			return restore(ctx, sh, restoration{src: src.Path, dst: dst.Within(src.Base()).Path})
 		}
@@ -43,91 +42,19 @@ func runRestore(ctx context.Context, sh *shell.Shell, args []string) error {
 	})
 }
 
-func runUndelete(ctx context.Context, sh *shell.Shell, args []string) (err error) {
-	var at time.Time
-	if text, ok := sh.Opts["at"]; ok {
-		if at, err = parseMoment(text, sh.Env.Now().In(sh.Env.Zone)); err != nil {
-			return err
-		}
-	}
-	sources, named := make([]string, len(args)), make([]string, len(args))
-	for i, arg := range args {
-		o, err := shell.Literal(sh.Env, arg)
-		if err == nil {
-			named[i] = o.Path
-			sources[i], err = newestVersion(ctx, sh, o, at)
-		}
-		if sh.Fail(err); ctx.Err() != nil {
-			break
-		}
-	}
-	if sh.Failed { // the bad path may be a part of the time, and the others would get the wrong version
-		return nil
-	}
-	for i, src := range sources {
-		if sh.Fail(putBack(ctx, sh, src, named[i])); ctx.Err() != nil {
-			break
-		}
-	}
-	return nil
-}
-
-// newestVersion returns the path of o in the newest snapshot that has it.
-func newestVersion(ctx context.Context, sh *shell.Shell, o shell.Operand, at time.Time) (string, error) {
-	info, err := sh.FS.Lstat(ctx, o.Path)
-	if err == nil && client.InSnapshot(info.Inode) {
-		return "", cli.Failuref(o.Shown, "is in a snapshot; to restore this version, use 'dfs snapshot restore'")
-	}
-	missing := errors.Is(err, fs.ErrNotExist)
-	hiding, err := sh.FS.Admin().ShadowingEntries(ctx, o.Path)
+// putBack restores r.src in its old place. named is the user's path for that, if there is one.
+func putBack(ctx context.Context, sh *shell.Shell, r restoration, named string) error {
+	in, ok, err := sh.FS.LocateSnapshot(ctx, r.src)
 	if err != nil {
-		return "", cli.Explain(o.Shown, err)
-	}
-	for _, entry := range hiding { // a hidden snapshot may also have a newer version than the others
-		warnOfShadow(sh, entry)
-	}
-	trashed := ""
-	if can, refusal := sh.Trash(); refusal == nil && missing {
-		trashed, _ = can.Find(ctx, o.Path) // it is only a hint
-	}
-	for v, err := range sh.FS.Versions(ctx, o.Path, at) {
-		if err != nil {
-			return "", cli.Explain(o.Shown, err)
-		}
-		if trashed != "" {
-			sh.Notify("%s: %s is also in the trash, which may have a newer version: %s", sh.As, o.Shown, wording.QuoteOperand(trashed))
-		}
-		return v.Path, nil
-	}
-	switch {
-	case len(hiding) > 0:
-		return "", cli.Failuref(o.Shown, "The hidden snapshots were not searched, and no other has this path")
-	case trashed != "":
-		command := fmt.Sprintf("dfs mv %s %s", wording.QuoteOperand(trashed), wording.QuoteOperand(o.Path))
-		if _, err := sh.FS.Stat(ctx, shell.ParentOf(o.Path)); errors.Is(err, fs.ErrNotExist) {
-			command = fmt.Sprintf("dfs mkdir -p %s && %s", wording.QuoteOperand(shell.ParentOf(o.Path)), command)
-		}
-		return "", cli.Failuref(o.Shown, "No snapshot has this path, but the trash does; to restore it, run: %s", command)
-	case shell.HasMeta(o.Shown):
-		return "", cli.Failuref(o.Shown, "No snapshot has this path; undelete does not expand patterns, but 'dfs snapshot restore' does")
-	case !at.IsZero():
-		return "", cli.Failuref(o.Shown, "No snapshot that was taken up to %s has this path", sh.LocalTime(at))
-	}
-	return "", cli.Failuref(o.Shown, "No snapshot has this path")
-}
-
-// putBack restores src in its old place. named is the user's path for that, if there is one.
-func putBack(ctx context.Context, sh *shell.Shell, src, named string) error {
-	in, ok, err := sh.FS.LocateSnapshot(ctx, src)
-	if err != nil {
-		return cli.WithPath(src, err)
+		return cli.WithPath(r.src, err)
 	}
 	if ok && sh.Opts.On("f") {
-		if err := guard.New(sh).CheckRestore(ctx, src, cmp.Or(named, in.Live())); err != nil {
+		if err := guard.New(sh).CheckRestore(ctx, r.src, cmp.Or(named, in.Live())); err != nil {
 			return err
 		}
 	}
-	return restore(ctx, sh, restoration{src: src, shown: in.Live()})
+	r.shown = in.Live()
+	return restore(ctx, sh, r)
 }
 
 // restoration is one source of a restore.
@@ -136,6 +63,8 @@ type restoration struct {
 	shown    string // the destination in messages
 	rollback bool
 	deleted  int64 // by the first step of a rollback
+	// completed, if not nil, is called before the totals are printed. It may add to the line of --json.
+	completed func(totals client.RestoreTotals, line shell.Object)
 }
 
 // restore restores one source, and prints the totals.
@@ -176,6 +105,9 @@ func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 	}, summaryOf(totals, failed)
 	if r.rollback {
 		line["deleted"], text = r.deleted, fmt.Sprintf("%s; deleted %d", text, r.deleted)
+	}
+	if r.completed != nil {
+		r.completed(totals, line)
 	}
 	if sh.JSON {
 		sh.PrintJSON(line.WithPath("path", shown).WithPath("source", src))

@@ -44,10 +44,13 @@ Example:
   dfs snapshot rollback --plan /projects monday`
 
 const undeleteHelp = `The command restores each path from the newest snapshot that has it, as 'dfs snapshot restore' does. Without a snapshot, a deleted file cannot be recovered.
+That snapshot may be from the middle of a removal, or from after a file was overwritten. The command then names an earlier version on standard error, with the command that restores it. --list shows all versions that differ.
+A path on a mount of the cluster works too, unless it also names something in the cluster.
 Write the time of --at in your time zone as 2026-03-31, '2026-03-31 14:30' or 14:30, in RFC 3339, or as an age such as 2h or 3d.
 
 Examples:
   dfs undelete /projects/site
+  dfs undelete --list /projects/orders.db
   dfs undelete -f --at '2026-03-31 09:00' /projects/orders.db`
 
 // Verbs returns the verbs of `dfs snapshot`.
@@ -110,9 +113,13 @@ func Verbs() []*shell.Verb {
 // UndeleteVerb returns `dfs undelete`.
 func UndeleteVerb() *shell.Verb {
 	return &shell.Verb{
-		Name: "undelete", Usage: "[-f] [--at <time>] <path> ...", Short: "Get deleted files and directories back from snapshots", Long: undeleteHelp,
-		Flags: []shell.Flag{replaceFlag(), {Name: "at", Value: "time", Help: "ignore the snapshots that were taken after this time"}},
-		Min:   1, PrintsJSON: true, PrefersAdmin: true, Run: runUndelete,
+		Name: "undelete", Usage: "[-f | --list] [--at <time>] <path> ...", Short: "Get deleted files and directories back from snapshots", Long: undeleteHelp,
+		Flags: []shell.Flag{
+			replaceFlag(),
+			{Name: "at", Value: "time", Help: "ignore the snapshots that were taken after this time"},
+			{Name: "list", Help: "list the distinct versions of each path, newest first, and restore nothing"},
+		},
+		Min: 1, PrintsJSON: true, PrefersAdmin: true, Run: runUndelete,
 	}
 }
 
