@@ -215,7 +215,7 @@ func (c *chunk) appendFirst(w *work, length int64) {
 			w.refuse(c.srv.ID(), err)
 			return
 		}
-		c.srv.start(func() { w.refuse(c.srv.ID(), c.handOverPrimary(version, err)) })
+		c.srv.start(func() { w.refuse(c.handOverPrimary(version, err)) })
 		return
 	}
 	if err != nil {
@@ -245,14 +245,17 @@ func (c *chunk) appendFirst(w *work, length int64) {
 // handOverPrimary asks the master for another primary because the local disk is full. It returns
 // the error for the client: ErrNotPrimary if the master chose another or is about to, and
 // otherwise full.
-func (c *chunk) handOverPrimary(version dfs.Version, full error) error {
+func (c *chunk) handOverPrimary(version dfs.Version, full error) (culprit dfs.ServerID, _ error) {
 	reply, err := c.srv.callReportFailure(c.srv.ctx, &dfsv1.ReportFailureRequest{
 		Chunk: uint64(c.id), Version: uint64(version), Server: uint64(c.srv.ID()), Reason: full.Error(), Full: true,
 	})
-	if err != nil || dfs.Version(reply.GetConfig().GetVersion()) == version && !reply.GetMoving() {
-		return full
+	if reply.GetFreeing() {
+		return 0, dfserr.Errorf(dfserr.ErrBusy, "history is being deleted to make room (%v)", full)
 	}
-	return dfserr.Errorf(dfserr.ErrNotPrimary, "chunk %s: %v", c.id, full)
+	if err != nil || dfs.Version(reply.GetConfig().GetVersion()) == version && !reply.GetMoving() {
+		return c.srv.ID(), full
+	}
+	return c.srv.ID(), dfserr.Errorf(dfserr.ErrNotPrimary, "chunk %s: %v", c.id, full)
 }
 
 // sendLocked queues the mutation on the successors' streams, in order of seq. The caller holds the

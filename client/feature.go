@@ -20,6 +20,7 @@ var (
 	expiryFeature   = feature{dfs.LevelExpiry, "expiry requires a newer version of dfs on every master"}
 	policyFeature   = feature{dfs.LevelPolicies, "storage policies require a newer version of dfs on every master"}
 	mirrorFeature   = feature{dfs.LevelMirrors, "some masters do not support mirrors"}
+	historyFeature  = feature{dfs.LevelHistory, "some masters do not support history"}
 	partialFeature  = feature{dfs.LevelPartialRounds, "some masters do not support partial rounds"}
 )
 

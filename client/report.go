@@ -59,6 +59,7 @@ type ClusterReport struct {
 	RepairsScanned                    bool             // the counts are from a scan that finished after the last change
 	RepairsCounted                    bool             // the counts are from some scan; false just after the leader's start
 	Waiting                           int64            // chunks with no good replica while chunkservers are away that may return
+	LostInHistory                     int64            // unreadable chunks that only history has; the other counts leave them out
 	MinReplicas                       int              // replicas that a write requires; 0 if the leader does not report it
 	Rebalance                         *RebalanceReport // nil if the leader has started none since its own start
 	Refuses                           string           // why the leader accepts only deletions; empty if it accepts all changes
@@ -141,7 +142,7 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 	out := &ClusterReport{
 		ClusterID: dfs.ClusterID(r.GetClusterId()), Leader: r.GetLeader(), SafeMode: r.GetSafeMode(), Totals: statsOf(r.GetTotals()),
 		ManualSafeMode: r.GetManualSafeMode(), Level: int(r.GetTotals().GetLevel()),
-		UnderReplicated: r.GetUnderReplicated(), Missing: r.GetMissing(), Corrupt: r.GetCorrupt(),
+		UnderReplicated: r.GetUnderReplicated(), Missing: r.GetMissing(), Corrupt: r.GetCorrupt(), LostInHistory: r.GetLostInHistory(),
 		OneRack: r.GetOneRack(), PendingDeletion: r.GetPendingDeletion(),
 		RepairsRunning: r.GetRepairsRunning(), RepairsScanned: r.GetRepairsScanned(), Index: dfs.Index(r.GetIndex()),
 		RepairsCounted: r.GetRepairsCounted() || r.GetRepairsScanned(), Waiting: r.GetWaiting(), MinReplicas: int(r.GetMinReplicas()), Refuses: r.GetRefuses(),

@@ -348,6 +348,9 @@ func (r *restore) tolerate(ctx context.Context, err error) error {
 
 // nonDir restores one name of anything but a directory. live is what it replaces, or nil.
 func (r *restore) nonDir(ctx context.Context, from, live *Attr, at place) (err error) {
+	if from, err = r.c.recorded(ctx, from); err != nil {
+		return err
+	}
 	file := &linkedFile{}
 	if from.Nlink > 1 {
 		file = r.linkedFile(from.Inode)

@@ -42,6 +42,7 @@ type Snapshot struct {
 	// live tree nor a later snapshot of Dir has.
 	Retained int64
 	Mirror   string // the name of the mirror login that took it, if any
+	History  bool   // a schedule of history took it; only AllSnapshots and Versions return those
 }
 
 // SnapshotDir describes what is set up for the snapshots of one directory.
@@ -60,6 +61,7 @@ type SnapshotRule struct {
 	Keep         int       // how many of its own snapshots the rule keeps
 	Failure      string    // why the last attempt failed; empty if it succeeded
 	FailingSince time.Time // zero without a Failure
+	History      bool
 }
 
 // SnapshotReport is the status of a cluster's snapshots.
@@ -69,6 +71,9 @@ type SnapshotReport struct {
 	Deleting     int64         // deleted snapshots whose space has not all been freed yet
 	FailingRules int64         // schedules that have failed several times in a row
 	Failing      []SnapshotDir // some of them, if the client is an administrator or a monitor
+	// History is nil if the cluster has none, and takes none. The counts above include its
+	// snapshots, but not its rules.
+	History *HistoryReport
 }
 
 func snapshotOf(m *dfsv1.SnapshotInfo) Snapshot {
@@ -76,6 +81,7 @@ func snapshotOf(m *dfsv1.SnapshotInfo) Snapshot {
 		ID: Index(m.GetId()), Name: string(m.GetName()), Dir: string(m.GetDir()), Inherited: m.GetInherited(), Time: time.Unix(0, m.GetTimeNs()),
 		Creator: m.GetCreator(), Every: time.Duration(m.GetEveryNs()), Protected: m.GetProtected(), Retained: m.GetRetainedBytes(),
 		Info: &FileInfo{name: string(m.GetName()), Attr: attrOf(metacache.AttrOf(m.GetAttr()))}, Mirror: m.GetMirror(),
+		History: m.GetHistory(),
 	}
 }
 
@@ -85,7 +91,7 @@ func snapshotDirOf(m *dfsv1.SnapshotDir) SnapshotDir {
 		Snapshots: int(m.GetSnapshots()), Allowed: m.GetAllowed(), Shadowed: m.GetShadowed(),
 	}
 	for _, r := range m.GetRules() {
-		rule := SnapshotRule{Every: time.Duration(r.GetEveryNs()), Keep: int(r.GetKeep()), Failure: r.GetFailure()}
+		rule := SnapshotRule{Every: time.Duration(r.GetEveryNs()), Keep: int(r.GetKeep()), Failure: r.GetFailure(), History: r.GetHistory()}
 		if ns := r.GetFailingSinceNs(); ns != 0 {
 			rule.FailingSince = time.Unix(0, ns)
 		}
@@ -99,6 +105,7 @@ func snapshotReportOf(m *dfsv1.SnapshotReport) *SnapshotReport {
 		return nil
 	}
 	r := &SnapshotReport{Snapshots: m.GetSnapshots(), Retained: m.GetRetainedBytes(), Deleting: m.GetDeleting(), FailingRules: m.GetFailingRules()}
+	r.History = historyReportOf(m.GetHistory())
 	for _, d := range m.GetFailing() {
 		r.Failing = append(r.Failing, snapshotDirOf(d))
 	}
@@ -176,11 +183,16 @@ func (c *Client) RenameSnapshot(ctx context.Context, dir, oldName, newName strin
 }
 
 // Snapshots returns the snapshots that contain a directory, oldest first, and what is set up for
-// that directory itself.
+// that directory itself. It leaves out history.
 func (c *Client) Snapshots(ctx context.Context, dir string) (all []Snapshot, about SnapshotDir, err error) {
+	return c.listSnapshots(ctx, dir, false)
+}
+
+func (c *Client) listSnapshots(ctx context.Context, dir string, history bool) (all []Snapshot, about SnapshotDir, err error) {
 	err = c.callAbout(ctx, snapshotFeature, "list snapshots", dir, func(r *dfsv1.Ref) error {
 		for after := uint64(0); ; {
-			reply, err := ask(ctx, c, dfsv1.MasterClient.ListSnapshots, &dfsv1.ListSnapshotsRequest{Caller: c.caller, Ref: r, After: after})
+			req := &dfsv1.ListSnapshotsRequest{Caller: c.caller, Ref: r, After: after, History: history}
+			reply, err := ask(ctx, c, dfsv1.MasterClient.ListSnapshots, req)
 			if err != nil {
 				return err
 			}
@@ -206,10 +218,16 @@ func (a Admin) MetadataRestoredSince(s Snapshot) bool {
 }
 
 // SnapshotDirs returns the directories that have snapshots or schedules, or whose owners may take
-// snapshots, in no particular order. A user who is not an administrator gets only their own.
+// snapshots, in no particular order. A user who is not an administrator gets only their own. It
+// leaves out history.
 func (a Admin) SnapshotDirs(ctx context.Context) (all []SnapshotDir, err error) {
+	return a.listSnapshotDirs(ctx, false)
+}
+
+func (a Admin) listSnapshotDirs(ctx context.Context, history bool) (all []SnapshotDir, err error) {
 	for after := uint64(0); ; {
-		reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListSnapshotDirs, &dfsv1.ListSnapshotDirsRequest{Caller: a.c.caller, After: after})
+		req := &dfsv1.ListSnapshotDirsRequest{Caller: a.c.caller, After: after, History: history}
+		reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListSnapshotDirs, req)
 		if err != nil {
 			return nil, a.c.explainUnsupported(ctx, snapshotFeature, err)
 		}
@@ -236,11 +254,15 @@ func (a Admin) AllowSnapshots(ctx context.Context, dir string, allow bool) error
 // removes that rule and leaves its snapshots. Only an administrator may call it.
 func (a Admin) ScheduleSnapshots(ctx context.Context, dir string, every time.Duration, keep int) error {
 	return a.c.callAbout(ctx, snapshotFeature, "schedule snapshots", dir, func(r *dfsv1.Ref) error {
-		if keep < 0 || int(uint32(keep)) != keep {
-			return dfserr.Errorf(dfserr.ErrInvalid, "cannot keep %d snapshots", keep)
-		}
-		req := &dfsv1.ScheduleSnapshotsRequest{Caller: a.c.caller, Ref: r, EveryNs: int64(every), Keep: uint32(keep)}
-		_, err := ask(ctx, a.c, dfsv1.MasterClient.ScheduleSnapshots, req)
-		return err
+		return a.schedule(ctx, r, SnapshotRule{Every: every, Keep: keep})
 	})
+}
+
+func (a Admin) schedule(ctx context.Context, dir *dfsv1.Ref, rule SnapshotRule) error {
+	if rule.Keep < 0 || int(uint32(rule.Keep)) != rule.Keep {
+		return dfserr.Errorf(dfserr.ErrInvalid, "cannot keep %d snapshots", rule.Keep)
+	}
+	req := &dfsv1.ScheduleSnapshotsRequest{Caller: a.c.caller, Ref: dir, EveryNs: int64(rule.Every), Keep: uint32(rule.Keep), History: rule.History}
+	_, err := ask(ctx, a.c, dfsv1.MasterClient.ScheduleSnapshots, req)
+	return err
 }

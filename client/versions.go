@@ -40,15 +40,18 @@ func (c *Client) LocateSnapshot(ctx context.Context, p string) (_ SnapshotPath, 
 // FileVersion is what a path led to in one snapshot.
 type FileVersion struct {
 	Snapshot Snapshot
-	Path     string // where to read it: dir/.snapshot/name/rest
-	Info     *FileInfo
+	Path     string    // where to read it: dir/.snapshot/name/rest
+	Info     *FileInfo // with the permissions that it had, also in history
+	// Denied is the number of newer snapshots that Versions has skipped, because the caller may not
+	// reach the path in them, or because they are history and the file is another user's.
+	Denied int
 }
 
 // Versions yields what a path led to in each snapshot that has it, newest first. The path and its
 // directories need not exist any more. A final symbolic link is not followed. If at is not zero,
-// Versions skips the snapshots that were taken after it. It also skips those in which the caller
-// may not reach the path, and reports that only if it finds no version. It cannot search those that
-// Admin.ShadowingEntries reports. An error ends the sequence.
+// Versions skips the snapshots that were taken after it. It includes history. It skips the
+// snapshots that FileVersion.Denied counts, and fails for that only if it finds no version. It
+// cannot search those that Admin.ShadowingEntries reports. An error ends the sequence.
 func (c *Client) Versions(ctx context.Context, name string, at time.Time) iter.Seq2[FileVersion, error] {
 	return func(yield func(FileVersion, error) bool) {
 		candidates, _, err := c.candidates(ctx, name)
@@ -58,22 +61,24 @@ func (c *Client) Versions(ctx context.Context, name string, at time.Time) iter.S
 		}
 		found := Index(0)
 		var denied error
+		skipped := map[Index]bool{}
 		for _, v := range candidates {
 			if v.Snapshot.ID == found || !at.IsZero() && v.Snapshot.Time.After(at) {
 				continue
 			}
-			if v.Info, err = c.Lstat(ctx, v.Path); isMissing(err) {
+			if v.Info, err = c.statVersion(ctx, v.Path); isMissing(err) {
 				continue
 			}
 			if errors.Is(err, ErrPermission) && !errors.Is(err, ErrNoAccess) {
-				denied = cmp.Or(denied, err)
+				denied, skipped[v.Snapshot.ID] = cmp.Or(denied, err), true
 				continue
 			}
 			if err != nil {
 				yield(FileVersion{}, err)
 				return
 			}
-			if found = v.Snapshot.ID; !yield(v, nil) {
+			delete(skipped, v.Snapshot.ID) // Another directory has led into it.
+			if found, v.Denied = v.Snapshot.ID, len(skipped); !yield(v, nil) {
 				return
 			}
 		}
@@ -81,6 +86,19 @@ func (c *Client) Versions(ctx context.Context, name string, at time.Time) iter.S
 			yield(FileVersion{}, denied)
 		}
 	}
+}
+
+// statVersion is Lstat with the recorded permissions.
+func (c *Client) statVersion(ctx context.Context, name string) (*FileInfo, error) {
+	info, err := c.Lstat(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	a, err := c.recorded(ctx, &info.Attr)
+	if err != nil {
+		return nil, explainedErr("versions", name, err)
+	}
+	return &FileInfo{name: info.name, Attr: *a}, nil
 }
 
 // ShadowingEntries returns the paths of the real entries called .snapshot that keep Client.Versions
@@ -102,7 +120,7 @@ func (c *Client) candidates(ctx context.Context, name string) (all []FileVersion
 	hiddenBy := map[Index]string{}
 	name = path.Clean(name)
 	for dir := name; ; dir = path.Dir(dir) {
-		snapshots, about, err := c.Snapshots(ctx, dir)
+		snapshots, about, err := c.AllSnapshots(ctx, dir)
 		switch {
 		case errors.Is(err, ErrOutside) && dir != name: // the client is confined to a directory below
 		case errors.Is(err, ErrPermission) && dir == name, isMissing(err), errors.Is(err, ErrLoop):

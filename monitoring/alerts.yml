@@ -328,6 +328,20 @@ groups:
         annotations:
           summary: "{{ $value }} snapshot schedules keep failing."
           description: "Run 'dfs admin health' to see which, and why."
+      - alert: DfsHistoryMissing
+        expr: max(dfs_master_health_finding{finding="history-missing"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "History has given way or cannot be taken, so removed files may not come back."
+          description: "Run 'dfs snapshot history' to see why."
+      - alert: DfsHistoryDamaged
+        expr: max(dfs_master_health_finding{finding="history-damaged"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} chunks that only history has cannot be read."
+          description: "Run 'dfs admin servers', and bring back those that are down. The warning also ends with that history."
       - alert: DfsMirrorLagging
         expr: max(dfs_master_health_finding{finding="mirror-lag"}) > 0
         for: 5m

@@ -43,6 +43,7 @@ type capacity struct {
 	Growth                string
 	FullIn                string // empty if there is no forecast
 	Usage                 string // URL of the disk usage page
+	History               int64  // an upper bound on the bytes of files that only history keeps
 }
 
 // gauge is a bar that shows a percentage of used space.
@@ -140,6 +141,7 @@ func (q *request) capacity(r *client.ClusterReport) capacity {
 	t := r.Totals
 	out := capacity{Free: t.Free, All: t.Used + t.Free, Replicas: dfs.DefaultReplication, Gauge: gaugeOf(t.Used, t.Free), Usage: q.link("/usage", q.Path)}
 	out.UsableAll, out.UsableFree = t.Usable()
+	out.History = r.HistoryBytes()
 	g, ok := r.Growth()
 	switch {
 	case !ok:

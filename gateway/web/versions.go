@@ -58,6 +58,9 @@ func (q *request) versions(p string) {
 		if v.Snapshot.Every > 0 {
 			row.By = "every " + wording.Interval(v.Snapshot.Every)
 		}
+		if v.Snapshot.History {
+			row.By = "history"
+		}
 		page.Rows = append(page.Rows, row)
 	}
 	if hiding, _ := q.FS.Admin().ShadowingEntries(ctx, p); len(hiding) > 0 { // Versions has met any error

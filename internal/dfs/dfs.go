@@ -301,6 +301,9 @@ const LevelMirrors = 22
 // LevelPartialRounds is the apply level from which a mirror's round can leave entries outdated.
 const LevelPartialRounds = 25
 
+// LevelHistory is the apply level that added schedules of history.
+const LevelHistory = 29
+
 // MaxMemberName is the length of a member's longest name, in bytes. With a role it has to fit into
 // a label of a DNS name.
 const MaxMemberName = 48

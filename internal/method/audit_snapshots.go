@@ -77,7 +77,11 @@ func auditAllowSnapshots(e *event.Event, r *dfsv1.AllowSnapshotsRequest, _ any) 
 
 func auditScheduleSnapshots(e *event.Event, r *dfsv1.ScheduleSnapshotsRequest, _ any) {
 	e.Op, e.Src = "schedule", PathOf(r.GetRef(), nil)
-	e.Dst = event.Text(fmt.Sprintf("every=%v keep=%d", time.Duration(r.GetEveryNs()), r.GetKeep()))
+	rule := fmt.Sprintf("every=%v keep=%d", time.Duration(r.GetEveryNs()), r.GetKeep())
+	if r.GetHistory() {
+		rule += " history"
+	}
+	e.Dst = event.Text(rule)
 }
 
 func auditChangeMirror(e *event.Event, r *dfsv1.ChangeMirrorRequest, _ any) {

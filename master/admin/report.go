@@ -50,9 +50,10 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 	a.cfg.Replicas.Repairer.PruneMargins()
 	st := a.cfg.Replicas.Repairer.Status()
 	reply := &dfsv1.ClusterReportReply{
-		Totals: totals, UnderReplicated: st.Under, Missing: st.Missing, Corrupt: st.Corrupt, OneRack: st.OneRack,
+		Totals: totals, UnderReplicated: st.Under - st.History.Under, Missing: st.Missing - st.History.Missing,
+		Corrupt: st.Corrupt - st.History.Corrupt, Waiting: st.Waiting - st.History.Waiting, LostInHistory: st.History.Chunks, OneRack: st.OneRack,
 		PendingDeletion: stats.Garbage, SafeMode: a.cfg.Replicas.Fleet.SafeMode().On, Index: uint64(v.Index()), ClusterId: uint64(a.Cluster),
-		Leader: a.Addr, RepairsRunning: int64(st.Running), RepairsScanned: st.Exact, RepairsCounted: st.Counted, Waiting: st.Waiting,
+		Leader: a.Addr, RepairsRunning: int64(st.Running), RepairsScanned: st.Exact, RepairsCounted: st.Counted,
 		MinReplicas: uint32(a.cfg.Replicas.Settings().MinReplicas), MetadataBytes: a.DB.Bytes(), MetadataFreeBytes: a.Space.Free(),
 		ManualSafeMode: a.cfg.Replicas.Settings().ManualSafeMode(),
 		Margin:         a.cfg.Replicas.Fleet.MarginProto(st.Margin), SharedMachine: st.SharedMachine,

@@ -140,9 +140,11 @@ func (m *mirrorOp) becomeCopy(n *namespace.Inode) (err error) {
 	if err == nil && n.Entries > 0 { // this also gives every chunk a new version before its next write
 		m.kept, err = m.take("before-adopt")
 	}
-	if len(t.dirSnapshots(m.Dir).GetSchedules()) == 0 {
+	if !slices.ContainsFunc(t.dirSnapshots(m.Dir).GetSchedules(), func(s *dfsv1.Schedule) bool { return !s.GetHistory() }) {
 		t.changeSnapshotDir(m.Dir, func(d *dfsv1.DirectorySnapshots) {
-			d.Schedules = []*dfsv1.Schedule{{EveryNs: int64(time.Hour), Keep: mirrorHours}, {EveryNs: int64(24 * time.Hour), Keep: mirrorDays}}
+			d.Schedules = append(d.Schedules,
+				&dfsv1.Schedule{EveryNs: int64(time.Hour), Keep: mirrorHours}, &dfsv1.Schedule{EveryNs: int64(24 * time.Hour), Keep: mirrorDays})
+			slices.SortFunc(d.Schedules, compareSchedules)
 		})
 	}
 	lagsSince := m.env.Now
@@ -380,8 +382,8 @@ func (t *txn) unpair(s Snapshot) {
 	t.setMirror(m)
 }
 
-// checkMirrorSnapshot keeps schedules and further mirrors from taking half a round for history, and
-// limits the snapshots of a mirror login.
+// checkMirrorSnapshot keeps schedules and further mirrors from taking a snapshot of half a round,
+// and limits the snapshots of a mirror login.
 func (t *txn) checkMirrorSnapshot(r *dfsv1.TakeSnapshotCommand) error {
 	dir, login := dfs.InodeID(r.GetDirectory()), r.GetMirror()
 	if (r.GetEveryNs() != 0 || login != "") && t.mirrorAbove(dir).GetUnfinished() {

@@ -99,7 +99,7 @@ func (o op) takeSnapshot(r *dfsv1.TakeSnapshotCommand) error {
 	}
 	t.dirty.set(schema.AppendSnapshotKey(nil, t.index), &dfsv1.SnapshotRecord{
 		Directory: r.GetDirectory(), Name: r.GetName(), TimeNs: o.env.Now, Creator: r.GetCreator(), EveryNs: r.GetEveryNs(), Protected: r.GetProtected(),
-		Mirror: r.GetMirror(),
+		Mirror: r.GetMirror(), History: r.GetHistory(),
 	})
 	t.changeSnapshotDir(dir, func(d *dfsv1.DirectorySnapshots) { d.Snapshots = append(d.Snapshots, uint64(t.index)) })
 	t.changeSnapshotTotals(func(totals *dfsv1.SnapshotTotals) { totals.Newest = uint64(t.index) })
@@ -140,7 +140,7 @@ func (o op) renameSnapshot(r *dfsv1.RenameSnapshotCommand) error {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "the snapshot belongs to a mirror, which would delete it under any name: take another one")
 	}
 	renamed := proto.CloneOf(s.SnapshotRecord)
-	renamed.Name, renamed.Mirror = r.GetName(), ""
+	renamed.Name, renamed.Mirror, renamed.History = r.GetName(), "", false
 	if o.t.rules.keeping {
 		renamed.EveryNs = 0
 	}
@@ -174,11 +174,11 @@ func (o op) schedule(r *dfsv1.ScheduleCommand) error {
 		return dfserr.Errorf(dfserr.ErrInvalid, "the interval of a schedule must be positive")
 	}
 	rules := slices.DeleteFunc(slices.Clone(o.t.dirSnapshots(dir).GetSchedules()),
-		func(s *dfsv1.Schedule) bool { return s.GetEveryNs() == rule.GetEveryNs() })
+		func(s *dfsv1.Schedule) bool { return compareSchedules(s, rule) == 0 })
 	if rule.GetKeep() > 0 {
 		rules = append(rules, rule)
 	}
-	slices.SortFunc(rules, func(a, b *dfsv1.Schedule) int { return cmp.Compare(a.GetEveryNs(), b.GetEveryNs()) })
+	slices.SortFunc(rules, compareSchedules)
 	kept := int64(0)
 	for _, s := range rules {
 		kept += int64(s.GetKeep())
@@ -192,6 +192,17 @@ func (o op) schedule(r *dfsv1.ScheduleCommand) error {
 	}
 	o.t.changeSnapshotDir(dir, func(d *dfsv1.DirectorySnapshots) { d.Schedules = rules })
 	return nil
+}
+
+// compareSchedules orders a directory's schedules. It returns 0 if one would replace the other.
+func compareSchedules(a, b *dfsv1.Schedule) int {
+	switch {
+	case a.GetEveryNs() != b.GetEveryNs() || a.GetHistory() == b.GetHistory():
+		return cmp.Compare(a.GetEveryNs(), b.GetEveryNs())
+	case a.GetHistory():
+		return 1
+	}
+	return -1
 }
 
 // changeSnapshotDir changes a directory's record, and updates its ancestors' records and the

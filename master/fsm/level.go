@@ -94,8 +94,11 @@ const (
 	LevelAccessTimes = 27
 	// LevelKeptOrphans added EndSessionCommand.keep, which no older log contains.
 	LevelKeptOrphans = 28
+	// LevelHistory added Schedule.history and TakeSnapshotCommand.history, which no older log
+	// contains.
+	LevelHistory = dfs.LevelHistory
 	// Level is the highest apply level that this version supports.
-	Level = 28
+	Level = 29
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.

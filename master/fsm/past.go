@@ -21,6 +21,7 @@ type past struct {
 	present  schema.Store
 	index    dfs.Index
 	outside  dfs.InodeID // the parent of the snapshot's directory, if paths must not lead there; else 0
+	private  bool        // files have only their owners' permissions
 	cacheKey []byte      // a buffer
 }
 
@@ -32,13 +33,15 @@ type past struct {
 // caller must have no Within. A path that leaves the snapshot, by ".." or by an absolute link,
 // fails with ErrNotExist. The length of a file with an open tail is a lower bound. The
 // configurations of a file's chunks have AsOf set. One has no replicas if the chunk was given up,
-// or a revert has cost the snapshot its state.
+// or a revert has cost the snapshot its state. In history, files have only their owners'
+// permissions.
 func (v *View) AsOf(index dfs.Index) (*View, error) {
 	s, err := v.Snapshot(index)
 	if err != nil {
 		return nil, err
 	}
 	view := &View{txn: v.txn, reader: v.pastReader(s)}
+	view.past.private = s.GetHistory()
 	if s.Dir() != dfs.RootInode {
 		top, err := view.GetInode(s.Dir())
 		if err != nil {
@@ -76,7 +79,9 @@ func (r *reader) loadPast(key []byte) (v any, err error) {
 		if n, _ := v.(*namespace.Inode); err == nil && (n == nil || n.Version > p.index) {
 			v, err = r.cachedPast(key, p.getOld)
 		}
-		v = inSnapshot(v)
+		if v = inSnapshot(v); v != nil && p.private {
+			v = ownerOnly(v.(*namespace.Inode))
+		}
 	}
 	if err != nil {
 		return nil, r.fail(err)

@@ -144,6 +144,9 @@ func (s *Service) ScheduleSnapshots(ctx context.Context, r *dfsv1.ScheduleSnapsh
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "the interval of a schedule must be a positive number of whole seconds, not %v", every)
 	}
 	dir, err := s.dirToSetUp(ctx, r.GetCaller(), r.GetRef())
+	if err == nil && r.GetHistory() && s.Level < fsm.LevelHistory {
+		err = dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support history: upgrade them, and then run 'dfs admin masters lead'")
+	}
 	if err == nil && r.GetKeep() > 0 {
 		err = s.replicas.Fleet.CheckSnapshotSupport()
 	}
@@ -153,7 +156,9 @@ func (s *Service) ScheduleSnapshots(ctx context.Context, r *dfsv1.ScheduleSnapsh
 	ctx, release := s.Detach(ctx) // the scheduler must see the command
 	defer release()
 	defer async.Wake(s.scheduler.wake)
-	cmd := &dfsv1.ScheduleCommand{Directory: uint64(dir), Schedule: &dfsv1.Schedule{EveryNs: r.GetEveryNs(), Keep: r.GetKeep()}}
+	defer async.Wake(s.history.wake)
+	rule := &dfsv1.Schedule{EveryNs: r.GetEveryNs(), Keep: r.GetKeep(), History: r.GetHistory()}
+	cmd := &dfsv1.ScheduleCommand{Directory: uint64(dir), Schedule: rule}
 	_, err = s.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Schedule{Schedule: cmd}})
 	return &dfsv1.ScheduleSnapshotsReply{}, err
 }

@@ -3,6 +3,7 @@ package snapshots
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -35,12 +36,12 @@ func (s *Service) ListSnapshots(ctx context.Context, r *dfsv1.ListSnapshotsReque
 		return nil, err
 	}
 	reply := &dfsv1.ListSnapshotsReply{}
-	if reply.Dir, err = s.describeDir(v, dir, pki.IsAdmin(ctx, r.GetCaller())); err != nil {
+	if reply.Dir, err = s.describeDir(v, dir, pki.IsAdmin(ctx, r.GetCaller()), r.GetHistory()); err != nil {
 		return nil, err
 	}
 	paths, size := map[dfs.InodeID][]byte{dir: reply.GetDir().GetPath()}, 0
 	for _, e := range entries {
-		if uint64(e.Index) <= r.GetAfter() {
+		if uint64(e.Index) <= r.GetAfter() || e.GetHistory() && !r.GetHistory() {
 			continue
 		}
 		info, err := describe(v, dir, e)
@@ -65,7 +66,7 @@ func describe(v *fsm.View, dir dfs.InodeID, e snapdir.Entry) (*dfsv1.SnapshotInf
 	attr, err := attrIn(v, e.Index, dir)
 	return &dfsv1.SnapshotInfo{
 		Id: uint64(e.Index), Name: e.Name, Inherited: e.Dir() != dir, TimeNs: e.GetTimeNs(), Creator: e.GetCreator(), EveryNs: e.GetEveryNs(),
-		Protected: e.GetProtected(), RetainedBytes: e.GetRetainedBytes(), Attr: attr, Mirror: e.GetMirror(),
+		Protected: e.GetProtected(), RetainedBytes: e.GetRetainedBytes(), Attr: attr, Mirror: e.GetMirror(), History: e.GetHistory(),
 	}, err
 }
 
@@ -96,13 +97,21 @@ func visiblePath(ctx context.Context, v *fsm.View, c *dfsv1.Caller, dir dfs.Inod
 
 // describeDir returns a live directory's settings, and how its schedules are doing. Only an
 // administrator learns why one fails, because the reason may name any file.
-func (s *Service) describeDir(v *fsm.View, dir dfs.InodeID, admin bool) (*dfsv1.SnapshotDir, error) {
+func (s *Service) describeDir(v *fsm.View, dir dfs.InodeID, admin, withHistory bool) (*dfsv1.SnapshotDir, error) {
 	d, err := v.DirSnapshots(dir)
 	if err != nil {
 		return nil, err
 	}
-	out := &dfsv1.SnapshotDir{Snapshots: uint32(len(d.GetSnapshots())), Allowed: d.GetAllowed()}
+	taken, err := v.SnapshotsOf(dir)
+	if err != nil {
+		return nil, err
+	}
+	taken = slices.DeleteFunc(taken, func(one fsm.Snapshot) bool { return one.GetHistory() && !withHistory })
+	out := &dfsv1.SnapshotDir{Snapshots: uint32(len(taken)), Allowed: d.GetAllowed()}
 	for _, rule := range d.GetSchedules() {
+		if rule.GetHistory() && !withHistory {
+			continue
+		}
 		r := s.scheduler.describe(dir, rule)
 		if !admin && r.GetFailure() != "" {
 			r.Failure = "an administrator can see the reason"
@@ -130,8 +139,11 @@ func (s *Service) ListSnapshotDirs(ctx context.Context, r *dfsv1.ListSnapshotDir
 	var inner error
 	err = v.SnapshotDirs(dfs.InodeID(r.GetAfter()), func(dir dfs.InodeID, _ *dfsv1.DirectorySnapshots) bool {
 		var d *dfsv1.SnapshotDir
-		if d, inner = s.describeDir(v, dir, pki.IsAdmin(ctx, r.GetCaller())); inner != nil {
+		if d, inner = s.describeDir(v, dir, pki.IsAdmin(ctx, r.GetCaller()), r.GetHistory()); inner != nil {
 			return false
+		}
+		if d.GetSnapshots() == 0 && len(d.GetRules()) == 0 && !d.GetAllowed() { // It has only history.
+			return true
 		}
 		if c := r.GetCaller(); !pki.IsAdmin(ctx, c) {
 			_, n, err := namespace.ResolveToUse(v, fsm.CallerOf(c), namespace.Ref{Path: d.GetPath()})
@@ -157,13 +169,16 @@ func (s *Service) Report(v *fsm.View) (*dfsv1.SnapshotReport, error) {
 	if err != nil || totals.GetSnapshots()+totals.GetDeleting()+totals.GetSchedules() == 0 {
 		return nil, err
 	}
-	failing := s.scheduler.failing()
+	failing, overdue := s.scheduler.failing(s.Now())
 	r := &dfsv1.SnapshotReport{Snapshots: totals.GetSnapshots(), Deleting: totals.GetDeleting(), FailingRules: int64(len(failing))}
 	for _, id := range failing[:min(len(failing), reportedFailures)] {
 		if path, err := v.DirPath(id.dir); err == nil { // otherwise it has just been removed
 			rule := s.scheduler.describe(id.dir, &dfsv1.Schedule{EveryNs: id.every.Nanoseconds()})
 			r.Failing = append(r.Failing, &dfsv1.SnapshotDir{Path: path, Rules: []*dfsv1.SnapshotRule{rule}})
 		}
+	}
+	if r.History, err = s.historyReport(v, overdue); err != nil {
+		return nil, err
 	}
 	return r, v.AllSnapshots(0, func(one fsm.Snapshot) bool {
 		r.RetainedBytes += one.GetRetainedBytes()

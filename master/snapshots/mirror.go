@@ -99,7 +99,8 @@ func (s *Service) commitStep(ctx context.Context, dir dfs.InodeID, d *dfsv1.Dire
 		return s.proposePaused(ctx, dir, cmd)
 	case kind == dfsv1.MirrorStep_OPEN: // otherwise frequent rounds could starve the schedules
 		for _, rule := range d.GetSchedules() {
-			if err := s.runRule(ctx, ruleID{dir, time.Duration(rule.GetEveryNs())}, s.Now()); err != nil && !errors.Is(err, dfserr.ErrConflict) {
+			err := s.runRule(ctx, idOf(dir, rule), s.Now())
+			if err != nil && !errors.Is(err, dfserr.ErrConflict) && !rule.GetHistory() { // History must not stop a mirror.
 				return nil, dfserr.Errorf(err, "cannot take the scheduled snapshot of the last round")
 			}
 		}

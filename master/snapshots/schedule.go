@@ -19,8 +19,7 @@ import (
 
 // A schedule divides time into periods of its interval, counted in UTC, and takes a snapshot in
 // each period other than that of its newest snapshot. It compares periods for equality and orders
-// its snapshots by index, so a jump of the clock in either direction costs one snapshot and no
-// history.
+// its snapshots by index, so a jump of the clock in either direction costs only one snapshot.
 
 const (
 	// scheduleParallel is how many directories get their snapshots at a time.
@@ -35,8 +34,13 @@ const (
 
 // ruleID identifies a schedule.
 type ruleID struct {
-	dir   dfs.InodeID
-	every time.Duration
+	dir     dfs.InodeID
+	every   time.Duration
+	history bool
+}
+
+func idOf(dir dfs.InodeID, rule *dfsv1.Schedule) ruleID {
+	return ruleID{dir, time.Duration(rule.GetEveryNs()), rule.GetHistory()}
 }
 
 // ruleState is what the leader remembers of a schedule.
@@ -129,7 +133,7 @@ func (sc *scheduler) plan(all map[dfs.InodeID][]*dfsv1.Schedule, now time.Time) 
 	sc.rules, due, wait = map[ruleID]ruleState{}, map[dfs.InodeID][]*dfsv1.Schedule{}, scheduleRetry
 	for dir, rules := range all {
 		for _, rule := range rules {
-			id := ruleID{dir, time.Duration(rule.GetEveryNs())}
+			id := idOf(dir, rule)
 			state, period := known[id], now.Truncate(id.every)
 			sc.rules[id] = state
 			switch left := time.Until(state.retryAt); {
@@ -163,12 +167,13 @@ func (s *Service) runDue(ctx context.Context, due map[dfs.InodeID][]*dfsv1.Sched
 // runRules runs rules of one directory, one after the other.
 func (s *Service) runRules(ctx context.Context, dir dfs.InodeID, rules []*dfsv1.Schedule) {
 	for _, rule := range rules {
-		id, now := ruleID{dir, time.Duration(rule.GetEveryNs())}, s.Now()
+		id, now := idOf(dir, rule), s.Now()
 		err := s.runRule(ctx, id, now)
 		if ctx.Err() != nil {
 			return
 		}
-		if failures := s.scheduler.record(id, rule.GetKeep(), now, err); failures == 1 || failures == failuresToReport {
+		failures := s.scheduler.record(id, rule.GetKeep(), now, err)
+		if failures == failuresToReport || failures == 1 && !id.history { // History often has to try again.
 			s.Log.Warn("cannot take a scheduled snapshot; trying again", "directory", uint64(dir), "every", id.every, "error", err)
 		}
 	}
@@ -184,6 +189,9 @@ func (s *Service) runRule(ctx context.Context, id ruleID, now time.Time) error {
 		return err
 	}
 	defer unlock()
+	if id.history {
+		defer async.Wake(s.history.wake)
+	}
 	dir := &dfsv1.Ref{Inode: uint64(id.dir)}
 	cmd, err := s.nextSnapshot(id, now)
 	if cmd != nil && err == nil {
@@ -194,23 +202,30 @@ func (s *Service) runRule(ctx context.Context, id ruleID, now time.Time) error {
 	// After a failure too, because the surplus may be what has filled the disk or the directory's
 	// limit.
 	surplus, readErr := s.surplus(id)
+	return cmp.Or(s.deleteScheduled(ctx, surplus), err, readErr)
+}
+
+// deleteScheduled deletes snapshots of schedules, unless they have been renamed meanwhile.
+func (s *Service) deleteScheduled(ctx context.Context, snapshots []fsm.Snapshot) error {
 	defer s.purger.Wake()
-	for _, old := range surplus {
+	for _, old := range snapshots {
+		dir := &dfsv1.Ref{Inode: uint64(old.Dir())}
 		cmd := deletion(old.Index)
-		cmd.GetDeleteSnapshot().Scheduled = s.Level >= fsm.LevelKeeping // it may be renamed meanwhile
+		cmd.GetDeleteSnapshot().Scheduled = s.Level >= fsm.LevelKeeping
 		if _, err := s.Propose(ctx, cmd); err == nil {
 			s.audit(ctx, &dfsv1.DeleteSnapshotRequest{Header: asRoot(), Ref: dir, Name: old.GetName()}, &dfsv1.DeleteSnapshotReply{})
 		} else if !errors.Is(err, dfserr.ErrNotExist) {
 			return err
 		}
 	}
-	return cmp.Or(err, readErr)
+	return nil
 }
 
 func asRoot() *dfsv1.MutationHeader { return &dfsv1.MutationHeader{Caller: &dfsv1.Caller{}} }
 
 // nextSnapshot returns the command for a rule's next snapshot. It returns nil if the rule has one
-// for this period, or if nothing has changed since its last.
+// for this period, or if nothing has changed since its last. History goes on until nothing has
+// changed since its oldest, so that it keeps no removed data for good.
 func (s *Service) nextSnapshot(id ruleID, now time.Time) (*dfsv1.TakeSnapshotCommand, error) {
 	v, err := s.View()
 	if err != nil {
@@ -226,15 +241,28 @@ func (s *Service) nextSnapshot(id ruleID, now time.Time) (*dfsv1.TakeSnapshotCom
 		if time.Unix(0, last.GetTimeNs()).Truncate(id.every).Equal(now.Truncate(id.every)) {
 			return nil, nil
 		}
-		if changed, err := v.ChangedSince(last.Index); !changed || err != nil {
+		compared := last
+		if id.history {
+			compared = taken[0]
+		}
+		if changed, err := v.ChangedSince(compared.Index); !changed || err != nil {
 			return nil, err
 		}
 	}
 	if err := s.CheckSpace(); err != nil {
 		return nil, dfserr.Errorf(err, "a master's disk is nearly full")
 	}
-	name := unusedName(v, id.dir, scheduledName(now, id.every))
-	return &dfsv1.TakeSnapshotCommand{Directory: uint64(id.dir), Name: name, EveryNs: rule.GetEveryNs(), Protected: true}, v.CheckNewSnapshot(id.dir, name)
+	name := scheduledName(now, id.every)
+	if id.history {
+		if why := s.shortage(); why != "" {
+			return nil, dfserr.Errorf(dfserr.ErrNoSpace, "%s", why)
+		}
+		name += "-history"
+	}
+	cmd := &dfsv1.TakeSnapshotCommand{
+		Directory: uint64(id.dir), Name: unusedName(v, id.dir, name), EveryNs: rule.GetEveryNs(), Protected: true, History: id.history,
+	}
+	return cmd, v.CheckNewSnapshot(id.dir, cmd.GetName())
 }
 
 // surplus returns a rule's oldest snapshots, beyond those that it keeps.
@@ -254,7 +282,7 @@ func (s *Service) surplus(id ruleID) ([]fsm.Snapshot, error) {
 // ruleIn returns a rule and its snapshots, oldest first. The rule is nil if it has been removed.
 func ruleIn(v *fsm.View, id ruleID) (*dfsv1.Schedule, []fsm.Snapshot, error) {
 	d, err := v.DirSnapshots(id.dir)
-	i := slices.IndexFunc(d.GetSchedules(), func(r *dfsv1.Schedule) bool { return r.GetEveryNs() == id.every.Nanoseconds() })
+	i := slices.IndexFunc(d.GetSchedules(), func(r *dfsv1.Schedule) bool { return idOf(id.dir, r) == id })
 	if i < 0 || err != nil {
 		return nil, nil, err
 	}
@@ -264,7 +292,11 @@ func ruleIn(v *fsm.View, id ruleID) (*dfsv1.Schedule, []fsm.Snapshot, error) {
 
 // takenBy returns those of a directory's snapshots that a rule has taken.
 func takenBy(all []fsm.Snapshot, rule *dfsv1.Schedule) []fsm.Snapshot {
-	return slices.DeleteFunc(slices.Clone(all), func(s fsm.Snapshot) bool { return s.GetEveryNs() != rule.GetEveryNs() })
+	return slices.DeleteFunc(slices.Clone(all), func(s fsm.Snapshot) bool { return !takes(rule, s) })
+}
+
+func takes(rule *dfsv1.Schedule, s fsm.Snapshot) bool {
+	return s.GetEveryNs() == rule.GetEveryNs() && s.GetHistory() == rule.GetHistory()
 }
 
 // scheduledName returns a name such as 20260131T230000Z-1h. Such names sort by time.
@@ -299,22 +331,39 @@ func (sc *scheduler) record(id ruleID, keep uint32, now time.Time, err error) (f
 func (sc *scheduler) describe(dir dfs.InodeID, rule *dfsv1.Schedule) *dfsv1.SnapshotRule {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	out := &dfsv1.SnapshotRule{EveryNs: rule.GetEveryNs(), Keep: rule.GetKeep()}
-	if state := sc.rules[ruleID{dir, time.Duration(rule.GetEveryNs())}]; state.failures > 0 {
+	out := &dfsv1.SnapshotRule{EveryNs: rule.GetEveryNs(), Keep: rule.GetKeep(), History: rule.GetHistory()}
+	if state := sc.rules[idOf(dir, rule)]; state.failures > 0 {
 		out.Failure, out.FailingSinceNs = state.failure, state.since.UnixNano()
 	}
 	return out
 }
 
-// failing returns the rules that keep failing, by directory and interval.
-func (sc *scheduler) failing() (ids []ruleID) {
+// failing returns the ordinary rules that keep failing, by directory and interval, and the number
+// of rules of history that are overdue.
+func (sc *scheduler) failing(now time.Time) (ids []ruleID, overdue int64) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	for id, state := range sc.rules {
-		if state.failures >= failuresToReport {
+		switch {
+		case state.failures < failuresToReport:
+		case !id.history:
 			ids = append(ids, id)
+		case now.Sub(state.since) >= historyOverdue:
+			overdue++
 		}
 	}
 	slices.SortFunc(ids, func(a, b ruleID) int { return cmp.Or(cmp.Compare(a.dir, b.dir), cmp.Compare(a.every, b.every)) })
-	return ids
+	return ids, overdue
+}
+
+// hasHistory reports whether some rule is one of history.
+func (sc *scheduler) hasHistory() bool {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	for id := range sc.rules {
+		if id.history {
+			return true
+		}
+	}
+	return false
 }

@@ -8,8 +8,8 @@
 //
 // # Locks and goroutines
 //
-// lengths.mu and scheduler.mu are leaves. Start runs the scheduler and the purger with Term.Go,
-// and Diff.Send uses it for each part.
+// lengths.mu, scheduler.mu and history.mu are leaves. Start runs the scheduler, the purger and
+// trimHistory with Term.Go, and Diff.Send uses it for each part.
 package snapshots
 
 import (
@@ -44,6 +44,7 @@ type Service struct {
 	audit     func(ctx context.Context, request, reply any)
 	purger    *gc.Purger
 	scheduler *scheduler
+	history   history
 	lengths   lengths
 	measuring chan struct{} // has a token for each chunk that is being measured
 
@@ -59,6 +60,7 @@ func New(t *term.Term, cfg Config) *Service {
 	return &Service{
 		Term: t, meta: cfg.Meta, replicas: cfg.Replicas, audit: cfg.Audit, measuring: make(chan struct{}, measureParallel),
 		purger: gc.NewPurger(t, cfg.Replicas.Repairer.ConfigsChanged), scheduler: newScheduler(), largeDiffs: make(chan struct{}, 1),
+		history: history{wake: make(chan struct{}, 1)},
 	}
 }
 
@@ -66,6 +68,7 @@ func New(t *term.Term, cfg Config) *Service {
 func (s *Service) Start() {
 	s.Go(s.purger.Run)
 	s.Go(s.runSchedules)
+	s.Go(s.trimHistory)
 }
 
 func (s *Service) checkLevel() error {

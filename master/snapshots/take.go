@@ -2,6 +2,7 @@ package snapshots
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -188,8 +189,13 @@ func (s *Service) tryPaused(ctx context.Context, dir dfs.InodeID, cmd *dfsv1.Com
 		return nil, err
 	}
 	defer pause.End()
-	release, err := s.drain(ctx, pause)
+	paused, stop := limitPause(ctx, cmd)
+	defer stop()
+	release, err := s.drain(paused, pause)
 	if err != nil {
+		if ctx.Err() == nil {
+			err = cmp.Or(context.Cause(paused), err)
+		}
 		return nil, err
 	}
 	defer release()

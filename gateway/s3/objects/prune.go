@@ -100,7 +100,7 @@ func (r route) isConfigured(ctx context.Context, dirKey string) bool {
 	if p, err := b.FS.Admin().PolicyAt(ctx, b.path(dirKey)); err != nil || p != nil && !p.Inherited {
 		return true
 	}
-	if _, about, err := b.FS.Snapshots(ctx, b.path(dirKey)); err != nil || about.Allowed || len(about.Rules) > 0 {
+	if _, about, err := b.FS.AllSnapshots(ctx, b.path(dirKey)); err != nil || about.Allowed || len(about.Rules) > 0 {
 		return true
 	}
 	if clauses, err := b.expiryOf(ctx, dirKey); err != nil || len(clauses) > 0 {

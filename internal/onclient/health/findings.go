@@ -62,6 +62,8 @@ const (
 
 	quotasNearlyFull
 	schedulesFailing
+	historyMissing
+	historyDamaged
 	mirrorsLagging
 	mirrorsStopped
 	mirrorsOutdated
@@ -284,6 +286,16 @@ func Findings() []Finding {
 			"schedules", Warning, "DfsSnapshotScheduleFailing", "5m",
 			"{{ $value }} snapshot schedules keep failing.",
 			"Run 'dfs admin health' to see which, and why.",
+		},
+		historyMissing: {
+			"history-missing", Warning, "DfsHistoryMissing", "5m",
+			"History has given way or cannot be taken, so removed files may not come back.",
+			"Run 'dfs snapshot history' to see why.",
+		},
+		historyDamaged: {
+			"history-damaged", Warning, "DfsHistoryDamaged", "15m",
+			"{{ $value }} chunks that only history has cannot be read.",
+			"Run 'dfs admin servers', and bring back those that are down. The warning also ends with that history.",
 		},
 		mirrorsLagging: {
 			"mirror-lag", Warning, "DfsMirrorLagging", "5m",

@@ -81,6 +81,8 @@ func TestEveryFinding(t *testing.T) {
 		quotasNearlyFull:   func(c *staged) { c.QuotasNearlyFull = 1 },
 		writesLost:         func(c *staged) { c.FilesWithLosses = 1 },
 		schedulesFailing:   func(c *staged) { c.Snapshots = &client.SnapshotReport{FailingRules: 1} },
+		historyMissing:     func(c *staged) { c.Snapshots = &client.SnapshotReport{History: &client.HistoryReport{OverdueRules: 1}} },
+		historyDamaged:     func(c *staged) { c.LostInHistory = 1 },
 		mirrorsLagging:     func(c *staged) { c.Mirrors.Lagging = 1 },
 		mirrorsStopped:     func(c *staged) { c.Mirrors.Stopped = 1 },
 		mirrorsOutdated:    func(c *staged) { c.Mirrors.Partial = 1 },

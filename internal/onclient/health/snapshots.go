@@ -27,3 +27,24 @@ func (v *Verdict) snapshots(r *client.ClusterReport) {
 	v.add(schedulesFailing, r.Snapshots.FailingRules, what, "",
 		Step{"Remove the cause. The leader keeps trying, and the existing snapshots stay. List the schedules and their errors as an administrator.", "dfs snapshot ls"})
 }
+
+// history warns if removed files may not come back.
+func (v *Verdict) history(r *client.ClusterReport) {
+	if n := r.LostInHistory; n > 0 {
+		v.add(historyDamaged, n, wording.Count(n, "chunk")+" that only history has cannot be read", "",
+			Step{"No live file is affected. Bring back any chunkserver that is down, or wait until that history ends.", "dfs admin servers"},
+			Step{"If the chunks will not return, you can end the warning by deleting all history.", "dfs snapshot history clear"})
+	}
+	if r.Snapshots == nil || r.Snapshots.History == nil {
+		return
+	}
+	switch h := r.Snapshots.History; {
+	case h.GaveWay != "":
+		v.add(historyMissing, 1, "history has given way, because "+h.GaveWay, "",
+			Step{"Free or add space. The leader then takes history again, and the warning ends within an hour.", "dfs admin servers"},
+			Step{"If the cluster will stay this full, turn history off.", "dfs snapshot history off"})
+	case h.OverdueRules > 0:
+		v.add(historyMissing, h.OverdueRules, "no history could be taken for an hour", "",
+			Step{"See why as an administrator. The usual cause is a slow disk, because history pauses writers for at most a second.", "dfs snapshot history"})
+	}
+}

@@ -111,8 +111,9 @@ type Repairer struct {
 	findingsLog   findingsLog                    // guarded by mu
 	outside       map[string]Outside             // guarded by mu; from the last finished scan, by class; not modified
 	stripes       Stripes                        // guarded by mu; from the last finished scan
-	toCopy        toCopy                         // guarded by mu; from the last finished scan
-	left          chunksLeft                     // guarded by mu; from the last finished scan
+	history       LostInHistory
+	toCopy        toCopy     // guarded by mu; from the last finished scan
+	left          chunksLeft // guarded by mu; from the last finished scan
 }
 
 // copyOrder is a copy in progress.
@@ -449,6 +450,7 @@ type Status struct {
 	repair.Totals
 	Waiting int64 // chunks without a good replica because servers are away
 	Stripes Stripes
+	History LostInHistory
 	Margin  *placement.Margin  // the least of all chunks, or nil if there is none; shared
 	Outside map[string]Outside // by the class to which the chunks belong; shared
 	Running int                // copies in progress
@@ -464,7 +466,18 @@ func (r *Repairer) Status() Status {
 		return Status{Totals: repair.Totals{Chunks: r.totals.Chunks}, Running: r.planner.Running()}
 	}
 	return Status{
-		Totals: r.totals, Waiting: r.findings[repair.Waiting], Stripes: r.stripes, Outside: r.outside,
+		Totals: r.totals, Waiting: r.findings[repair.Waiting], Stripes: r.stripes, History: r.history, Outside: r.outside,
 		Running: r.planner.Running(), Exact: r.scanned == r.changes, Counted: true, Margin: r.settled.with(r.unsettled.with(r.margin)),
 	}
+}
+
+// LostInHistory is the part of a Status that counts unreadable chunks which only history has.
+type LostInHistory struct {
+	repair.Totals
+	Waiting int64
+}
+
+func (l *LostInHistory) add(a repair.Assessment) {
+	l.Add(a)
+	l.Waiting += int64(btoi(slices.ContainsFunc(a.Findings, func(f repair.Finding) bool { return f.Problem == repair.Waiting })))
 }

@@ -253,6 +253,7 @@ type scanResult struct {
 	left     chunksLeft
 	outside  map[string]Outside
 	stripes  Stripes
+	history  LostInHistory
 	margins  margins // of the chunks with a problem
 
 	toActivate, gone, corrupt int // chunks that need each of the jobs
@@ -316,7 +317,7 @@ func (r *Repairer) scan(ctx context.Context, in records.Scope, troubled []dfs.Se
 	}
 	summary := r.findingsLog.due(found.findings, time.Now())
 	r.totals, r.findings, r.left, r.toCopy = found.totals, found.findings, found.left, found.bytes
-	r.outside, r.stripes = found.outside, found.stripes
+	r.outside, r.stripes, r.history = found.outside, found.stripes, found.history
 	r.unsettled, r.margin = &found.margins, nil // only a full scan follows an unfinished one
 	r.planner.TakeDropped()
 	if r.strayN < maxStrays/2 {
@@ -408,6 +409,9 @@ func (r *Repairer) examineLocked(found *scanResult, v *fsm.View, id dfs.ChunkID,
 	a := r.planner.Observe(c)
 	found.bytes.count(&c, a, states)
 	found.totals.Add(a)
+	if a.Good == 0 && v.OnlyHistoryHas(rec) {
+		found.history.add(a)
+	}
 	if outside {
 		r.countOutsideLocked(found.outside, &c)
 	}

@@ -3214,6 +3214,7 @@ type TakeSnapshotCommand struct {
 	EveryNs       int64                  `protobuf:"varint,4,opt,name=every_ns,json=everyNs,proto3" json:"every_ns,omitempty"`
 	Protected     bool                   `protobuf:"varint,5,opt,name=protected,proto3" json:"protected,omitempty"`
 	Mirror        string                 `protobuf:"bytes,6,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	History       bool                   `protobuf:"varint,7,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3288,6 +3289,13 @@ func (x *TakeSnapshotCommand) GetMirror() string {
 		return x.Mirror
 	}
 	return ""
+}
+
+func (x *TakeSnapshotCommand) GetHistory() bool {
+	if x != nil {
+		return x.History
+	}
+	return false
 }
 
 // DeleteSnapshotCommand deletes a snapshot at once. PurgeCommands then free what only it needed.
@@ -3495,8 +3503,8 @@ func (x *AllowSnapshotsCommand) GetAllow() bool {
 	return false
 }
 
-// ScheduleCommand adds or replaces the directory's schedule with the same interval. If keep is 0, it removes that
-// schedule and leaves its snapshots.
+// ScheduleCommand adds or replaces the directory's schedule with the same interval and kind. If keep is 0, it removes
+// that schedule and leaves its snapshots.
 type ScheduleCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Directory     uint64                 `protobuf:"varint,1,opt,name=directory,proto3" json:"directory,omitempty"`
@@ -5144,14 +5152,15 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\fQuotaCommand\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12+\n" +
 	"\x06limits\x18\x02 \x01(\v2\x13.dfs.v1.QuotaLimitsR\x06limits\x12\x12\n" +
-	"\x04path\x18\x03 \x01(\fR\x04path\"\xb2\x01\n" +
+	"\x04path\x18\x03 \x01(\fR\x04path\"\xcc\x01\n" +
 	"\x13TakeSnapshotCommand\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x18\n" +
 	"\acreator\x18\x03 \x01(\rR\acreator\x12\x19\n" +
 	"\bevery_ns\x18\x04 \x01(\x03R\aeveryNs\x12\x1c\n" +
 	"\tprotected\x18\x05 \x01(\bR\tprotected\x12\x16\n" +
-	"\x06mirror\x18\x06 \x01(\tR\x06mirror\"Q\n" +
+	"\x06mirror\x18\x06 \x01(\tR\x06mirror\x12\x18\n" +
+	"\ahistory\x18\a \x01(\bR\ahistory\"Q\n" +
 	"\x15DeleteSnapshotCommand\x12\x1a\n" +
 	"\bsnapshot\x18\x01 \x01(\x04R\bsnapshot\x12\x1c\n" +
 	"\tscheduled\x18\x02 \x01(\bR\tscheduled\"G\n" +

@@ -86,7 +86,7 @@ func (x SnapshotChange_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SnapshotChange_Kind.Descriptor instead.
 func (SnapshotChange_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dfs_v1_snapshot_proto_rawDescGZIP(), []int{16, 0}
+	return file_dfs_v1_snapshot_proto_rawDescGZIP(), []int{17, 0}
 }
 
 // SnapshotInfo describes one snapshot, as seen from one of the directories in it.
@@ -106,6 +106,7 @@ type SnapshotInfo struct {
 	RetainedBytes int64  `protobuf:"varint,9,opt,name=retained_bytes,json=retainedBytes,proto3" json:"retained_bytes,omitempty"` // An upper bound on the data that it keeps and the live tree no longer has.
 	Attr          *Attr  `protobuf:"bytes,10,opt,name=attr,proto3" json:"attr,omitempty"`                                        // The directory as it is in the snapshot. A Ref can start there even if a real entry hides .snapshot.
 	Mirror        string `protobuf:"bytes,11,opt,name=mirror,proto3" json:"mirror,omitempty"`                                    // The name of the mirror login that took it, if any.
+	History       bool   `protobuf:"varint,12,opt,name=history,proto3" json:"history,omitempty"`                                 // A schedule of history took it (docs/design/history.md).
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -217,13 +218,21 @@ func (x *SnapshotInfo) GetMirror() string {
 	return ""
 }
 
-// SnapshotRule is one schedule of a directory. A directory has at most one for each interval.
+func (x *SnapshotInfo) GetHistory() bool {
+	if x != nil {
+		return x.History
+	}
+	return false
+}
+
+// SnapshotRule is one schedule of a directory. A directory has at most one of each kind for each interval.
 type SnapshotRule struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	EveryNs        int64                  `protobuf:"varint,1,opt,name=every_ns,json=everyNs,proto3" json:"every_ns,omitempty"`
 	Keep           uint32                 `protobuf:"varint,2,opt,name=keep,proto3" json:"keep,omitempty"`      // How many of its own snapshots the rule keeps.
 	Failure        string                 `protobuf:"bytes,3,opt,name=failure,proto3" json:"failure,omitempty"` // Why the present leader's last attempt failed; empty if it succeeded.
 	FailingSinceNs int64                  `protobuf:"varint,4,opt,name=failing_since_ns,json=failingSinceNs,proto3" json:"failing_since_ns,omitempty"`
+	History        bool                   `protobuf:"varint,5,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -284,6 +293,13 @@ func (x *SnapshotRule) GetFailingSinceNs() int64 {
 		return x.FailingSinceNs
 	}
 	return 0
+}
+
+func (x *SnapshotRule) GetHistory() bool {
+	if x != nil {
+		return x.History
+	}
+	return false
 }
 
 // SnapshotDir is a directory that has snapshots or schedules, or whose owner may take snapshots.
@@ -374,8 +390,9 @@ func (x *SnapshotDir) GetShadowed() bool {
 type ListSnapshotsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Ref           *Ref                   `protobuf:"bytes,2,opt,name=ref,proto3" json:"ref,omitempty"`      // A live directory that the caller may search.
-	After         uint64                 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"` // The listing starts after the snapshot with this id.
+	Ref           *Ref                   `protobuf:"bytes,2,opt,name=ref,proto3" json:"ref,omitempty"`          // A live directory that the caller may search.
+	After         uint64                 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"`     // The listing starts after the snapshot with this id.
+	History       bool                   `protobuf:"varint,4,opt,name=history,proto3" json:"history,omitempty"` // The reply includes history and its rules.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -429,6 +446,13 @@ func (x *ListSnapshotsRequest) GetAfter() uint64 {
 		return x.After
 	}
 	return 0
+}
+
+func (x *ListSnapshotsRequest) GetHistory() bool {
+	if x != nil {
+		return x.History
+	}
+	return false
 }
 
 type ListSnapshotsReply struct {
@@ -678,6 +702,7 @@ type ListSnapshotDirsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"` // An administrator gets all directories, and another user those that it can reach and owns.
 	After         uint64                 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`
+	History       bool                   `protobuf:"varint,3,opt,name=history,proto3" json:"history,omitempty"` // As in ListSnapshotsRequest.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -724,6 +749,13 @@ func (x *ListSnapshotDirsRequest) GetAfter() uint64 {
 		return x.After
 	}
 	return 0
+}
+
+func (x *ListSnapshotDirsRequest) GetHistory() bool {
+	if x != nil {
+		return x.History
+	}
+	return false
 }
 
 type ListSnapshotDirsReply struct {
@@ -880,7 +912,9 @@ type ScheduleSnapshotsRequest struct {
 	Ref     *Ref                   `protobuf:"bytes,2,opt,name=ref,proto3" json:"ref,omitempty"`
 	EveryNs int64                  `protobuf:"varint,3,opt,name=every_ns,json=everyNs,proto3" json:"every_ns,omitempty"` // Whole seconds, and at least one.
 	// Adds the rule for this interval, or replaces it. 0 removes the rule, if there is one, and leaves its snapshots.
-	Keep          uint32 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`
+	Keep uint32 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`
+	// From apply level 29, which the client must check: the rule is one of history. Its snapshots end with it.
+	History       bool `protobuf:"varint,5,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -943,6 +977,13 @@ func (x *ScheduleSnapshotsRequest) GetKeep() uint32 {
 	return 0
 }
 
+func (x *ScheduleSnapshotsRequest) GetHistory() bool {
+	if x != nil {
+		return x.History
+	}
+	return false
+}
+
 type ScheduleSnapshotsReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -987,6 +1028,7 @@ type SnapshotReport struct {
 	Deleting      int64                  `protobuf:"varint,3,opt,name=deleting,proto3" json:"deleting,omitempty"`                                // The number of deleted snapshots whose space has not all been freed yet.
 	FailingRules  int64                  `protobuf:"varint,4,opt,name=failing_rules,json=failingRules,proto3" json:"failing_rules,omitempty"`    // The number of schedules that have failed several times in a row.
 	Failing       []*SnapshotDir         `protobuf:"bytes,5,rep,name=failing,proto3" json:"failing,omitempty"`                                   // Some of them, with only those rules. Only administrators and monitors get these.
+	History       *HistoryReport         `protobuf:"bytes,6,opt,name=history,proto3" json:"history,omitempty"`                                   // Absent without history and rules of history. The counts above include its snapshots.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1056,6 +1098,91 @@ func (x *SnapshotReport) GetFailing() []*SnapshotDir {
 	return nil
 }
 
+func (x *SnapshotReport) GetHistory() *HistoryReport {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+// HistoryReport is the status of a cluster's history.
+type HistoryReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshots     int64                  `protobuf:"varint,1,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
+	RetainedBytes int64                  `protobuf:"varint,2,opt,name=retained_bytes,json=retainedBytes,proto3" json:"retained_bytes,omitempty"`
+	OldestNs      int64                  `protobuf:"varint,3,opt,name=oldest_ns,json=oldestNs,proto3" json:"oldest_ns,omitempty"` // When the oldest was taken; 0 if there is none.
+	// Why the leader takes no history now, or has deleted some early during the last hour; empty if neither is true.
+	GaveWay       string `protobuf:"bytes,4,opt,name=gave_way,json=gaveWay,proto3" json:"gave_way,omitempty"`
+	OverdueRules  int64  `protobuf:"varint,5,opt,name=overdue_rules,json=overdueRules,proto3" json:"overdue_rules,omitempty"` // The number of rules that have failed for an hour. They are not among failing_rules.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryReport) Reset() {
+	*x = HistoryReport{}
+	mi := &file_dfs_v1_snapshot_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryReport) ProtoMessage() {}
+
+func (x *HistoryReport) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_snapshot_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryReport.ProtoReflect.Descriptor instead.
+func (*HistoryReport) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_snapshot_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *HistoryReport) GetSnapshots() int64 {
+	if x != nil {
+		return x.Snapshots
+	}
+	return 0
+}
+
+func (x *HistoryReport) GetRetainedBytes() int64 {
+	if x != nil {
+		return x.RetainedBytes
+	}
+	return 0
+}
+
+func (x *HistoryReport) GetOldestNs() int64 {
+	if x != nil {
+		return x.OldestNs
+	}
+	return 0
+}
+
+func (x *HistoryReport) GetGaveWay() string {
+	if x != nil {
+		return x.GaveWay
+	}
+	return ""
+}
+
+func (x *HistoryReport) GetOverdueRules() int64 {
+	if x != nil {
+		return x.OverdueRules
+	}
+	return 0
+}
+
 type DiffSnapshotsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Caller *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -1074,7 +1201,7 @@ type DiffSnapshotsRequest struct {
 
 func (x *DiffSnapshotsRequest) Reset() {
 	*x = DiffSnapshotsRequest{}
-	mi := &file_dfs_v1_snapshot_proto_msgTypes[15]
+	mi := &file_dfs_v1_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1086,7 +1213,7 @@ func (x *DiffSnapshotsRequest) String() string {
 func (*DiffSnapshotsRequest) ProtoMessage() {}
 
 func (x *DiffSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_snapshot_proto_msgTypes[15]
+	mi := &file_dfs_v1_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1099,7 +1226,7 @@ func (x *DiffSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*DiffSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DiffSnapshotsRequest) GetCaller() *Caller {
@@ -1159,7 +1286,7 @@ type SnapshotChange struct {
 
 func (x *SnapshotChange) Reset() {
 	*x = SnapshotChange{}
-	mi := &file_dfs_v1_snapshot_proto_msgTypes[16]
+	mi := &file_dfs_v1_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1171,7 +1298,7 @@ func (x *SnapshotChange) String() string {
 func (*SnapshotChange) ProtoMessage() {}
 
 func (x *SnapshotChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_snapshot_proto_msgTypes[16]
+	mi := &file_dfs_v1_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1184,7 +1311,7 @@ func (x *SnapshotChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChange.ProtoReflect.Descriptor instead.
 func (*SnapshotChange) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SnapshotChange) GetKind() SnapshotChange_Kind {
@@ -1235,7 +1362,7 @@ type DiffSnapshotsReply struct {
 
 func (x *DiffSnapshotsReply) Reset() {
 	*x = DiffSnapshotsReply{}
-	mi := &file_dfs_v1_snapshot_proto_msgTypes[17]
+	mi := &file_dfs_v1_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1374,7 @@ func (x *DiffSnapshotsReply) String() string {
 func (*DiffSnapshotsReply) ProtoMessage() {}
 
 func (x *DiffSnapshotsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_snapshot_proto_msgTypes[17]
+	mi := &file_dfs_v1_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1387,7 @@ func (x *DiffSnapshotsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffSnapshotsReply.ProtoReflect.Descriptor instead.
 func (*DiffSnapshotsReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DiffSnapshotsReply) GetChanges() []*SnapshotChange {
@@ -1294,7 +1421,7 @@ type MeasureSnapshotsReply_One struct {
 
 func (x *MeasureSnapshotsReply_One) Reset() {
 	*x = MeasureSnapshotsReply_One{}
-	mi := &file_dfs_v1_snapshot_proto_msgTypes[18]
+	mi := &file_dfs_v1_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1306,7 +1433,7 @@ func (x *MeasureSnapshotsReply_One) String() string {
 func (*MeasureSnapshotsReply_One) ProtoMessage() {}
 
 func (x *MeasureSnapshotsReply_One) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_snapshot_proto_msgTypes[18]
+	mi := &file_dfs_v1_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,7 +1467,7 @@ var File_dfs_v1_snapshot_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x15dfs/v1/snapshot.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xaf\x02\n" +
+	"\x15dfs/v1/snapshot.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xc9\x02\n" +
 	"\fSnapshotInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x10\n" +
@@ -1353,23 +1480,26 @@ const file_dfs_v1_snapshot_proto_rawDesc = "" +
 	"\x0eretained_bytes\x18\t \x01(\x03R\rretainedBytes\x12 \n" +
 	"\x04attr\x18\n" +
 	" \x01(\v2\f.dfs.v1.AttrR\x04attr\x12\x16\n" +
-	"\x06mirror\x18\v \x01(\tR\x06mirror\"\x81\x01\n" +
+	"\x06mirror\x18\v \x01(\tR\x06mirror\x12\x18\n" +
+	"\ahistory\x18\f \x01(\bR\ahistory\"\x9b\x01\n" +
 	"\fSnapshotRule\x12\x19\n" +
 	"\bevery_ns\x18\x01 \x01(\x03R\aeveryNs\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\rR\x04keep\x12\x18\n" +
 	"\afailure\x18\x03 \x01(\tR\afailure\x12(\n" +
-	"\x10failing_since_ns\x18\x04 \x01(\x03R\x0efailingSinceNs\"\xc3\x01\n" +
+	"\x10failing_since_ns\x18\x04 \x01(\x03R\x0efailingSinceNs\x12\x18\n" +
+	"\ahistory\x18\x05 \x01(\bR\ahistory\"\xc3\x01\n" +
 	"\vSnapshotDir\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12 \n" +
 	"\x04attr\x18\x02 \x01(\v2\f.dfs.v1.AttrR\x04attr\x12\x1c\n" +
 	"\tsnapshots\x18\x03 \x01(\rR\tsnapshots\x12\x18\n" +
 	"\aallowed\x18\x04 \x01(\bR\aallowed\x12*\n" +
 	"\x05rules\x18\x05 \x03(\v2\x14.dfs.v1.SnapshotRuleR\x05rules\x12\x1a\n" +
-	"\bshadowed\x18\x06 \x01(\bR\bshadowed\"s\n" +
+	"\bshadowed\x18\x06 \x01(\bR\bshadowed\"\x8d\x01\n" +
 	"\x14ListSnapshotsRequest\x12&\n" +
 	"\x06caller\x18\x01 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x1d\n" +
 	"\x03ref\x18\x02 \x01(\v2\v.dfs.v1.RefR\x03ref\x12\x14\n" +
-	"\x05after\x18\x03 \x01(\x04R\x05after\"\x83\x01\n" +
+	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x18\n" +
+	"\ahistory\x18\x04 \x01(\bR\ahistory\"\x83\x01\n" +
 	"\x12ListSnapshotsReply\x122\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x14.dfs.v1.SnapshotInfoR\tsnapshots\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12%\n" +
@@ -1388,10 +1518,11 @@ const file_dfs_v1_snapshot_proto_rawDesc = "" +
 	"\x05frees\x18\x02 \x01(\v2\x15.dfs.v1.MeasuredBytesR\x05frees\"@\n" +
 	"\rMeasuredBytes\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x19\n" +
-	"\bis_bound\x18\x02 \x01(\bR\aisBound\"W\n" +
+	"\bis_bound\x18\x02 \x01(\bR\aisBound\"q\n" +
 	"\x17ListSnapshotDirsRequest\x12&\n" +
 	"\x06caller\x18\x01 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x14\n" +
-	"\x05after\x18\x02 \x01(\x04R\x05after\"T\n" +
+	"\x05after\x18\x02 \x01(\x04R\x05after\x12\x18\n" +
+	"\ahistory\x18\x03 \x01(\bR\ahistory\"T\n" +
 	"\x15ListSnapshotDirsReply\x12'\n" +
 	"\x04dirs\x18\x01 \x03(\v2\x13.dfs.v1.SnapshotDirR\x04dirs\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\"t\n" +
@@ -1399,19 +1530,27 @@ const file_dfs_v1_snapshot_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x1d\n" +
 	"\x03ref\x18\x02 \x01(\v2\v.dfs.v1.RefR\x03ref\x12\x14\n" +
 	"\x05allow\x18\x03 \x01(\bR\x05allow\"\x15\n" +
-	"\x13AllowSnapshotsReply\"\x90\x01\n" +
+	"\x13AllowSnapshotsReply\"\xaa\x01\n" +
 	"\x18ScheduleSnapshotsRequest\x12&\n" +
 	"\x06caller\x18\x01 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x1d\n" +
 	"\x03ref\x18\x02 \x01(\v2\v.dfs.v1.RefR\x03ref\x12\x19\n" +
 	"\bevery_ns\x18\x03 \x01(\x03R\aeveryNs\x12\x12\n" +
-	"\x04keep\x18\x04 \x01(\rR\x04keep\"\x18\n" +
-	"\x16ScheduleSnapshotsReply\"\xc5\x01\n" +
+	"\x04keep\x18\x04 \x01(\rR\x04keep\x12\x18\n" +
+	"\ahistory\x18\x05 \x01(\bR\ahistory\"\x18\n" +
+	"\x16ScheduleSnapshotsReply\"\xf6\x01\n" +
 	"\x0eSnapshotReport\x12\x1c\n" +
 	"\tsnapshots\x18\x01 \x01(\x03R\tsnapshots\x12%\n" +
 	"\x0eretained_bytes\x18\x02 \x01(\x03R\rretainedBytes\x12\x1a\n" +
 	"\bdeleting\x18\x03 \x01(\x03R\bdeleting\x12#\n" +
 	"\rfailing_rules\x18\x04 \x01(\x03R\ffailingRules\x12-\n" +
-	"\afailing\x18\x05 \x03(\v2\x13.dfs.v1.SnapshotDirR\afailing\"\xc1\x01\n" +
+	"\afailing\x18\x05 \x03(\v2\x13.dfs.v1.SnapshotDirR\afailing\x12/\n" +
+	"\ahistory\x18\x06 \x01(\v2\x15.dfs.v1.HistoryReportR\ahistory\"\xb1\x01\n" +
+	"\rHistoryReport\x12\x1c\n" +
+	"\tsnapshots\x18\x01 \x01(\x03R\tsnapshots\x12%\n" +
+	"\x0eretained_bytes\x18\x02 \x01(\x03R\rretainedBytes\x12\x1b\n" +
+	"\toldest_ns\x18\x03 \x01(\x03R\boldestNs\x12\x19\n" +
+	"\bgave_way\x18\x04 \x01(\tR\agaveWay\x12#\n" +
+	"\roverdue_rules\x18\x05 \x01(\x03R\foverdueRules\"\xc1\x01\n" +
 	"\x14DiffSnapshotsRequest\x12&\n" +
 	"\x06caller\x18\x01 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x1d\n" +
 	"\x03ref\x18\x02 \x01(\v2\v.dfs.v1.RefR\x03ref\x12\x12\n" +
@@ -1451,7 +1590,7 @@ func file_dfs_v1_snapshot_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dfs_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_dfs_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_dfs_v1_snapshot_proto_goTypes = []any{
 	(SnapshotChange_Kind)(0),          // 0: dfs.v1.SnapshotChange.Kind
 	(*SnapshotInfo)(nil),              // 1: dfs.v1.SnapshotInfo
@@ -1469,43 +1608,45 @@ var file_dfs_v1_snapshot_proto_goTypes = []any{
 	(*ScheduleSnapshotsRequest)(nil),  // 13: dfs.v1.ScheduleSnapshotsRequest
 	(*ScheduleSnapshotsReply)(nil),    // 14: dfs.v1.ScheduleSnapshotsReply
 	(*SnapshotReport)(nil),            // 15: dfs.v1.SnapshotReport
-	(*DiffSnapshotsRequest)(nil),      // 16: dfs.v1.DiffSnapshotsRequest
-	(*SnapshotChange)(nil),            // 17: dfs.v1.SnapshotChange
-	(*DiffSnapshotsReply)(nil),        // 18: dfs.v1.DiffSnapshotsReply
-	(*MeasureSnapshotsReply_One)(nil), // 19: dfs.v1.MeasureSnapshotsReply.One
-	(*Attr)(nil),                      // 20: dfs.v1.Attr
-	(*Caller)(nil),                    // 21: dfs.v1.Caller
-	(*Ref)(nil),                       // 22: dfs.v1.Ref
+	(*HistoryReport)(nil),             // 16: dfs.v1.HistoryReport
+	(*DiffSnapshotsRequest)(nil),      // 17: dfs.v1.DiffSnapshotsRequest
+	(*SnapshotChange)(nil),            // 18: dfs.v1.SnapshotChange
+	(*DiffSnapshotsReply)(nil),        // 19: dfs.v1.DiffSnapshotsReply
+	(*MeasureSnapshotsReply_One)(nil), // 20: dfs.v1.MeasureSnapshotsReply.One
+	(*Attr)(nil),                      // 21: dfs.v1.Attr
+	(*Caller)(nil),                    // 22: dfs.v1.Caller
+	(*Ref)(nil),                       // 23: dfs.v1.Ref
 }
 var file_dfs_v1_snapshot_proto_depIdxs = []int32{
-	20, // 0: dfs.v1.SnapshotInfo.attr:type_name -> dfs.v1.Attr
-	20, // 1: dfs.v1.SnapshotDir.attr:type_name -> dfs.v1.Attr
+	21, // 0: dfs.v1.SnapshotInfo.attr:type_name -> dfs.v1.Attr
+	21, // 1: dfs.v1.SnapshotDir.attr:type_name -> dfs.v1.Attr
 	2,  // 2: dfs.v1.SnapshotDir.rules:type_name -> dfs.v1.SnapshotRule
-	21, // 3: dfs.v1.ListSnapshotsRequest.caller:type_name -> dfs.v1.Caller
-	22, // 4: dfs.v1.ListSnapshotsRequest.ref:type_name -> dfs.v1.Ref
+	22, // 3: dfs.v1.ListSnapshotsRequest.caller:type_name -> dfs.v1.Caller
+	23, // 4: dfs.v1.ListSnapshotsRequest.ref:type_name -> dfs.v1.Ref
 	1,  // 5: dfs.v1.ListSnapshotsReply.snapshots:type_name -> dfs.v1.SnapshotInfo
 	3,  // 6: dfs.v1.ListSnapshotsReply.dir:type_name -> dfs.v1.SnapshotDir
-	21, // 7: dfs.v1.MeasureSnapshotsRequest.caller:type_name -> dfs.v1.Caller
-	22, // 8: dfs.v1.MeasureSnapshotsRequest.ref:type_name -> dfs.v1.Ref
-	19, // 9: dfs.v1.MeasureSnapshotsReply.alone:type_name -> dfs.v1.MeasureSnapshotsReply.One
+	22, // 7: dfs.v1.MeasureSnapshotsRequest.caller:type_name -> dfs.v1.Caller
+	23, // 8: dfs.v1.MeasureSnapshotsRequest.ref:type_name -> dfs.v1.Ref
+	20, // 9: dfs.v1.MeasureSnapshotsReply.alone:type_name -> dfs.v1.MeasureSnapshotsReply.One
 	8,  // 10: dfs.v1.MeasureSnapshotsReply.together:type_name -> dfs.v1.MeasuredBytes
-	21, // 11: dfs.v1.ListSnapshotDirsRequest.caller:type_name -> dfs.v1.Caller
+	22, // 11: dfs.v1.ListSnapshotDirsRequest.caller:type_name -> dfs.v1.Caller
 	3,  // 12: dfs.v1.ListSnapshotDirsReply.dirs:type_name -> dfs.v1.SnapshotDir
-	21, // 13: dfs.v1.AllowSnapshotsRequest.caller:type_name -> dfs.v1.Caller
-	22, // 14: dfs.v1.AllowSnapshotsRequest.ref:type_name -> dfs.v1.Ref
-	21, // 15: dfs.v1.ScheduleSnapshotsRequest.caller:type_name -> dfs.v1.Caller
-	22, // 16: dfs.v1.ScheduleSnapshotsRequest.ref:type_name -> dfs.v1.Ref
+	22, // 13: dfs.v1.AllowSnapshotsRequest.caller:type_name -> dfs.v1.Caller
+	23, // 14: dfs.v1.AllowSnapshotsRequest.ref:type_name -> dfs.v1.Ref
+	22, // 15: dfs.v1.ScheduleSnapshotsRequest.caller:type_name -> dfs.v1.Caller
+	23, // 16: dfs.v1.ScheduleSnapshotsRequest.ref:type_name -> dfs.v1.Ref
 	3,  // 17: dfs.v1.SnapshotReport.failing:type_name -> dfs.v1.SnapshotDir
-	21, // 18: dfs.v1.DiffSnapshotsRequest.caller:type_name -> dfs.v1.Caller
-	22, // 19: dfs.v1.DiffSnapshotsRequest.ref:type_name -> dfs.v1.Ref
-	0,  // 20: dfs.v1.SnapshotChange.kind:type_name -> dfs.v1.SnapshotChange.Kind
-	17, // 21: dfs.v1.DiffSnapshotsReply.changes:type_name -> dfs.v1.SnapshotChange
-	8,  // 22: dfs.v1.MeasureSnapshotsReply.One.frees:type_name -> dfs.v1.MeasuredBytes
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	16, // 18: dfs.v1.SnapshotReport.history:type_name -> dfs.v1.HistoryReport
+	22, // 19: dfs.v1.DiffSnapshotsRequest.caller:type_name -> dfs.v1.Caller
+	23, // 20: dfs.v1.DiffSnapshotsRequest.ref:type_name -> dfs.v1.Ref
+	0,  // 21: dfs.v1.SnapshotChange.kind:type_name -> dfs.v1.SnapshotChange.Kind
+	18, // 22: dfs.v1.DiffSnapshotsReply.changes:type_name -> dfs.v1.SnapshotChange
+	8,  // 23: dfs.v1.MeasureSnapshotsReply.One.frees:type_name -> dfs.v1.MeasuredBytes
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_snapshot_proto_init() }
@@ -1520,7 +1661,7 @@ func file_dfs_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_snapshot_proto_rawDesc), len(file_dfs_v1_snapshot_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

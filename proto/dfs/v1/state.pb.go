@@ -1424,6 +1424,7 @@ type SnapshotRecord struct {
 	RetainedBytes int64                  `protobuf:"varint,7,opt,name=retained_bytes,json=retainedBytes,proto3" json:"retained_bytes,omitempty"` // the sum of OldValue.bytes over its w/ keys
 	Purged        []byte                 `protobuf:"bytes,8,opt,name=purged,proto3" json:"purged,omitempty"`                                     // under j/: its w/ keys are gone up to the one for this v/ key
 	Mirror        string                 `protobuf:"bytes,9,opt,name=mirror,proto3" json:"mirror,omitempty"`                                     // from apply level 22: the name of the mirror login that took it, and may delete it
+	History       bool                   `protobuf:"varint,10,opt,name=history,proto3" json:"history,omitempty"`                                 // from apply level 29: its schedule is one of history
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1521,13 +1522,20 @@ func (x *SnapshotRecord) GetMirror() string {
 	return ""
 }
 
+func (x *SnapshotRecord) GetHistory() bool {
+	if x != nil {
+		return x.History
+	}
+	return false
+}
+
 // DirectorySnapshots is the value under u/<directory>, from apply level 14. It is absent if all fields are empty.
 type DirectorySnapshots struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Snapshots     []uint64               `protobuf:"varint,1,rep,packed,name=snapshots,proto3" json:"snapshots,omitempty"` // the indexes of the directory's snapshots, ascending
 	Below         int64                  `protobuf:"varint,2,opt,name=below,proto3" json:"below,omitempty"`                // the number of directories below it that have snapshots
 	Allowed       bool                   `protobuf:"varint,3,opt,name=allowed,proto3" json:"allowed,omitempty"`            // its owner may take snapshots
-	Schedules     []*Schedule            `protobuf:"bytes,4,rep,name=schedules,proto3" json:"schedules,omitempty"`         // by interval, shortest first
+	Schedules     []*Schedule            `protobuf:"bytes,4,rep,name=schedules,proto3" json:"schedules,omitempty"`         // by interval, shortest first, and then history last
 	Mirror        *MirrorRecord          `protobuf:"bytes,5,opt,name=mirror,proto3" json:"mirror,omitempty"`               // from apply level 22
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1602,7 +1610,8 @@ func (x *DirectorySnapshots) GetMirror() *MirrorRecord {
 type Schedule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	EveryNs       int64                  `protobuf:"varint,1,opt,name=every_ns,json=everyNs,proto3" json:"every_ns,omitempty"`
-	Keep          uint32                 `protobuf:"varint,2,opt,name=keep,proto3" json:"keep,omitempty"` // how many of its own snapshots the rule keeps
+	Keep          uint32                 `protobuf:"varint,2,opt,name=keep,proto3" json:"keep,omitempty"`       // how many of its own snapshots the rule keeps
+	History       bool                   `protobuf:"varint,3,opt,name=history,proto3" json:"history,omitempty"` // from apply level 29: its snapshots are history
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1649,6 +1658,13 @@ func (x *Schedule) GetKeep() uint32 {
 		return x.Keep
 	}
 	return 0
+}
+
+func (x *Schedule) GetHistory() bool {
+	if x != nil {
+		return x.History
+	}
+	return false
 }
 
 // SnapshotTotals is the value under z/snapshots, from apply level 14. It is absent until the first u/ key is written.
@@ -4016,7 +4032,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"Truncation\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1c\n" +
-	"\townerless\x18\x02 \x03(\x04R\townerless\"\x85\x02\n" +
+	"\townerless\x18\x02 \x03(\x04R\townerless\"\x9f\x02\n" +
 	"\x0eSnapshotRecord\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
@@ -4026,16 +4042,19 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\tprotected\x18\x06 \x01(\bR\tprotected\x12%\n" +
 	"\x0eretained_bytes\x18\a \x01(\x03R\rretainedBytes\x12\x16\n" +
 	"\x06purged\x18\b \x01(\fR\x06purged\x12\x16\n" +
-	"\x06mirror\x18\t \x01(\tR\x06mirror\"\xc0\x01\n" +
+	"\x06mirror\x18\t \x01(\tR\x06mirror\x12\x18\n" +
+	"\ahistory\x18\n" +
+	" \x01(\bR\ahistory\"\xc0\x01\n" +
 	"\x12DirectorySnapshots\x12\x1c\n" +
 	"\tsnapshots\x18\x01 \x03(\x04R\tsnapshots\x12\x14\n" +
 	"\x05below\x18\x02 \x01(\x03R\x05below\x12\x18\n" +
 	"\aallowed\x18\x03 \x01(\bR\aallowed\x12.\n" +
 	"\tschedules\x18\x04 \x03(\v2\x10.dfs.v1.ScheduleR\tschedules\x12,\n" +
-	"\x06mirror\x18\x05 \x01(\v2\x14.dfs.v1.MirrorRecordR\x06mirror\"9\n" +
+	"\x06mirror\x18\x05 \x01(\v2\x14.dfs.v1.MirrorRecordR\x06mirror\"S\n" +
 	"\bSchedule\x12\x19\n" +
 	"\bevery_ns\x18\x01 \x01(\x03R\aeveryNs\x12\x12\n" +
-	"\x04keep\x18\x02 \x01(\rR\x04keep\"\x86\x02\n" +
+	"\x04keep\x18\x02 \x01(\rR\x04keep\x12\x18\n" +
+	"\ahistory\x18\x03 \x01(\bR\ahistory\"\x86\x02\n" +
 	"\x0eSnapshotTotals\x12\x1c\n" +
 	"\tsnapshots\x18\x01 \x01(\x03R\tsnapshots\x12 \n" +
 	"\vdirectories\x18\x02 \x01(\x03R\vdirectories\x12\x1a\n" +

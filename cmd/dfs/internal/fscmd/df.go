@@ -5,21 +5,25 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/wording"
 )
 
 func runDf(ctx context.Context, sh *shell.Shell, args []string) error {
 	t := cli.Table{Right: []bool{false, true, true, true, true}}
 	t.Add("Filesystem", "Size", "Used", "Available", "Use%")
-	human := sh.Opts.On("h")
+	human, history := sh.Opts.On("h"), int64(0)
 	row := func() error {
 		s, err := sh.FS.Cluster.StatFS(ctx)
 		if err != nil {
 			return err
 		}
+		if report, err := sh.FS.Cluster.ClusterReport(ctx); err == nil { // The figures stand without it.
+			history = report.HistoryBytes()
+		}
 		if sh.JSON {
 			sh.PrintJSON(map[string]any{
 				"filesystem": sh.FS.URI(), "capacity_bytes": s.Capacity, "used_bytes": s.Used, "free_bytes": s.Free,
-				"inodes": s.Inodes, "chunks": s.Chunks, "data_bytes": s.DataBytes,
+				"inodes": s.Inodes, "chunks": s.Chunks, "data_bytes": s.DataBytes, "history_bytes": history,
 			})
 			return nil
 		}
@@ -34,6 +38,10 @@ func runDf(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	if !sh.JSON && len(t.Rows) > 1 {
 		t.Print(sh.Out)
+	}
+	if !sh.JSON && history > 0 {
+		sh.Notify("History keeps up to %s of removed and overwritten data, before replication. It gives way when space is short; see 'dfs snapshot history'.",
+			wording.Size(history))
 	}
 	return err
 }

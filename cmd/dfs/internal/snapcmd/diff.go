@@ -38,7 +38,7 @@ func compare(ctx context.Context, sh *shell.Shell, args []string) (c comparison,
 	}
 	diff, err := sh.FS.DiffSnapshots(ctx, c.dir.Path, c.from, c.to)
 	if errors.Is(err, fs.ErrNotExist) {
-		all, _, listErr := sh.FS.Snapshots(ctx, c.dir.Path)
+		all, _, listErr := sh.FS.AllSnapshots(ctx, c.dir.Path)
 		for _, name := range names {
 			if listErr == nil && name != "" && !slices.ContainsFunc(all, func(s client.Snapshot) bool { return s.Name == name }) {
 				return c, explainMissing(c.dir, name, err)

@@ -36,10 +36,14 @@ func runList(ctx context.Context, sh *shell.Shell, args []string) error {
 		if err := guard.CheckLiveDir(dir); err != nil {
 			return err
 		}
-		all, about, err := sh.FS.Snapshots(ctx, dir.Path)
+		all, about, err := sh.FS.AllSnapshots(ctx, dir.Path)
+		withHistory := len(all)
+		all = slices.DeleteFunc(all, func(s client.Snapshot) bool { return s.History && !sh.Opts.On("history") })
 		switch {
 		case err != nil:
 			return cli.Explain(dir.Shown, err)
+		case len(all) == 0 && withHistory > 0 && !sh.JSON:
+			sh.Notify("Only history contains %s. List it with --history.", dir.Shown)
 		case len(all) == 0 && !sh.JSON:
 			sh.Notify("No snapshot contains %s. Take one with 'dfs snapshot create'.", dir.Shown)
 		case len(all) > 0 && about.Shadowed:
@@ -60,6 +64,9 @@ func runList(ctx context.Context, sh *shell.Shell, args []string) error {
 			by := sh.Env.Names.User(s.Creator)
 			if s.Every > 0 {
 				by = "every " + wording.Interval(s.Every)
+			}
+			if s.History {
+				by = "history " + by
 			}
 			add(sh.LocalTime(s.Time), wording.Size(s.Retained), m.frees(s), sh.Text(by), sh.Text(cmp.Or(s.Dir, "-")), sh.Text(pathOf(dir.Shown, s.Name)))
 		}
@@ -82,13 +89,17 @@ func warnOfShadow(sh *shell.Shell, entry string) {
 func snapshotJSON(sh *shell.Shell, dir shell.Operand, s client.Snapshot) shell.Object {
 	return shell.Object{
 		"name": s.Name, "id": s.ID, "time": s.Time.UTC().Format(time.RFC3339Nano), "creator": sh.Env.Names.User(s.Creator),
-		"every_seconds": int64(s.Every / time.Second), "protected": s.Protected, "retained_bytes": s.Retained,
+		"every_seconds": int64(s.Every / time.Second), "protected": s.Protected, "retained_bytes": s.Retained, "history": s.History,
 	}.WithPath("path", pathOf(dir.Path, s.Name)).WithPath("directory", s.Dir)
 }
 
 // sortedDirectories returns the directories with snapshots that the user may see, by path.
 func sortedDirectories(ctx context.Context, sh *shell.Shell) ([]client.SnapshotDir, error) {
-	dirs, err := sh.FS.Admin().SnapshotDirs(ctx)
+	list := sh.FS.Admin().SnapshotDirs
+	if sh.Opts.On("history") {
+		list = sh.FS.Admin().AllSnapshotDirs
+	}
+	dirs, err := list(ctx)
 	slices.SortFunc(dirs, func(a, b client.SnapshotDir) int { return strings.Compare(a.Path, b.Path) })
 	return dirs, err
 }
@@ -108,6 +119,9 @@ func listDirectories(ctx context.Context, sh *shell.Shell) error {
 		var rules []shell.Object
 		for _, r := range d.Rules {
 			text := strconv.Itoa(r.Keep) + " × " + wording.Interval(r.Every)
+			if r.History {
+				text += " of history"
+			}
 			if r.Failure != "" {
 				text += " (failing)"
 			}

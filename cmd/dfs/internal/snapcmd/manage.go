@@ -98,7 +98,7 @@ func removeAll(ctx context.Context, sh *shell.Shell, all []client.SnapshotPath) 
 		dir := shell.Operand{Shown: s.Dir, Path: s.Dir}
 		if listed[s.Dir] == nil {
 			var err error
-			if listed[s.Dir], _, err = sh.FS.Snapshots(ctx, s.Dir); err != nil {
+			if listed[s.Dir], _, err = sh.FS.AllSnapshots(ctx, s.Dir); err != nil {
 				return cli.Explain(s.Dir, err)
 			}
 		}
@@ -168,7 +168,7 @@ func runRename(ctx context.Context, sh *shell.Shell, args []string) error {
 
 // isScheduled reports whether a snapshot is known to belong to a schedule.
 func isScheduled(ctx context.Context, sh *shell.Shell, dir shell.Operand, name string) bool {
-	all, _, _ := sh.FS.Snapshots(ctx, dir.Path) // it only selects a message
+	all, _, _ := sh.FS.AllSnapshots(ctx, dir.Path) // it only selects a message
 	return slices.ContainsFunc(all, func(s client.Snapshot) bool { return s.Name == name && s.Every != 0 })
 }
 

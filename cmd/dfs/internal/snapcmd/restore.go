@@ -63,7 +63,8 @@ type restoration struct {
 	shown    string // the destination in messages
 	rollback bool
 	deleted  int64 // by the first step of a rollback
-	// completed, if not nil, is called before the totals are printed. It may add to the line of --json.
+	// completed, if not nil, is called before the totals are printed. It may add to the line of
+	// --json.
 	completed func(totals client.RestoreTotals, line shell.Object)
 }
 

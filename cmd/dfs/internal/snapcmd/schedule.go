@@ -28,12 +28,18 @@ func runSchedule(ctx context.Context, sh *shell.Shell, args []string) error {
 			return err
 		}
 	}
-	_, about, err := sh.FS.Snapshots(ctx, dir.Path)
+	rules, err := rulesOf(ctx, sh, dir.Path, sh.Opts.On("history"))
 	if err != nil {
 		return cli.Explain(dir.Shown, err)
 	}
-	printRules(sh, dir, about.Rules)
+	printRules(sh, dir, rules)
 	return nil
+}
+
+// rulesOf returns either a directory's schedules of history, or its ordinary ones.
+func rulesOf(ctx context.Context, sh *shell.Shell, dir string, history bool) ([]client.SnapshotRule, error) {
+	_, about, err := sh.FS.AllSnapshots(ctx, dir)
+	return slices.DeleteFunc(about.Rules, func(r client.SnapshotRule) bool { return r.History != history }), err
 }
 
 // parseRule returns the rule that the options set, or nil. A rule that keeps nothing is removed.
@@ -51,13 +57,13 @@ func parseRule(opts cli.Options) (*client.SnapshotRule, error) {
 		return nil, cli.Usagef("Option --every needs an interval of whole seconds, such as 15m, 1h, 1d or 1w, not %q", opts["every"])
 	}
 	if opts.On("remove") {
-		return &client.SnapshotRule{Every: every}, nil
+		return &client.SnapshotRule{Every: every, History: opts.On("history")}, nil
 	}
 	keep, err := strconv.Atoi(strings.TrimSpace(opts["keep"]))
 	if err != nil || keep < 1 {
 		return nil, cli.Usagef("Option --keep needs a number of at least 1, not %q; --remove ends a schedule", opts["keep"])
 	}
-	return &client.SnapshotRule{Every: every, Keep: keep}, nil
+	return &client.SnapshotRule{Every: every, Keep: keep, History: opts.On("history")}, nil
 }
 
 func setRule(ctx context.Context, sh *shell.Shell, dir shell.Operand, rule client.SnapshotRule) error {
@@ -65,10 +71,13 @@ func setRule(ctx context.Context, sh *shell.Shell, dir shell.Operand, rule clien
 		return err
 	}
 	if rule.Keep == 0 { // the master accepts the removal of a rule that does not exist
-		_, about, err := sh.FS.Snapshots(ctx, dir.Path)
-		if err == nil && !slices.ContainsFunc(about.Rules, func(r client.SnapshotRule) bool { return r.Every == rule.Every }) {
+		rules, err := rulesOf(ctx, sh, dir.Path, rule.History)
+		if err == nil && !slices.ContainsFunc(rules, func(r client.SnapshotRule) bool { return r.Every == rule.Every }) {
 			return cli.Failuref(dir.Shown, "has no schedule with the interval %s", wording.Interval(rule.Every))
 		}
+	}
+	if rule.History {
+		return cli.Explain(dir.Shown, sh.FS.Admin().ScheduleHistory(ctx, dir.Path, rule.Every, rule.Keep))
 	}
 	return cli.Explain(dir.Shown, sh.FS.Admin().ScheduleSnapshots(ctx, dir.Path, rule.Every, rule.Keep))
 }
@@ -77,11 +86,7 @@ func printRules(sh *shell.Shell, dir shell.Operand, rules []client.SnapshotRule)
 	t := cli.Table{Right: []bool{true, true}}
 	t.Add("EVERY", "KEEP", "STATE")
 	for _, r := range rules {
-		state := "ok"
-		if r.Failure != "" {
-			state = "failing since " + sh.LocalTime(r.FailingSince) + ": " + sh.Text(r.Failure)
-		}
-		if t.Add(wording.Interval(r.Every), strconv.Itoa(r.Keep), state); sh.JSON {
+		if t.Add(wording.Interval(r.Every), strconv.Itoa(r.Keep), stateOf(sh, r)); sh.JSON {
 			sh.PrintJSON(ruleJSON(r).WithPath("path", dir.Path))
 		}
 	}
@@ -94,9 +99,16 @@ func printRules(sh *shell.Shell, dir shell.Operand, rules []client.SnapshotRule)
 	}
 }
 
+func stateOf(sh *shell.Shell, r client.SnapshotRule) string {
+	if r.Failure == "" {
+		return "ok"
+	}
+	return "failing since " + sh.LocalTime(r.FailingSince) + ": " + sh.Text(r.Failure)
+}
+
 // ruleJSON returns what --json prints about a schedule; a documented format.
 func ruleJSON(r client.SnapshotRule) shell.Object {
-	line := shell.Object{"every_seconds": int64(r.Every / time.Second), "keep": r.Keep}
+	line := shell.Object{"every_seconds": int64(r.Every / time.Second), "keep": r.Keep, "history": r.History}
 	if r.Failure != "" {
 		line["failure"], line["failing_since"] = r.Failure, r.FailingSince.UTC().Format(time.RFC3339Nano)
 	}

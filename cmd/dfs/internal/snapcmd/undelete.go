@@ -60,7 +60,8 @@ func runUndelete(ctx context.Context, sh *shell.Shell, args []string) (err error
 	return nil
 }
 
-// undelete restores the newest version of a path, and names the earlier ones that the user may want.
+// undelete restores the newest version of a path, and names the earlier ones that the user may
+// want.
 func undelete(ctx context.Context, sh *shell.Shell, t target) {
 	var found advice
 	completed := false
@@ -184,6 +185,10 @@ func newestVersion(ctx context.Context, sh *shell.Shell, o shell.Operand, at tim
 		if err != nil {
 			return v, cli.Explain(o.Shown, err)
 		}
+		if v.Denied > 0 {
+			sh.Notify("%s: passing over %s of %s that you may not read. In history, only a file's owner and root may.",
+				sh.As, wording.Count(v.Denied, "newer snapshot"), o.Shown)
+		}
 		if trashed != "" {
 			sh.Notify("%s: %s is also in the trash, which may have a newer version: %s", sh.As, o.Shown, wording.QuoteOperand(trashed))
 		}
@@ -203,6 +208,9 @@ func newestVersion(ctx context.Context, sh *shell.Shell, o shell.Operand, at tim
 		why += "; undelete does not expand patterns, but 'dfs snapshot restore' does"
 	case !at.IsZero():
 		why = fmt.Sprintf("No snapshot that was taken up to %s has this path", sh.LocalTime(at))
+	}
+	if h, _ := historyOf(ctx, sh); h != nil && h.GaveWay != "" { // It is only a hint.
+		sh.Notify("%s: history has given way, because %s.", sh.As, sh.Text(h.GaveWay))
 	}
 	return client.FileVersion{}, cli.Failuref(o.Shown, "%s", why)
 }

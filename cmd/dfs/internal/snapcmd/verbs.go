@@ -18,12 +18,23 @@ With --measure, the chunkservers count the bytes that the directory's own snapsh
 Without a path, the command lists the directories that have snapshots or schedules. Users other than administrators see only their own.`
 
 const scheduleHelp = `The leader takes a snapshot at each interval, unless nothing has changed, and then deletes the schedule's oldest ones beyond the number to keep. A directory can have one schedule for each interval. Only administrators can change schedules, or delete their snapshots.
+With --history, the schedule is one of history, and exists beside an ordinary one with the same interval. 'dfs snapshot history --help' explains the difference.
 Without options, the command prints the directory's schedules.
 
 Examples:
   dfs snapshot schedule /home --every 1h --keep 24
   dfs snapshot schedule /home --every 1d --keep 30
   dfs snapshot schedule /home --every 1h --remove`
+
+const historyHelp = `History lets 'dfs undelete' bring back files that were removed or overwritten during the last day. It consists of scheduled snapshots that stay out of the way: they end after their time, give way once the chunkservers are 80% full, and pause writers for at most a second. Only a file's owner and root can read it there.
+Without arguments, the command prints the state of history. The others are for administrators:
+  on [<dir>]  gives a directory, by default /, 6 snapshots at intervals of ten minutes and 24 at intervals of an hour
+  off [<dir>] removes the schedules of history of a directory, by default of all, and deletes their snapshots
+  clear       deletes all history now, as after a secret has leaked into a file; the schedules go on
+
+Examples:
+  dfs snapshot history on
+  dfs snapshot schedule /home --history --every 1d --keep 7`
 
 const diffHelp = `Each line has a letter and a path: + for created, - for deleted, M for modified and R for renamed. A directory that was created, deleted or renamed stands for everything in it. Without <to>, or with a dot in the place of a name, the command compares with the live tree.
 
@@ -61,9 +72,12 @@ func Verbs() []*shell.Verb {
 			Min: 1, Max: 2, PrintsJSON: true, Run: runCreate,
 		},
 		{
-			Name: "ls", Aliases: []string{"list"}, Usage: "[--measure] [<dir> ...]", Short: "List snapshots and the data that they retain", Long: listHelp,
-			Flags: []shell.Flag{{Name: "measure", Help: "ask the chunkservers what each snapshot really holds; this reads their logs"}},
-			Max:   shell.NoLimit, PrintsJSON: true, Report: true, Run: runList,
+			Name: "ls", Aliases: []string{"list"}, Usage: "[--history] [--measure] [<dir> ...]", Short: "List snapshots and the data that they retain", Long: listHelp,
+			Flags: []shell.Flag{
+				{Name: "history", Help: "also list history"},
+				{Name: "measure", Help: "ask the chunkservers what each snapshot really holds; this reads their logs"},
+			},
+			Max: shell.NoLimit, PrintsJSON: true, Report: true, Run: runList,
 		},
 		{
 			Name: "rm", Aliases: []string{"delete"}, Usage: "[--plan] <dir> <name> ... | <dir>/.snapshot/<name> ...", Short: "Delete snapshots",
@@ -89,14 +103,19 @@ func Verbs() []*shell.Verb {
 			Min:   2, Max: 2, PrintsJSON: true, Report: true, Run: runRollback,
 		},
 		{
-			Name: "schedule", Usage: "<dir> [--every <interval> --keep <n> | --every <interval> --remove]",
+			Name: "schedule", Usage: "<dir> [--history] [--every <interval> --keep <n> | --every <interval> --remove]",
 			Short: "Make the leader take snapshots regularly", Long: scheduleHelp,
 			Flags: []shell.Flag{
 				{Name: "every", Value: "interval", Help: "time between snapshots, such as 15m, 1h, 1d or 1w"},
 				{Name: "keep", Value: "n", Help: "number of this schedule's snapshots to keep"},
-				{Name: "remove", Help: "remove the schedule with that interval; its snapshots stay"},
+				{Name: "remove", Help: "remove the schedule with that interval; its snapshots stay, unless they are history"},
+				{Name: "history", Help: "change or print the schedules of history"},
 			},
 			Min: 1, Max: 1, PrintsJSON: true, Report: true, Run: runSchedule,
+		},
+		{
+			Name: "history", Usage: "[on [<dir>] | off [<dir>] | clear]", Short: "Keep removed and overwritten files for a day", Long: historyHelp,
+			Max: 2, PrintsJSON: true, Report: true, Run: runHistory,
 		},
 		{
 			Name: "allow", Usage: "<dir>", Short: "Let a directory's owner take snapshots of it",

@@ -1,0 +1,64 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"dfs/internal/auth"
+	"dfs/internal/suite"
+)
+
+// awaitOutput repeats a command until it prints a text.
+func (r *rig) awaitOutput(line, want string) {
+	r.t.Helper()
+	eventually(r.t, func() error {
+		if out := r.ok(strings.Fields(line)...); !strings.Contains(out, want) {
+			return fmt.Errorf("dfs %s prints no %q:\n%s", line, want, out)
+		}
+		return nil
+	})
+}
+
+func TestHistoryCommands(t *testing.T) {
+	suite.Long(t)
+	r := newRig(t)
+	r.env.WrapAdmin = nil
+	r.logIn(auth.Admin, "boss", auth.Users{})
+	admin := r.login
+	r.ok("mkdir", "/d")
+	r.place("/d/f", strings.Repeat("text", 2048), recordedAt)
+	r.expectAll(
+		typed{"snapshot history", 0, "History is off"},
+		typed{"snapshot history clear /d", 255, "Expected on or off"},
+		typed{"chmod 644 /d/f", 0, ""},
+		typed{"snapshot create / ordinary", 0, "Created"},
+		typed{"snapshot schedule / --history --every 1h --keep 48", 0, "1h    48"},
+		typed{"snapshot history on", 0, "/ has history"},
+		typed{"snapshot schedule --history /", 0, "1h    48"},
+		typed{"snapshot schedule /", 0, "has no schedule"},
+		typed{"snapshot history off /d", 1, "has no history of its own"},
+	)
+	r.awaitOutput("snapshot ls --history /d", "-1h-history")
+	r.awaitOutput("snapshot ls --history /d", "-10m-history")
+	if out := r.ok("snapshot", "ls", "--json", "/d"); strings.Count(out, "\n") != 1 {
+		t.Errorf("a script gets more than the ordinary snapshot:\n%s", out)
+	}
+	r.ok("rm", "/d/f")
+	r.awaitOutput("df --json", `"history_bytes":8192`)
+	r.expectAll(typed{"df", 0, "History keeps up to 8 KiB"}, typed{"snapshot history", 0, "keeps up to 8 KiB"}, typed{"chmod 777 /d", 0, ""})
+
+	r.logIn(auth.Client, "ws", auth.Users{})
+	r.env.IDs.UID = 1001
+	r.expectAll(typed{"undelete /d/f", 0, "only a file's owner and root"}, typed{"rm /d/f", 0, ""}, typed{"snapshot history clear", 1, ""})
+
+	r.login, r.env.IDs.UID = admin, 0
+	r.expectAll(
+		typed{"undelete /d/f", 0, "-history/d/f"},
+		typed{"ls -l /d/f", 0, "-rw-r--r--"},
+		typed{"snapshot history clear", 0, "snapshots of history"},
+		typed{"snapshot history off", 0, "/ gets no more history"},
+		typed{"snapshot history off", 0, "off already"},
+		typed{"snapshot ls /", 0, "ordinary"},
+	)
+}
