@@ -18,6 +18,8 @@ type History struct {
 	reads  map[uint64][]op // by value seen
 	zeroes []op            // operations that set the register to zero
 	zeroAt []op            // reads that saw zero
+	// snapshots has those of zeroAt that took a snapshot.
+	snapshots map[op]bool
 	// repeats allows a write in flight to take effect again after the register has been set to
 	// zero, as it may across a truncation (docs/guide/consistency.md, "Rare cases").
 	repeats bool
@@ -58,6 +60,29 @@ func (h *History) Read(value uint64, invoked, returned int64) {
 		h.reads = make(map[uint64][]op)
 	}
 	h.reads[value] = append(h.reads[value], op{invoked, returned})
+}
+
+// tookSnapshot is Read for the taking of a snapshot that has value.
+func (h *History) tookSnapshot(value uint64, invoked, returned int64) {
+	h.Read(value, invoked, returned)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.snapshots == nil {
+		h.snapshots = map[op]bool{}
+	}
+	h.snapshots[op{invoked, returned}] = true
+}
+
+// asSeenLocked returns the time in which a read of zero counts. A snapshot can have a truncation
+// before that has returned, while other clients still read the old bytes.
+func (h *History) asSeenLocked(r op) op {
+	seen := r
+	for _, z := range h.zeroes {
+		if h.snapshots[r] && z.invoked < r.returned {
+			seen.returned = max(seen.returned, z.returned)
+		}
+	}
+	return seen
 }
 
 func orNever(returned int64) int64 {
@@ -146,8 +171,9 @@ func (h *History) checkZeroesLocked(zones []zone) error {
 		}
 	}
 	for _, r := range h.zeroAt {
+		seen := h.asSeenLocked(r)
 		for _, z := range zones {
-			if over(z, r) {
+			if over(z, seen) {
 				return fmt.Errorf("zero was read at [%d,%d], while value %#x was in the register over [%d,%d]", r.invoked, r.returned, z.value, z.lo, z.hi)
 			}
 		}

@@ -41,6 +41,9 @@ func TestHistoryCheck(t *testing.T) {
 		}, true},
 		{"read of what was removed where writes repeat", func(h *History) { h.repeats = true; h.Wrote(1, 1, 2); h.Zeroed(3, 4); h.Read(1, 5, 6) }, false},
 		{"zero between two reads of one value", func(h *History) { h.Wrote(1, 1, 2); h.Zeroed(1, 0); h.Read(1, 3, 4); h.Read(0, 5, 6); h.Read(1, 7, 8) }, false},
+		{"a snapshot has a removal early", func(h *History) { h.Wrote(1, 1, 2); h.Zeroed(3, 8); h.tookSnapshot(0, 4, 5); h.Read(1, 6, 7) }, true},
+		{"a read has a removal early", func(h *History) { h.Wrote(1, 1, 2); h.Zeroed(3, 8); h.Read(0, 4, 5); h.Read(1, 6, 7) }, false},
+		{"a snapshot has a later removal", func(h *History) { h.Wrote(1, 1, 2); h.tookSnapshot(0, 3, 4); h.Zeroed(5, 8); h.Read(1, 6, 7) }, false},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

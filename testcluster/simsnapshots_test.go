@@ -86,7 +86,7 @@ func (n *simSnapshots) takeRoot(ctx context.Context, s *sim, admin *client.Clien
 			if !bytes.Equal(cell, bytes.Repeat(cell[:8], cellBytes/8)) {
 				s.t.Errorf("seed %d: cell %d of %s is torn in the snapshot %s", s.seed, i, name, r.name)
 			}
-			h.Read(binary.BigEndian.Uint64(cell), invoked, returned)
+			h.tookSnapshot(binary.BigEndian.Uint64(cell), invoked, returned)
 		}
 	}
 	if log, data := binary.BigEndian.Uint64(r.content["/log"]), binary.BigEndian.Uint64(r.content["/data"]); log-data > 1 {
