@@ -13,6 +13,7 @@ package client
 //   - Members: [Admin.Members], [Admin.RevokeMember], [Admin.CreateJoinToken], [Admin.JoinTokens],
 //     [Admin.RevokeJoinToken].
 //   - Quotas: [Admin.SetQuota], [Admin.Quotas], [Admin.QuotasAbove].
+//   - History: [Admin.ScheduleHistory], [Admin.DeleteHistory], [Admin.AllSnapshotDirs].
 //   - Snapshots: [Admin.AllowSnapshots], [Admin.ScheduleSnapshots], [Admin.SnapshotDirs],
 //     [Admin.MeasureSnapshots], [Admin.DeleteSnapshot], [Admin.ShadowingEntries],
 //     [Admin.MetadataRestoredSince].

@@ -312,6 +312,7 @@ func TestOpensDoNotAddUp(t *testing.T) {
 // A crash takes a log's commit point. The bytes that its last mutation had cut off then counted as
 // used until somebody wrote the chunk again.
 func TestCutBytesAreFreedAfterACrash(t *testing.T) {
+	suite.Long(t)
 	withAgedCluster(t, 64*dfs.MiB, func(a *agedCluster) {
 		const kept = 256
 		for i := range 3 { // The restarts find each file's primary at another moment.

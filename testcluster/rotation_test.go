@@ -10,11 +10,13 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // An append had learned the file's length, and another client truncated the file before the append
 // arrived. It then went to the old end, after a hole.
 func TestAppendThatATruncationOvertakes(t *testing.T) {
+	suite.Long(t)
 	const chunkSize, some = dfs.MinChunkSize, 3 * dfs.InlineMax
 	for name, c := range map[string]struct{ written, length, kept int64 }{
 		"a short file":          {some, some, 200},

@@ -205,6 +205,32 @@ func TestWriterWaitsForHistory(t *testing.T) {
 	}
 }
 
+// The limit on extended attributes and failed disks give ENOSPC too, but history is not the cause.
+func TestOtherShortagesSpareHistory(t *testing.T) {
+	var disks []*vfstest.Inject
+	cfg := Config{Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) {
+		disks = append(disks, vfstest.NewInject(c.Disks[0].FS))
+		c.Disks[0].FS = disks[len(disks)-1]
+	}}
+	withDirD(t, cfg, func(ctx context.Context, t *testing.T, _ *Cluster, c *client.Client) {
+		check(t, c.Admin().ScheduleHistory(ctx, "/", 24*time.Hour, 2))
+		time.Sleep(time.Second)
+		var err error
+		for i := 0; err == nil; i++ {
+			err = c.Setxattr(ctx, "/d", fmt.Sprint("user.", i), make([]byte, 32*dfs.KiB), 0)
+		}
+		wantErr(t, "too many attributes", err, client.ErrNoSpace)
+		for _, disk := range disks[1:] {
+			disk.SetFaults(func(vfstest.Op) *vfstest.Fault { return &vfstest.Fault{} })
+		}
+		time.Sleep(time.Minute)
+		wantErr(t, "too few disks", c.WriteFile(ctx, "/d/f", before, 0o644), client.ErrNoSpace)
+		if time.Sleep(time.Minute); len(historyOf(ctx, t, c, "/")) != 1 {
+			t.Error("history has given way")
+		}
+	})
+}
+
 // A disk that does not sync costs writers a second for each attempt, and health learns of it.
 func TestHistoryPausesBriefly(t *testing.T) {
 	suite.Long(t)

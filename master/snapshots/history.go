@@ -13,7 +13,6 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/master/cluster"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -100,30 +99,43 @@ func (s *Service) MakeRoom() bool {
 	return true
 }
 
-// UnlessHistoryGivesWay returns the error of a call. If that is a lack of space which history may
-// cause, it returns one after which the client tries again.
+// UnlessHistoryGivesWay returns the error of a call that needs disk space. If that is a lack of
+// space which history may cause, it returns one after which the client tries again. Failed disks
+// give the same error, and must not end history.
 func (s *Service) UnlessHistoryGivesWay(err error) error {
-	if errors.Is(err, dfserr.ErrNoSpace) && !errors.Is(err, dfserr.ErrQuota) && s.MakeRoom() {
+	if errors.Is(err, dfserr.ErrNoSpace) && !errors.Is(err, dfserr.ErrQuota) && s.someNodeIsFull() && s.MakeRoom() {
 		return dfserr.Errorf(dfserr.ErrBusy, "history is being deleted to make room (%v)", err)
 	}
 	return err
 }
+
+// someNodeIsFull reports whether a master or a chunkserver is nearly full.
+func (s *Service) someNodeIsFull() bool {
+	for id, server := range s.replicas.Fleet.States() {
+		if !s.replicas.Fleet.Dead(id) && tooFull(server.Used, server.Free) {
+			return true
+		}
+	}
+	return errors.Is(s.CheckSpace(), dfserr.ErrNoSpace)
+}
+
+func tooFull(used, free int64) bool { return used > (used+free)/100*historyFullPercent }
 
 // shortage returns why there is no room for history, or "" if there is.
 func (s *Service) shortage() string {
 	if errors.Is(s.CheckSpace(), dfserr.ErrNoSpace) {
 		return "a master's disk is nearly full"
 	}
-	used, usable := map[string]int64{}, map[string]int64{}
-	for _, server := range s.replicas.Fleet.States() {
-		if server.State != cluster.Dead {
+	used, free := map[string]int64{}, map[string]int64{}
+	for id, server := range s.replicas.Fleet.States() {
+		if !s.replicas.Fleet.Dead(id) {
 			used[server.Class] += server.Used
-			usable[server.Class] += server.Used + server.Free
+			free[server.Class] += server.Free
 		}
 	}
 	for _, class := range slices.Sorted(maps.Keys(used)) {
 		switch {
-		case used[class] <= usable[class]/100*historyFullPercent:
+		case !tooFull(used[class], free[class]):
 		case class == "":
 			return fmt.Sprintf("the chunkservers are over %d%% full", historyFullPercent)
 		default:
@@ -193,6 +205,9 @@ func (s *Service) giveWayIfNeeded(ctx context.Context, all []fsm.Snapshot) error
 		if woken, _ := async.WaitFor(ctx, s.history.wake, historyPoll); woken || ctx.Err() != nil {
 			return nil
 		}
+	}
+	if s.replicas.Settings().ManualSafeMode() {
+		return nil
 	}
 	count := 1
 	if s.history.isWanted() { // A client gives up after a minute, so there is time for few steps.
