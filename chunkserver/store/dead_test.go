@@ -518,3 +518,25 @@ func TestPreallocationGivesWay(t *testing.T) {
 		}
 	})
 }
+
+// The preallocation of a deleted replica still counted as garbage after it was freed. The disk then
+// showed too little used space, and too much free space.
+func TestTrimmedPreallocationIsNoGarbage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const size = 256 * dfs.KiB
+		s := openStore(t, memOf(t, dfs.GiB), compacting())
+		o := fillDisk(t, s, 2, size)
+		for range 2 * preallocAfterSyncs {
+			must(t, o.write(t, 2, 0, fill(1, 100)))
+			must(t, replica(t, s, 2).Sync())
+		}
+		must(t, s.Discard(2, 1, time.Hour))
+		before := s.Usage()[0]
+		for range 2 {
+			s.TrimIdlePrealloc(before.Name)
+		}
+		if after := s.Usage()[0]; after.Used != before.Used || after.Free > before.Free+dfs.BlockSize {
+			t.Errorf("the usage has gone from %+v to %+v", before, after)
+		}
+	})
+}

@@ -121,6 +121,17 @@ func (s *Store) refreshGarbage(r *Replica, maxVersion dfs.Version, keep time.Dur
 	return true
 }
 
+// recountGarbage is called when a log has shrunk, as when it loses its preallocation.
+func (r *Replica) recountGarbage() {
+	r.s.mu.Lock()
+	defer r.s.mu.Unlock()
+	if g := r.garbage; g != nil {
+		bytes := r.bytes.Load()
+		r.disk.garbage.Add(bytes - g.bytes)
+		g.bytes = bytes
+	}
+}
+
 // reviveIfNewer unmarks a garbage replica if its new version v is above the discarded one.
 func (r *Replica) reviveIfNewer(v dfs.Version) {
 	r.s.mu.Lock()

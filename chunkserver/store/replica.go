@@ -81,6 +81,9 @@ func (r *Replica) CaughtUpVersion() dfs.Version { return dfs.Version(r.caughtUp.
 func (r *Replica) setBytes(n int64) {
 	d, before := r.disk, r.bytes.Swap(n)
 	d.used.Add(n - before)
+	if 0 < n && n < before {
+		r.recountGarbage()
+	}
 	if d.rewriteSpace(n) != d.rewriteSpace(before) {
 		r.s.mu.Lock()
 		defer r.s.mu.Unlock()
