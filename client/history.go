@@ -69,6 +69,30 @@ func (a Admin) ScheduleHistory(ctx context.Context, dir string, every time.Durat
 // DeleteHistory deletes the history of all directories, and returns the number of its snapshots.
 // The schedules go on. Only an administrator may call it.
 func (a Admin) DeleteHistory(ctx context.Context) (deleted int, err error) {
+	before, err := a.oldestHistory(ctx)
+	if err != nil || before.IsZero() {
+		return 0, err
+	}
+	if deleted, err = a.deleteListedHistory(ctx); err != nil {
+		return deleted, err
+	}
+	after, err := a.oldestHistory(ctx)
+	if err == nil && after.Equal(before) { // Other users get only their own directories listed.
+		err = dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can delete history")
+	}
+	return deleted, err
+}
+
+// oldestHistory returns when the oldest history was taken, or the zero time if there is none.
+func (a Admin) oldestHistory(ctx context.Context) (time.Time, error) {
+	r, err := a.ClusterReport(ctx)
+	if err != nil || r.Snapshots == nil || r.Snapshots.History == nil {
+		return time.Time{}, err
+	}
+	return r.Snapshots.History.Oldest, nil
+}
+
+func (a Admin) deleteListedHistory(ctx context.Context) (deleted int, err error) {
 	dirs, err := a.AllSnapshotDirs(ctx)
 	if err != nil {
 		return 0, err

@@ -50,11 +50,12 @@ func TestHistoryCommands(t *testing.T) {
 
 	r.logIn(auth.Client, "ws", auth.Users{})
 	r.env.IDs.UID = 1001
-	r.expectAll(typed{"undelete /d/f", 0, "only a file's owner and root"}, typed{"rm /d/f", 0, ""}, typed{"snapshot history clear", 1, ""})
+	r.expectAll(typed{"undelete /d/f", 0, "only a file's owner and root"}, typed{"rm /d/f", 0, "Deleted"})
+	r.expectAll(typed{"snapshot history clear", 1, "administrator"}, typed{"snapshot history off", 1, "administrator"})
 
 	r.login, r.env.IDs.UID = admin, 0
 	r.expectAll(
-		typed{"undelete /d/f", 0, "-history/d/f"},
+		typed{"undelete /d/f", 0, "-history/f"},
 		typed{"ls -l /d/f", 0, "-rw-r--r--"},
 		typed{"snapshot history clear", 0, "snapshots of history"},
 		typed{"snapshot history off", 0, "/ gets no more history"},

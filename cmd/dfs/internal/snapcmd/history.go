@@ -101,10 +101,17 @@ func endHistory(ctx context.Context, sh *shell.Shell, args []string) error {
 			sh.Printf("%s gets no more history, and the leader is deleting what it has.\n", sh.Text(dir.Path))
 		}
 	}
-	if len(dirs) == 0 {
+	if len(dirs) > 0 {
+		return nil
+	}
+	h, err := historyOf(ctx, sh)
+	if h != nil && h.Snapshots > 0 {
+		return cli.Failuref("history", "No directory of yours has a schedule of history, and only an administrator can turn off the others")
+	}
+	if err == nil {
 		sh.Notify("History is off already.")
 	}
-	return nil
+	return err
 }
 
 // historyDirs returns the user's directories that have schedules of history, with only those.
