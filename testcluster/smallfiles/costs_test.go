@@ -62,6 +62,30 @@ func TestCostOfWrites(t *testing.T) {
 	})
 }
 
+// History takes a snapshot of the tree before its removal, and others while the programs run.
+func TestCostOfHistory(t *testing.T) {
+	suite.Long(t)
+	measure := func(history bool) (copying, removing time.Duration) {
+		run(t, func(c *cluster) {
+			if history {
+				c.check(c.admin.Admin().ScheduleHistory(c.ctx, "/", 2*time.Second, 6))
+			}
+			files, m := sourceTree("cp", 1000), c.mount()
+			time.Sleep(time.Until(time.Now().Truncate(2 * time.Second).Add(3500 * time.Millisecond)))
+			copying = m.waitOf(func() { m.copy(files) })
+			time.Sleep(time.Minute)
+			removing = m.waitOf(func() { m.remove(files) })
+		})
+		return copying, removing
+	}
+	copying, removing := measure(false)
+	copyingWith, removingWith := measure(true)
+	t.Logf("cp -r waits %v without history and %v with it, and rm -r %v and %v", copying, copyingWith, removing, removingWith)
+	if copyingWith > copying*115/100 || removingWith > removing*115/100 {
+		t.Error("history costs more than 15%")
+	}
+}
+
 func TestCostOfReads(t *testing.T) {
 	suite.Long(t)
 	run(t, func(c *cluster) {

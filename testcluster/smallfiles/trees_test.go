@@ -106,6 +106,23 @@ func (m *mount) copy(t tree) {
 	}
 }
 
+// remove is rm -r.
+func (m *mount) remove(t tree) {
+	unlink := func(name string, isDir bool) {
+		parent, base := m.split(name)
+		m.request()
+		m.check(m.fs.Remove(m.ctx, m.who, parent, base, isDir))
+	}
+	for _, d := range slices.Backward(t) {
+		m.list(d.name)
+		for _, f := range d.files {
+			m.stat(f.name)
+			unlink(f.name, false)
+		}
+		unlink(d.name, true)
+	}
+}
+
 // The attributes in the archive that untar unpacks.
 const archivedMode, archivedSeconds = 0o750, 900_000_000
 

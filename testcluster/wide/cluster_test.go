@@ -39,10 +39,11 @@ const (
 	roundTrip = 200 * time.Microsecond
 )
 
-// hardware describes the chunkservers.
+// hardware describes the servers.
 type hardware struct {
-	disks int // of each; 0: 4
-	ssds  bool
+	disks   int // of each chunkserver; 0: 4
+	ssds    bool
+	masters int // 0: 1
 }
 
 // cluster is a running cluster. The servers' random ids decide the places of its chunks.
@@ -69,8 +70,10 @@ func run(t *testing.T, h hardware, scenario func(c *cluster)) {
 		c.Cluster, err = testcluster.Start(c.ctx, c.configure(h, dir))
 		c.check(err)
 		defer c.close()
-		master, _, _ := net.SplitHostPort(c.Masters()[0])
-		c.connect(master)
+		for _, addr := range c.Masters() {
+			master, _, _ := net.SplitHostPort(addr)
+			c.connect(master)
+		}
 		for i := range servers {
 			c.connect(testcluster.ChunkserverHost(i))
 		}
@@ -90,7 +93,7 @@ func (c *cluster) configure(h hardware, dir string) testcluster.Config {
 		d.TakeTime(1)
 		c.disks = append(c.disks, d)
 	}
-	cfg := testcluster.Config{Dir: dir, Chunkservers: servers}
+	cfg := testcluster.Config{Dir: dir, Chunkservers: servers, MasterCount: h.masters}
 	cfg.Client = func(cfg *client.Config) { cfg.CacheNames = c.caches }
 	cfg.Chunkserver = func(i int, s *chunkserver.Config) {
 		s.Disks, s.ScrubInterval = nil, -1

@@ -1,7 +1,6 @@
 package wide
 
 import (
-	"fmt"
 	"os"
 	"sync"
 	"testing"
@@ -12,17 +11,38 @@ import (
 	"dfs/internal/suite"
 )
 
-// appendFor appends a line to each of some open files once a second, and returns the longest wait.
-func (c *cluster) appendFor(files []*client.File, duration time.Duration) (longest time.Duration) {
+// steadyWriter writes the same amount to a file at fixed intervals.
+type steadyWriter struct {
+	file  *client.File
+	data  []byte
+	every time.Duration
+}
+
+// steadyWriters opens files on a new client.
+func (c *cluster) steadyWriters(files, size int, every time.Duration) (writers []steadyWriter) {
+	cl, data := c.dial(false), make([]byte, size)
+	for range files {
+		f, err := cl.OpenFile(c.ctx, fileName(c.rand.Int()), os.O_WRONLY|os.O_CREATE, 0o644)
+		c.check(err)
+		_, err = f.Write(make([]byte, 2*dfs.InlineMax))
+		c.check(err)
+		writers = append(writers, steadyWriter{f, data, every})
+	}
+	return writers
+}
+
+// writeFor runs writers, and returns the longest time that a write has taken.
+func (c *cluster) writeFor(writers []steadyWriter, duration time.Duration) (longest time.Duration) {
 	var mu sync.Mutex
 	var all sync.WaitGroup
-	until := time.Now().Add(duration)
-	for _, f := range files {
-		first := time.Duration(c.rand.Int64N(int64(time.Second)))
+	start := time.Now()
+	for _, w := range writers {
+		first := time.Duration(c.rand.Int64N(int64(w.every)))
 		all.Go(func() {
-			for time.Sleep(first); time.Now().Before(until); time.Sleep(time.Second) {
+			for due := first; due < duration && time.Since(start) < duration; due += w.every {
+				time.Sleep(time.Until(start.Add(due)))
 				began := time.Now()
-				if _, err := f.Write(make([]byte, 100)); err != nil {
+				if _, err := w.file.Write(w.data); err != nil {
 					c.t.Error(err)
 					return
 				}
@@ -33,35 +53,46 @@ func (c *cluster) appendFor(files []*client.File, duration time.Duration) (longe
 		})
 	}
 	all.Wait()
+	time.Sleep(time.Until(start.Add(duration)))
 	return longest
 }
 
+// A rule tries once in each of these short periods. With periods of ten minutes it tries 20 times.
 func TestPausesOfHistory(t *testing.T) {
 	suite.Later(t)
-	const every, periods = 10 * time.Second, 5
-	for _, tc := range []struct{ files, slowdown, taken int }{{100, 1, periods}, {100, 4, periods - 1}, {100, 10, 0}, {1000, 1, 0}} {
-		t.Run(fmt.Sprintf("%d files, one disk %d times slower", tc.files, tc.slowdown), func(t *testing.T) {
-			run(t, hardware{}, func(c *cluster) {
-				writer := c.dial(false)
-				var files []*client.File
-				for i := range tc.files {
-					f, err := writer.OpenFile(c.ctx, fileName(i), os.O_WRONLY|os.O_CREATE, 0o644)
-					c.check(err)
-					defer f.Close()
-					_, err = f.Write(make([]byte, 2*dfs.InlineMax))
-					c.check(err)
-					files = append(files, f)
+	const every, periods = 5 * time.Second, 10
+	for _, tc := range []struct {
+		name     string
+		files    int
+		interval time.Duration // between the appends to each file
+		streams  int           // of 50 MB/s
+		slowdown int           // of one disk
+		taken    int
+	}{
+		{"100 busy files", 100, time.Second, 0, 1, 9},
+		{"a slow disk", 100, time.Second, 0, 4, 9},
+		{"a very slow disk", 100, time.Second, 0, 10, 0},
+		{"streams and 1000 open files", 1000, 10 * time.Second, 3, 1, 9},
+		{"streams and a slow disk", 100, 10 * time.Second, 3, 4, 9},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			run(t, hardware{masters: 3}, func(c *cluster) {
+				writers := c.steadyWriters(tc.files, 100, tc.interval)
+				for range tc.streams {
+					writers = append(writers, c.steadyWriters(1, dfs.MiB, 20*time.Millisecond)...)
 				}
 				c.disks[0].TakeTime(tc.slowdown)
-				c.appendFor(files, every)
-				without := c.appendFor(files, every)
+				without := c.writeFor(writers, 2*every)
 				c.check(c.admin.Admin().ScheduleHistory(c.ctx, "/", every, 100))
-				with := c.appendFor(files, periods*every)
+				with := c.writeFor(writers, periods*every)
 				taken, _, err := c.admin.AllSnapshots(c.ctx, "/")
 				c.check(err)
-				t.Logf("the longest append takes %v with %d snapshots in %d periods, and %v without", with, len(taken), periods, without)
+				t.Logf("the longest write takes %v with %d snapshots in %d periods, and %v without", with, len(taken), periods, without)
 				if with > 1500*time.Millisecond || len(taken) < tc.taken {
 					t.Errorf("want at most 1.5 s, and at least %d snapshots", tc.taken)
+				}
+				for _, w := range writers {
+					c.check(w.file.Close())
 				}
 			})
 		})
