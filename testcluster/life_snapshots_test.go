@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"dfs/client"
 )
@@ -23,8 +24,9 @@ type snapshotFile struct {
 }
 
 const (
-	lifeSnapshots = 3 // kept at a time
-	takesSnapshot = "a snapshot is taken"
+	lifeSnapshots    = 3 // kept at a time
+	lifeHistoryEvery = 2 * time.Minute
+	takesSnapshot    = "a snapshot is taken"
 )
 
 func (s *lifeSnapshot) path(f snapshotFile) string {
@@ -40,7 +42,16 @@ func (l *life) takeSnapshot(ctx context.Context) {
 	defer l.pause.open()
 	l.waitClean(ctx)
 	s := &lifeSnapshot{name: fmt.Sprint("s", l.done[takesSnapshot])}
-	_, err := l.admin.CreateSnapshot(ctx, "/", s.name)
+	var err error
+	fromHistory := false
+	if l.config.history {
+		fromHistory, err = keepNextHistory(ctx, l.admin, lifeHistoryEvery, s.name)
+	}
+	if fromHistory {
+		l.done["history is kept"]++
+	} else if err == nil {
+		_, err = l.admin.CreateSnapshot(ctx, "/", s.name)
+	}
 	l.must(err)
 	for _, live := range l.files() {
 		f := snapshotFile{live: live}

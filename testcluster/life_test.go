@@ -162,6 +162,9 @@ func (l *life) run(ctx context.Context, length time.Duration) {
 	})
 	l.must(err)
 	defer l.admin.Close()
+	if l.config.history {
+		l.must(l.admin.Admin().ScheduleHistory(ctx, "/", lifeHistoryEvery, 4))
+	}
 	ended := make(chan struct{}, lifeWriters)
 	for i := range lifeWriters {
 		w := l.newWriter(ctx, i)
@@ -206,6 +209,9 @@ func (l *life) run(ctx context.Context, length time.Duration) {
 		l.everyCombination(ctx, 0)
 		for len(l.snapshots) > 0 {
 			l.deleteSnapshot(ctx)
+		}
+		if l.config.history {
+			l.must(l.admin.Admin().ScheduleHistory(ctx, "/", lifeHistoryEvery, 0))
 		}
 		l.finish(ctx)
 	}

@@ -28,6 +28,7 @@ type simConfig struct {
 	hungSyncs    bool // with hardDisks: a chunkserver's syncs sometimes hang
 	slowParts    bool // disks, links and the leader become slow, some for long enough to get a verdict
 	snapshots    bool
+	history      bool // with snapshots: those of the root come from a schedule of history
 	policies     bool
 }
 
@@ -55,6 +56,7 @@ var simRuns = []namedRun[simConfig]{
 	{"killed writers", 79099, inCI, simConfig{
 		layout: layout{servers: 7}, threeMasters: true, certificates: true, idleChunks: true, lanes: true, snapshots: true, policies: true,
 	}},
+	{"history", 105, inCI, simConfig{layout: layout{servers: 5}, threeMasters: true, snapshots: true, history: true, policies: true}},
 	{"partial scans", 540021, later, simConfig{
 		layout: layout{servers: 7}, threeMasters: true, partialScans: true, idleChunks: true, snapshots: true, policies: true,
 	}},
@@ -66,7 +68,7 @@ func drawSimConfig(seed uint64) simConfig {
 		layout: layout{servers: 4 + int(seed%2)}, threeMasters: seed%2 == 1, idleChunks: seed%2 == 1,
 		certificates: seed%4 == 3, oldPieces: seed%4 == 0, inlineGuard: seed/4%4 == 0, lanes: seed/8%2 == 1,
 		partialScans: seed%3 == 0, snapshots: seed%5 != 0, policies: seed%7 != 0, hardDisks: seed%11 == 4 || seed%11 == 5,
-		hungSyncs: seed%11 == 5, slowParts: seed%13 < 4,
+		hungSyncs: seed%11 == 5, slowParts: seed%13 < 4, history: seed%5 > 2,
 	}
 	if c.policies {
 		layouts := []layout{c.layout, c.layout, c.layout, {servers: 7}, {servers: 6, racks: 3}, {servers: 7, ssds: 3}}
@@ -81,6 +83,7 @@ type lifeConfig struct {
 	ssds          int // the machines that have a class of their own
 	partialScans  bool
 	earlySnapshot bool // the third event is a snapshot, so that most events meet one
+	history       bool // a schedule of history runs, and most snapshots come from it
 	policies      bool
 }
 
@@ -91,12 +94,13 @@ var lifeRuns = []namedRun[lifeConfig]{
 	{"no policies", 21, later, lifeConfig{partialScans: true, earlySnapshot: true}},
 	{"classes", 3013, inCI, lifeConfig{ssds: 2, earlySnapshot: true, policies: true}},
 	{"late snapshots", 3028, later, lifeConfig{policies: true}},
+	{"history", 105, inCI, lifeConfig{earlySnapshot: true, history: true, policies: true}},
 	{"torn mark", 82015, inCI, lifeConfig{earlySnapshot: true, policies: true}},
 }
 
 // drawLifeConfig returns the configuration for a seed that has no row.
 func drawLifeConfig(seed uint64) lifeConfig {
-	c := lifeConfig{partialScans: seed%3 == 0, earlySnapshot: seed%4 != 0, policies: seed%7 != 0}
+	c := lifeConfig{partialScans: seed%3 == 0, earlySnapshot: seed%4 != 0, history: seed%5 > 2, policies: seed%7 != 0}
 	if c.policies && seed%4 == 1 {
 		c.ssds = 1 + int(seed/4%2)
 	}

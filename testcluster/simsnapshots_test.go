@@ -25,9 +25,10 @@ import (
 //   - A client writes a counter to a log and then to a data file, so the log is never behind.
 //   - It reads the same at the end, after all faults and repairs.
 type simSnapshots struct {
-	model snapshotModel
-	roots []rootSnapshot // oldest first
-	taken int
+	model       snapshotModel
+	roots       []rootSnapshot // oldest first
+	taken       int
+	fromHistory int // of those
 }
 
 // rootSnapshot is a snapshot of the root, and what its first read returned.
@@ -36,7 +37,10 @@ type rootSnapshot struct {
 	content map[string][]byte
 }
 
-const simRootSnapshots = 3 // kept at a time
+const (
+	simRootSnapshots = 3 // kept at a time
+	simHistoryEvery  = 2 * time.Second
+)
 
 // live runs until stop.
 func (n *simSnapshots) live(ctx context.Context, s *sim, admin *client.Client, stop <-chan struct{}) {
@@ -52,6 +56,10 @@ func (n *simSnapshots) live(ctx context.Context, s *sim, admin *client.Client, s
 		_, err = f.Write(make([]byte, 2*dfs.InlineMax))
 		s.must(err)
 		pair[i] = f
+	}
+	if s.config.history {
+		s.must(admin.Admin().ScheduleHistory(ctx, "/", simHistoryEvery, 3))
+		defer func() { s.must(admin.Admin().ScheduleHistory(ctx, "/", simHistoryEvery, 0)) }()
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -74,7 +82,16 @@ func (n *simSnapshots) takeRoot(ctx context.Context, s *sim, admin *client.Clien
 	n.taken++
 	r := rootSnapshot{name: fmt.Sprint("root", n.taken)}
 	invoked := s.tick()
-	_, err := admin.CreateSnapshot(ctx, "/", r.name)
+	var err error
+	fromHistory := false
+	if s.config.history {
+		fromHistory, err = keepNextHistory(ctx, admin, simHistoryEvery, r.name)
+	}
+	if fromHistory {
+		n.fromHistory++
+	} else if err == nil {
+		_, err = admin.CreateSnapshot(ctx, "/", r.name)
+	}
 	returned := s.tick()
 	s.trace.note("took %s, ticks %d to %d", r.name, invoked, returned)
 	s.must(err)
@@ -141,5 +158,6 @@ func (n *simSnapshots) check(ctx context.Context, s *sim, admin *client.Client) 
 		n.deleteRoot(ctx, s, admin, 0)
 	}
 	s.must(n.model.finish(ctx))
-	s.t.Logf("seed %d: %d snapshots of the root; %d names and snapshots in the model, which adopted %d bytes", s.seed, n.taken, n.model.made, n.model.adopted)
+	s.t.Logf("seed %d: %d snapshots of the root, %d of them from history; %d names and snapshots in the model, which adopted %d bytes",
+		s.seed, n.taken, n.fromHistory, n.model.made, n.model.adopted)
 }

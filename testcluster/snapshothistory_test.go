@@ -29,6 +29,29 @@ func historyOf(ctx context.Context, t *testing.T, c *client.Client, dir string) 
 	return slices.DeleteFunc(all, func(s client.Snapshot) bool { return !s.History })
 }
 
+// keepNextHistory waits for the next history of the root, and makes it an ordinary snapshot. It
+// reports false if faults have kept the leader from taking one, or have made it give way.
+func keepNextHistory(ctx context.Context, admin *client.Client, every time.Duration, name string) (kept bool, err error) {
+	report, err := admin.Admin().ClusterReport(ctx)
+	if err != nil {
+		return false, err
+	}
+	for range 8 {
+		time.Sleep(every / 4)
+		all, _, err := admin.AllSnapshots(ctx, "/")
+		if err != nil {
+			return false, err
+		}
+		if i := slices.IndexFunc(all, func(s client.Snapshot) bool { return s.History && s.ID > report.Index }); i >= 0 {
+			err := admin.RenameSnapshot(ctx, "/", all[i].Name, name)
+			if !errors.Is(err, client.ErrNotExist) {
+				return err == nil, err
+			}
+		}
+	}
+	return false, nil
+}
+
 func clusterReport(ctx context.Context, t *testing.T, c *client.Client) *client.ClusterReport {
 	t.Helper()
 	r, err := c.Admin().ClusterReport(ctx)
