@@ -372,6 +372,8 @@ func TestMini(t *testing.T) {
 	if code, _, errOut := w.dfs("mini"); code != 1 || !strings.Contains(errOut, "in use by another dfs mini") {
 		t.Errorf("a second mini: exit %d %s", code, errOut)
 	}
+	w.wantHistory("a new cluster", true)
+	w.ok("snapshot", "history", "off")
 	w.ok("rmdir", "/s3")
 	t.Logf("stopped in %s", m.interrupt(t).Round(time.Millisecond))
 
@@ -386,10 +388,12 @@ func TestMini(t *testing.T) {
 	if code, _, _ := w.dfs("test", "-e", "/s3"); code != 1 {
 		t.Error("a restart has created /s3")
 	}
+	w.wantHistory("a restarted cluster", false)
 	w.interruptPut()
 	m.interrupt(t)
 
-	m = w.startMini("--reset")
+	m = w.startMini("--reset", "--no-history")
+	w.wantHistory("with --no-history", false)
 	if got := w.ok("ls", "-C", "/"); got != "/s3\n/user\n" {
 		t.Errorf("after --reset there is %q", got)
 	}
@@ -401,6 +405,13 @@ func TestMini(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(other, "precious")); err != nil {
 		t.Error(err)
+	}
+}
+
+func (w *world) wantHistory(when string, on bool) {
+	w.t.Helper()
+	if out := w.ok("snapshot", "history", "--json"); strings.Contains(out, `"keep":24`) != on {
+		w.t.Errorf("%s: %s", when, out)
 	}
 }
 

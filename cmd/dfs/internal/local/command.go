@@ -3,6 +3,7 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -54,7 +55,7 @@ func Command(env *cli.Env) *cobra.Command {
 	var masters, chunkservers int
 	var mountDir string
 	var classes []string
-	var encrypted, noGateway bool
+	var encrypted, noGateway, history bool
 	up := &cobra.Command{
 		Use: "up", Short: "Start the cluster, or its stopped processes, and wait until it is ready", Args: cobra.NoArgs,
 		RunE: within(true, func(ctx context.Context, c *Cluster, _ []string) error {
@@ -83,6 +84,11 @@ func Command(env *cli.Env) *cobra.Command {
 				return err
 			}
 			env.RecordStarted(c.Masters)
+			if history {
+				if err := c.startHistory(ctx); err != nil {
+					return fmt.Errorf("the cluster is running, but has no history: %w", err)
+				}
+			}
 			c.warnOfTooFewServers()
 			c.prepareS3(ctx, isNew)
 			c.printStatus(env.Out, asJSON)
@@ -92,6 +98,7 @@ func Command(env *cli.Env) *cobra.Command {
 	up.Flags().StringVar(&mountDir, "mount", "", "also mount the cluster on this directory, creating it if necessary; 'dfs local down' unmounts it")
 	up.Flags().BoolVar(&encrypted, "encrypted", false, "create a cluster that uses TLS and admits only you and those who have a token (see 'dfs admin token')")
 	up.Flags().BoolVar(&noGateway, "no-gateway", false, "do not add a gateway, which serves the web UI, WebHDFS and S3")
+	up.Flags().BoolVar(&history, "history", false, "keep removed and overwritten files for a day, as a cluster of 'dfs init' does")
 	up.Flags().IntVar(&masters, "masters", 1, "number of masters, 1 or 3; an existing cluster never shrinks")
 	up.Flags().IntVar(&chunkservers, "chunkservers", 4, "number of chunkservers; an existing cluster never shrinks")
 	up.Flags().StringSliceVar(&classes, "classes", nil, "classes of the first chunkservers, such as ssd,ssd,ssd; the others keep theirs, which is default at first")
@@ -162,6 +169,14 @@ func (c *Cluster) assignClasses(names []string) error {
 		n.Class = class
 	}
 	return nil
+}
+
+func (c *Cluster) startHistory(ctx context.Context) error {
+	fsys, err := c.env.Dial(ctx, cli.Target{Masters: c.Masters, Source: c.path(ClusterFileName)})
+	if err != nil {
+		return err
+	}
+	return errors.Join(cli.StartHistory(ctx, fsys, "/"), fsys.Close())
 }
 
 // warnOfTooFewServers warns if there are fewer chunkservers than a write needs.
