@@ -101,7 +101,7 @@ func (c *chunk) activate(ctx context.Context) error {
 				return err
 			}
 			if fault.server == c.srv.ID() {
-				return c.resign(fault, cfg)
+				return c.resign(ctx, fault, cfg)
 			}
 		}
 		period, err := c.srv.serving.wait(ctx, c.srv.cfg.PeerTimeout)
@@ -169,13 +169,13 @@ var errOnlyReplicaFull = dfserr.Errorf(dfserr.ErrNoReplica, "the disk of the onl
 
 // resign gives up the role after this server has reported its own replica as failed. cfg is the
 // configuration that the master returned.
-func (c *chunk) resign(f *failure, cfg *chunkConfig) error {
+func (c *chunk) resign(ctx context.Context, f *failure, cfg *chunkConfig) error {
 	sentinel := dfserr.ErrNotPrimary
 	if cfg.primary() == c.srv.ID() { // the master has no other replica to make primary
 		sentinel = dfserr.ErrNoReplica
 	}
 	if f.noSpace && cfg.primary() == c.srv.ID() && len(cfg.replicas) == 1 {
-		sentinel = errOnlyReplicaFull
+		_, sentinel = c.unlessHistoryGivesWay(ctx, cfg.version, errOnlyReplicaFull)
 	}
 	out := dfserr.Errorf(sentinel, "chunk %s version %d: the replica on this server is lost: %s", c.id, cfg.version, f.reason)
 	c.mu.Lock()

@@ -1,6 +1,7 @@
 package chunkserver
 
 import (
+	"context"
 	"cmp"
 	"errors"
 	"slices"
@@ -212,7 +213,7 @@ func (c *chunk) appendFirst(w *work, length int64) {
 		version, onlyReplica := c.promised, c.cfg == nil || len(c.cfg.replicas) == 1
 		c.mu.Unlock()
 		if onlyReplica && !rep.CanAdoptVersion() { // a copy could never join
-			w.refuse(c.srv.ID(), err)
+			c.srv.start(func() { w.refuse(c.unlessHistoryGivesWay(c.srv.ctx, version, err)) })
 			return
 		}
 		c.srv.start(func() { w.refuse(c.handOverPrimary(version, err)) })
@@ -243,19 +244,32 @@ func (c *chunk) appendFirst(w *work, length int64) {
 }
 
 // handOverPrimary asks the master for another primary because the local disk is full. It returns
-// the error for the client: ErrNotPrimary if the master chose another or is about to, and
-// otherwise full.
+// the error for the client: ErrNotPrimary if the master chose another or is about to, ErrBusy if
+// history gives way, and otherwise full.
 func (c *chunk) handOverPrimary(version dfs.Version, full error) (culprit dfs.ServerID, _ error) {
 	reply, err := c.srv.callReportFailure(c.srv.ctx, &dfsv1.ReportFailureRequest{
 		Chunk: uint64(c.id), Version: uint64(version), Server: uint64(c.srv.ID()), Reason: full.Error(), Full: true,
 	})
 	if reply.GetFreeing() {
-		return 0, dfserr.Errorf(dfserr.ErrBusy, "history is being deleted to make room (%v)", full)
+		return 0, errFreeing(full)
 	}
 	if err != nil || dfs.Version(reply.GetConfig().GetVersion()) == version && !reply.GetMoving() {
 		return c.srv.ID(), full
 	}
 	return c.srv.ID(), dfserr.Errorf(dfserr.ErrNotPrimary, "chunk %s: %v", c.id, full)
+}
+
+// unlessHistoryGivesWay is handOverPrimary for a replica that cannot be handed over.
+func (c *chunk) unlessHistoryGivesWay(ctx context.Context, version dfs.Version, full error) (culprit dfs.ServerID, _ error) {
+	reply, _ := c.srv.callReportFailure(ctx, &dfsv1.ReportFailureRequest{Chunk: uint64(c.id), Version: uint64(version), Full: true})
+	if reply.GetFreeing() {
+		return 0, errFreeing(full)
+	}
+	return c.srv.ID(), full
+}
+
+func errFreeing(full error) error {
+	return dfserr.Errorf(dfserr.ErrBusy, "history is being deleted to make room (%v)", full)
 }
 
 // sendLocked queues the mutation on the successors' streams, in order of seq. The caller holds the

@@ -2,10 +2,10 @@ package client
 
 import (
 	"context"
-	"errors"
 	"io/fs"
 	"time"
 
+	"dfs/client/masters"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -32,12 +32,12 @@ func historyReportOf(m *dfsv1.HistoryReport) *HistoryReport {
 	return r
 }
 
-// HistoryBytes estimates the file data that only history keeps, without replication.
-func (r *ClusterReport) HistoryBytes() int64 {
-	if r.Snapshots == nil || r.Snapshots.History == nil {
-		return 0
+// History returns the status of the cluster's history, or nil if that is off.
+func (r *ClusterReport) History() *HistoryReport {
+	if r.Snapshots == nil {
+		return nil
 	}
-	return r.Snapshots.History.Retained
+	return r.Snapshots.History
 }
 
 // AllSnapshots is Snapshots with history and its rules.
@@ -55,13 +55,7 @@ func (a Admin) AllSnapshotDirs(ctx context.Context) ([]SnapshotDir, error) {
 // pauses writers only briefly, and lets only a file's owner and root read the file. If keep is 0,
 // the leader removes the rule, and deletes its snapshots too.
 func (a Admin) ScheduleHistory(ctx context.Context, dir string, every time.Duration, keep int) error {
-	return a.c.callAbout(ctx, historyFeature, "schedule history", dir, func(r *dfsv1.Ref) error {
-		switch ok, err := a.c.hasLevel(ctx, historyFeature.level); {
-		case err != nil:
-			return err
-		case !ok: // An older leader would change the ordinary schedule.
-			return dfserr.ErrUnsupported
-		}
+	return a.callAboutHistory(ctx, "schedule history", dir, func(r *dfsv1.Ref) error {
 		return a.schedule(ctx, r, SnapshotRule{Every: every, Keep: keep, History: true})
 	})
 }
@@ -69,51 +63,29 @@ func (a Admin) ScheduleHistory(ctx context.Context, dir string, every time.Durat
 // DeleteHistory deletes the history of all directories, and returns the number of its snapshots.
 // The schedules go on. Only an administrator may call it.
 func (a Admin) DeleteHistory(ctx context.Context) (deleted int, err error) {
-	before, err := a.oldestHistory(ctx)
-	if err != nil || before.IsZero() {
-		return 0, err
-	}
-	if deleted, err = a.deleteListedHistory(ctx); err != nil {
-		return deleted, err
-	}
-	after, err := a.oldestHistory(ctx)
-	if err == nil && after.Equal(before) { // Other users get only their own directories listed.
-		err = dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can delete history")
-	}
+	defer a.c.masters.Snapshots.Doubt()
+	err = a.callAboutHistory(ctx, "delete history", "/", func(r *dfsv1.Ref) error {
+		return a.c.pending.ByPath(ctx, a.c.caller, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) error {
+			reply, err := m.DeleteSnapshot(ctx, &dfsv1.DeleteSnapshotRequest{Header: h, Ref: r, History: true})
+			deleted = int(reply.GetDeleted())
+			return err
+		})
+	})
 	return deleted, err
 }
 
-// oldestHistory returns when the oldest history was taken, or the zero time if there is none.
-func (a Admin) oldestHistory(ctx context.Context) (time.Time, error) {
-	r, err := a.ClusterReport(ctx)
-	if err != nil || r.Snapshots == nil || r.Snapshots.History == nil {
-		return time.Time{}, err
-	}
-	return r.Snapshots.History.Oldest, nil
-}
-
-func (a Admin) deleteListedHistory(ctx context.Context) (deleted int, err error) {
-	dirs, err := a.AllSnapshotDirs(ctx)
-	if err != nil {
-		return 0, err
-	}
-	for _, dir := range dirs {
-		all, _, err := a.c.AllSnapshots(ctx, dir.Path)
-		if err != nil {
-			return deleted, err
+// callAboutHistory checks the apply level first, because an older leader would ignore that the
+// request is about history.
+func (a Admin) callAboutHistory(ctx context.Context, op, dir string, call func(*dfsv1.Ref) error) error {
+	return a.c.callAbout(ctx, historyFeature, op, dir, func(r *dfsv1.Ref) error {
+		switch ok, err := a.c.hasLevel(ctx, historyFeature.level); {
+		case err != nil:
+			return err
+		case !ok:
+			return dfserr.ErrUnsupported
 		}
-		for _, s := range all {
-			if !s.History || s.Inherited {
-				continue
-			}
-			if err := a.c.DeleteSnapshot(ctx, dir.Path, s.Name); err == nil {
-				deleted++
-			} else if !errors.Is(err, ErrNotExist) { // Otherwise its schedule has deleted it.
-				return deleted, err
-			}
-		}
-	}
-	return deleted, nil
+		return call(r)
+	})
 }
 
 // recorded returns the attributes that an inode in a snapshot had, given those that it shows.

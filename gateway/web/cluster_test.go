@@ -32,6 +32,13 @@ func TestHealthyCluster(t *testing.T) {
 	v.get("/").is(ok, "ann · limited to /a, read-only").lacks("Sign out")
 }
 
+func TestOverviewNamesHistory(t *testing.T) {
+	m := busyCluster(3)
+	browseAs(t, monitored(m), nil, 1000).get("/").is(ok, "healthy").lacks("History")
+	m.report.Snapshots = &client.SnapshotReport{History: &client.HistoryReport{Snapshots: 30, Retained: 2 * gib}}
+	browseAs(t, monitored(m), nil, 1000).get("/").is(ok, "healthy", "History keeps up to 2 GiB")
+}
+
 func TestTrouble(t *testing.T) {
 	m := busyCluster(5).inTrouble()
 	v := browseAs(t, monitored(m), nil, 1000)

@@ -141,7 +141,9 @@ func (q *request) capacity(r *client.ClusterReport) capacity {
 	t := r.Totals
 	out := capacity{Free: t.Free, All: t.Used + t.Free, Replicas: dfs.DefaultReplication, Gauge: gaugeOf(t.Used, t.Free), Usage: q.link("/usage", q.Path)}
 	out.UsableAll, out.UsableFree = t.Usable()
-	out.History = r.HistoryBytes()
+	if h := r.History(); h != nil {
+		out.History = h.Retained
+	}
 	g, ok := r.Growth()
 	switch {
 	case !ok:

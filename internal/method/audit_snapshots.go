@@ -43,7 +43,11 @@ func auditCreateSnapshot(e *event.Event, r *dfsv1.CreateSnapshotRequest, reply a
 }
 
 func auditDeleteSnapshot(e *event.Event, r *dfsv1.DeleteSnapshotRequest, _ any) {
-	if !r.GetPlan() {
+	switch {
+	case r.GetPlan():
+	case r.GetHistory():
+		e.Op, e.Src = "clearhistory", PathOf(r.GetRef(), nil)
+	default:
 		e.Op, e.Src = "deletesnapshot", snapshotPath(r.GetRef(), r.GetName())
 	}
 }

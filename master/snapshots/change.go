@@ -23,6 +23,9 @@ func (s *Service) DeleteSnapshot(ctx context.Context, r *dfsv1.DeleteSnapshotReq
 	if r.GetPlan() {
 		return s.planDeletion(ctx, r)
 	}
+	if r.GetHistory() {
+		return s.deleteHistory(ctx, r.GetHeader())
+	}
 	res, err := s.changeSnapshot(ctx, r.GetHeader(), r.GetRef(), r.GetName(), deletion)
 	s.purger.Wake() // even after an error, the command may be applied
 	if err == nil {

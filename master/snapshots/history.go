@@ -14,6 +14,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -87,7 +88,7 @@ func limitPause(ctx context.Context, cmd *dfsv1.Command) (_ context.Context, sto
 // MakeRoom is for a writer that lacks space. It reports whether the writer should wait, because
 // history is giving way.
 func (s *Service) MakeRoom() bool {
-	all, _, err := s.readHistory()
+	all, err := s.allHistory()
 	h := &s.history
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -143,6 +144,38 @@ func (s *Service) shortage() string {
 		}
 	}
 	return ""
+}
+
+// allHistory returns all history, oldest first.
+func (s *Service) allHistory() ([]fsm.Snapshot, error) {
+	v, err := s.View()
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	return v.History()
+}
+
+// deleteHistory deletes all history on request.
+func (s *Service) deleteHistory(ctx context.Context, h *dfsv1.MutationHeader) (*dfsv1.DeleteSnapshotReply, error) {
+	if err := s.checkMutation(h); err != nil {
+		return nil, err
+	}
+	if !pki.IsAdmin(ctx, h.GetCaller()) {
+		return nil, dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can delete history")
+	}
+	v, err := s.Read(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	all, err := v.History()
+	if v.Close(); err != nil {
+		return nil, err
+	}
+	if err := s.deleteScheduled(ctx, all); err != nil {
+		return nil, err
+	}
+	return &dfsv1.DeleteSnapshotReply{Deleted: int64(len(all))}, s.meta.RecallSnapshotNames(ctx)
 }
 
 // readHistory returns all history, oldest first, and the part of it that has ended. History ends

@@ -35,10 +35,8 @@ func (v *Verdict) history(r *client.ClusterReport) {
 			Step{"No live file is affected. Bring back any chunkserver that is down, or wait until that history ends.", "dfs admin servers"},
 			Step{"If the chunks will not return, you can end the warning by deleting all history.", "dfs snapshot history clear"})
 	}
-	if r.Snapshots == nil || r.Snapshots.History == nil {
-		return
-	}
-	switch h := r.Snapshots.History; {
+	switch h := r.History(); {
+	case h == nil:
 	case h.GaveWay != "":
 		v.add(historyMissing, 1, "history has given way, because "+h.GaveWay, "",
 			Step{"Free or add space. The leader then takes history again, and the warning ends within an hour.", "dfs admin servers"},

@@ -111,9 +111,9 @@ type Repairer struct {
 	findingsLog   findingsLog                    // guarded by mu
 	outside       map[string]Outside             // guarded by mu; from the last finished scan, by class; not modified
 	stripes       Stripes                        // guarded by mu; from the last finished scan
-	history       LostInHistory
-	toCopy        toCopy     // guarded by mu; from the last finished scan
-	left          chunksLeft // guarded by mu; from the last finished scan
+	history       LostInHistory                  // guarded by mu; from the last finished scan
+	toCopy        toCopy                         // guarded by mu; from the last finished scan
+	left          chunksLeft                     // guarded by mu; from the last finished scan
 }
 
 // copyOrder is a copy in progress.

@@ -11,14 +11,14 @@ import (
 func runDf(ctx context.Context, sh *shell.Shell, args []string) error {
 	t := cli.Table{Right: []bool{false, true, true, true, true}}
 	t.Add("Filesystem", "Size", "Used", "Available", "Use%")
-	human, history := sh.Opts.On("h"), int64(0)
+	human, first, history := sh.Opts.On("h"), true, int64(0)
 	row := func() error {
 		s, err := sh.FS.Cluster.StatFS(ctx)
 		if err != nil {
 			return err
 		}
-		if report, err := sh.FS.Cluster.ClusterReport(ctx); err == nil { // The figures stand without it.
-			history = report.HistoryBytes()
+		if first {
+			first, history = false, historyBytes(ctx, sh)
 		}
 		if sh.JSON {
 			sh.PrintJSON(map[string]any{
@@ -44,4 +44,13 @@ func runDf(ctx context.Context, sh *shell.Shell, args []string) error {
 			wording.Size(history))
 	}
 	return err
+}
+
+// historyBytes returns 0 after an error, because the other figures stand without it.
+func historyBytes(ctx context.Context, sh *shell.Shell) int64 {
+	report, err := sh.FS.Cluster.ClusterReport(ctx)
+	if err != nil || report.History() == nil {
+		return 0
+	}
+	return report.History().Retained
 }

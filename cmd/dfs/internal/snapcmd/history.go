@@ -14,11 +14,6 @@ import (
 	"dfs/internal/wording"
 )
 
-// dayOfHistory returns the schedules of 'dfs snapshot history on'.
-func dayOfHistory() []client.SnapshotRule {
-	return []client.SnapshotRule{{Every: 10 * time.Minute, Keep: 6, History: true}, {Every: time.Hour, Keep: 24, History: true}}
-}
-
 func runHistory(ctx context.Context, sh *shell.Shell, args []string) error {
 	if len(args) == 0 {
 		return printHistory(ctx, sh)
@@ -48,23 +43,13 @@ func runHistory(ctx context.Context, sh *shell.Shell, args []string) error {
 	return nil
 }
 
-// startHistory gives a directory a day of history, unless it has history already.
 func startHistory(ctx context.Context, sh *shell.Shell, args []string) error {
 	dir, err := guard.LiveDir(ctx, sh, append(args, "/")[0])
 	if err != nil {
 		return err
 	}
-	rules, err := rulesOf(ctx, sh, dir.Path, true)
-	if err != nil {
+	if err := cli.StartHistory(ctx, sh.FS.Client, dir.Path); err != nil {
 		return cli.Explain(dir.Shown, err)
-	}
-	for _, rule := range dayOfHistory() {
-		if slices.ContainsFunc(rules, func(r client.SnapshotRule) bool { return r.Every == rule.Every }) {
-			continue // A lower number would delete snapshots.
-		}
-		if err := setRule(ctx, sh, dir, rule); err != nil {
-			return err
-		}
 	}
 	if !sh.JSON {
 		sh.Printf("%s has history: 'dfs undelete' can now bring back what is removed or overwritten there.\n", dir.Shown)
@@ -101,17 +86,17 @@ func endHistory(ctx context.Context, sh *shell.Shell, args []string) error {
 			sh.Printf("%s gets no more history, and the leader is deleting what it has.\n", sh.Text(dir.Path))
 		}
 	}
-	if len(dirs) > 0 {
+	if len(args) > 0 {
 		return nil
 	}
-	h, err := historyOf(ctx, sh)
-	if h != nil && h.Snapshots > 0 {
-		return cli.Failuref("history", "No directory of yours has a schedule of history, and only an administrator can turn off the others")
+	// The leader refuses this for another user, who has seen only the schedules of own directories.
+	if _, err := sh.FS.Admin().DeleteHistory(ctx); err != nil {
+		return cli.Explain("history", err)
 	}
-	if err == nil {
+	if len(dirs) == 0 {
 		sh.Notify("History is off already.")
 	}
-	return err
+	return nil
 }
 
 // historyDirs returns the user's directories that have schedules of history, with only those.
@@ -126,20 +111,12 @@ func historyDirs(ctx context.Context, sh *shell.Shell) (found []client.SnapshotD
 	return found, err
 }
 
-// historyOf returns the state of the cluster's history, or nil if that is off.
-func historyOf(ctx context.Context, sh *shell.Shell) (*client.HistoryReport, error) {
-	report, err := sh.FS.Cluster.ClusterReport(ctx)
-	if err != nil || report.Snapshots == nil {
-		return nil, err
-	}
-	return report.Snapshots.History, nil
-}
-
 func printHistory(ctx context.Context, sh *shell.Shell) error {
-	h, err := historyOf(ctx, sh)
+	report, err := sh.FS.Cluster.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
+	h := report.History()
 	dirs, err := historyDirs(ctx, sh)
 	switch {
 	case err != nil:

@@ -55,6 +55,9 @@ func runList(ctx context.Context, sh *shell.Shell, args []string) error {
 				return err
 			}
 			totals = append(totals, m.total(sh, dir)...)
+			if withHistory > len(all) && !sh.JSON {
+				totals = append(totals, "That includes any history of the directory, which --history lists.")
+			}
 		}
 		for _, s := range all {
 			if sh.JSON {

@@ -209,8 +209,10 @@ func newestVersion(ctx context.Context, sh *shell.Shell, o shell.Operand, at tim
 	case !at.IsZero():
 		why = fmt.Sprintf("No snapshot that was taken up to %s has this path", sh.LocalTime(at))
 	}
-	if h, _ := historyOf(ctx, sh); h != nil && h.GaveWay != "" { // It is only a hint.
-		sh.Notify("%s: history has given way, because %s.", sh.As, sh.Text(h.GaveWay))
+	if r, err := sh.FS.Cluster.ClusterReport(ctx); err == nil { // It is only a hint.
+		if h := r.History(); h != nil && h.GaveWay != "" {
+			sh.Notify("%s: history has given way, because %s.", sh.As, sh.Text(h.GaveWay))
+		}
 	}
 	return client.FileVersion{}, cli.Failuref(o.Shown, "%s", why)
 }
