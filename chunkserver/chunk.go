@@ -329,9 +329,9 @@ func (c *chunk) drain(limit int) bool {
 		w := c.queue[0]
 		c.current = w
 		if w.fromClient() {
-			c.orderLocked(w) // unlocks
+			c.orderAndUnlock(w)
 		} else {
-			c.followLocked(w) // unlocks
+			c.followAndUnlock(w)
 		}
 	}
 }

@@ -70,7 +70,7 @@
 //
 // An incoming frame joins its chunk's queue, and the goroutine that gets the token drains the
 // queue. The stream's own goroutine handles small frames; a new goroutine handles large frames and
-// other slow work, and takes over a stream that a disk blocks (inline.go).
+// other slow work, and takes over a stream that a disk blocks (streamreader.go).
 //
 // Each Write stream has a goroutine that sends acknowledgements. Each downstream (a Forward stream
 // to a successor) has a sender and a receiver. Background goroutines run heartbeats, housekeeping,

@@ -1,8 +1,8 @@
 package chunkserver
 
 import (
-	"context"
 	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -16,11 +16,11 @@ import (
 // maxTries is how many activations one frame may trigger before the primary refuses it.
 const maxTries = 3
 
-// orderLocked processes the first queued frame, which came from a client. The primary validates it,
+// orderAndUnlock processes the first queued frame, which came from a client. The primary validates it,
 // detects a retry, assigns the next seq, sends it to the secondaries and appends it. If the chunk
-// needs an activation first, orderLocked starts one and leaves the frame queued. The caller holds
-// the token and mu; orderLocked releases mu.
-func (c *chunk) orderLocked(w *work) {
+// needs an activation first, orderAndUnlock starts one and leaves the frame queued. The caller holds
+// the token and mu.
+func (c *chunk) orderAndUnlock(w *work) {
 	h := w.client
 	now := c.srv.boot.Now()
 	if !c.usableLocked(now) || dfs.Version(h.GetVersion()) > c.promised {
@@ -38,7 +38,7 @@ func (c *chunk) orderLocked(w *work) {
 	// A frame that is refused below must not cost the master a commit.
 	stale := dfs.Version(h.GetVersion()) < c.cfg.version
 	if c.primary.gate.readOnly && !stale && !c.cfg.ownerless {
-		c.awaitWritableLocked(w)
+		c.awaitWritableAndUnlock(w)
 		return
 	}
 	if h.GetKind() == dfsv1.MutationKind_APPEND && !w.asked && c.primary.end.needsRecheck(now, c.length) {

@@ -67,10 +67,10 @@ func (c *chunk) requestLease(ctx context.Context) (grantReply, error) {
 	return grant, err
 }
 
-// awaitWritableLocked handles the first queued frame under a read-only lease. It asks for a
+// awaitWritableAndUnlock handles the first queued frame under a read-only lease. It asks for a
 // writable lease and leaves the frame queued, or refuses the frame if it has asked too often. The
-// caller holds the token and mu; awaitWritableLocked releases mu.
-func (c *chunk) awaitWritableLocked(w *work) {
+// caller holds the token and mu.
+func (c *chunk) awaitWritableAndUnlock(w *work) {
 	if w.askedToWrite < maxTries {
 		w.askedToWrite++
 		c.activateLocked()
@@ -105,7 +105,7 @@ func (c *chunk) holdWrites(ctx context.Context, version dfs.Version, skipSync bo
 // settle is the wait of holdWrites, for everything in the log of the view's primary.
 //
 // It takes the token before it reads the end of the log. Otherwise:
-//  1. orderLocked finds the gate open, and releases mu to verify the checksums.
+//  1. orderAndUnlock finds the gate open, and releases mu to verify the checksums.
 //  2. holdWrites closes the gate, and settle waits for a log that lacks this mutation.
 //  3. The master takes the snapshot. The mutation is then appended under the old version, and
 //     changes it.

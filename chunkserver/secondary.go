@@ -10,10 +10,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// followLocked processes the first queued frame, which came from a predecessor: a secondary
-// forwards the mutation and appends it. The caller holds the token and mu; followLocked releases
-// mu.
-func (c *chunk) followLocked(w *work) {
+// followAndUnlock processes the first queued frame, which came from a predecessor: a secondary
+// forwards the mutation and appends it. The caller holds the token and mu.
+func (c *chunk) followAndUnlock(w *work) {
 	c.popLocked()
 	l := w.link
 	err := c.checkLinkLocked(l)
@@ -39,7 +38,7 @@ func (c *chunk) followLocked(w *work) {
 	seq := dfs.Seq(l.GetSeq())
 	switch {
 	case l.GetSync() && l.GetKind() == dfsv1.MutationKind_MUTATION_UNSPECIFIED:
-		c.followSyncLocked(w) // unlocks
+		c.followSyncAndUnlock(w) // unlocks
 		return
 	case l.GetKind() == dfsv1.MutationKind_MUTATION_UNSPECIFIED:
 		c.followNoticeLocked(w) // unlocks

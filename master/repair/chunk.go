@@ -18,11 +18,12 @@ const (
 	// Draining replicas are good but on a server that is being drained. They can be the source of a
 	// copy, but do not count towards the wanted number.
 	Draining
-	// Away replicas are on a server that does not answer. They count until the server is dead.
+	// Away replicas are on a server that does not answer, or may lack writes until an activation has
+	// compared them. They count until the server is dead.
 	Away
-	// Dead replicas are on a server that is dead.
+	// Dead replicas are missing, or on a server that is dead.
 	Dead
-	// Corrupt replicas are known to be bad or missing, on a live server.
+	// Corrupt replicas are known to be bad, on a live server.
 	Corrupt
 	// Failed replicas are on a failed disk of a live server. They count as missing, and are the
 	// source of a copy only if no good replica can be.

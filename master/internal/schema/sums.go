@@ -103,7 +103,6 @@ func (s *DirSums) SpaceLeft() int64 {
 // LimitsSpace reports whether the directory has a space quota.
 func (s *DirSums) LimitsSpace() bool { return s.Limits != nil && s.Limits.Space != nil }
 
-// Quota returns the limits with their use, or nil if there are none.
 // Quota returns the directory's limits and usage, or nil if it has no limits. counted says whether
 // the first count is complete.
 func (s *DirSums) Quota(counted bool) *dfsv1.Quota {
