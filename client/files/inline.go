@@ -132,7 +132,8 @@ func (f *File) move(m *pending.Move, moved func()) {
 	m.UseFileDelegation() // Without one, the delegation on the directory guards the write.
 	fr.write, fr.waits, fr.m.Guard = m.HeldWrite, context.Background(), m.HeldWrite
 	err = f.send(ctx, fr, mem.SliceBuffer(m.Held))
-	if moved(); err != nil {
+	moved()
+	if err != nil {
 		m.HeldWrite.Finish(err)
 		return
 	}

@@ -220,7 +220,12 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 		w = nil
 	}
 	f.mu.Unlock()
-	if !f.t.Caches || !f.isWriter() || inline && end > dfs.InlineMax || !inline && (w == nil || (end-1)/f.chunkSize != index || f.pending.DueToAsk()) {
+	if !f.t.Caches || !f.isWriter() {
+		return false, nil
+	}
+	fitsInode := inline && end <= dfs.InlineMax
+	fitsOpenChunk := !inline && w != nil && (end-1)/f.chunkSize == index && !f.pending.DueToAsk()
+	if !fitsInode && !fitsOpenChunk {
 		return false, nil
 	}
 	f.changing.Add(1)

@@ -150,7 +150,8 @@ func (f *File) Move(writeBack bool, p []byte, off int64) *Move {
 	f.creation.urgent = !l.cfg.AsyncClose // bytes wait for the chunk, and no intent covers them
 	var stream uint64
 	stream, m.asked = f.askLocked(writeBack)
-	if f.moving = true; !f.creation.sent { // otherwise the chunk is added once the file exists
+	f.moving = true
+	if !f.creation.sent { // otherwise the chunk is added once the file exists
 		r := f.creation.msg.GetCreate()
 		r.WantChunk, r.NearServer, f.creation.msg.Behind = true, uint64(l.cfg.Masters.NearForPlacing()), stream != 0
 	}
