@@ -40,7 +40,7 @@ func (s *Server) runCatchUps(ctx context.Context) {
 			case <-ctx.Done():
 			}
 		}
-		if len(files) == 0 || !s.hasBegun() || s.held.Load() != nil {
+		if len(files) == 0 || !s.hasBegun() || s.gate.held.Load() != nil {
 			continue
 		}
 		s.backend.Known(s.root) // An unused cache would let all leases end.

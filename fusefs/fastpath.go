@@ -137,9 +137,9 @@ func (s *Server) restOfWrite(r *fuse.WriteRequest, w kcache.Write, outcome func(
 // finishWrite replies to a write in flight once its outcome is known.
 func (s *Server) finishWrite(ctx context.Context, r *fuse.WriteRequest, begun time.Time, started statefile.Record, outcome func(context.Context) error) {
 	ctx, done := s.requestContext(ctx, r)
-	s.unfinished.Add(1)
+	s.gate.unfinished.Add(1)
 	s.work(func() {
-		defer s.unfinished.Add(-1)
+		defer s.gate.unfinished.Add(-1)
 		defer s.saved.requests.Remove(started)
 		defer done()
 		err := outcome(ctx)

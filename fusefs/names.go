@@ -31,7 +31,7 @@ func (s *Server) nameValidity(p kcache.Location, a *Attr, first bool) time.Durat
 		return s.opts.attrValid
 	}
 	if s.attrs.LeasedFor(parent, s.backend.Lease(parent), quietPeriod) &&
-		s.names.Grant(p, a.Inode, first, func() bool { return !s.pausing.Load() && s.backend.MayKeepName(parent, p.Name, a.Inode) }) {
+		s.names.Grant(p, a.Inode, first, func() bool { return !s.gate.pausing.Load() && s.backend.MayKeepName(parent, p.Name, a.Inode) }) {
 		return dfs.NameValid
 	}
 	return 0

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"bazil.org/fuse"
@@ -36,11 +37,20 @@ const (
 	recordsAtOnce = 16
 )
 
+// restartGate is how a planned restart stops the requests, and waits for those that run.
+type restartGate struct {
+	pausing    atomic.Bool                   // a restart is being prepared, so the kernel gets no validity
+	held       atomic.Pointer[chan struct{}] // while set, readers wait for the channel
+	sealed     atomic.Pointer[chan struct{}] // while set, the replies to READs wait for the channel
+	replying   atomic.Int64                  // those replies that are being sent
+	unfinished atomic.Int64                  // running requests for which a restart waits
+}
+
 // beginRead read-locks lockOwners.reading, once the mount may read a request.
 func (s *Server) beginRead() {
 	for {
 		s.owners.reading.RLock()
-		held := s.held.Load()
+		held := s.gate.held.Load()
 		if held == nil {
 			return
 		}
@@ -49,16 +59,16 @@ func (s *Server) beginRead() {
 	}
 }
 
-// beginReply counts the reply to a READ or its GETATTR in s.replying, once it may be sent. A kill
+// beginReply counts the reply to a READ or its GETATTR in g.replying, once it may be sent. A kill
 // while the kernel copies the bytes could fail the read instead of leaving it to the successor.
-func (s *Server) beginReply() {
+func (g *restartGate) beginReply() {
 	for {
-		s.replying.Add(1)
-		sealed := s.sealed.Load()
+		g.replying.Add(1)
+		sealed := g.sealed.Load()
 		if sealed == nil {
 			return
 		}
-		s.replying.Add(-1)
+		g.replying.Add(-1)
 		<-*sealed
 	}
 }
@@ -87,10 +97,10 @@ func (s *Server) pause(ctx context.Context) (resume func(), err error) {
 	if !ok || s.saved.file.Incomplete() {
 		return nil, errors.New("the mount's state file is incomplete; unmount and mount again")
 	}
-	s.pausing.Store(true)
+	s.gate.pausing.Store(true)
 	defer func() {
 		if err != nil {
-			s.pausing.Store(false)
+			s.gate.pausing.Store(false)
 		}
 	}()
 	s.attrs.ForgetAll()
@@ -107,7 +117,7 @@ func (s *Server) pause(ctx context.Context) (resume func(), err error) {
 		if err = s.quiesce(ctx, b, hold); err == nil {
 			return func() {
 				s.saved.header.Set(headerPhase, phaseServing)
-				s.pausing.Store(false)
+				s.gate.pausing.Store(false)
 				release()
 			}, nil
 		}
@@ -123,12 +133,12 @@ func (s *Server) pause(ctx context.Context) (resume func(), err error) {
 func (s *Server) holdBetweenJobs(ctx context.Context) (release func()) {
 	for hold := guardHold; hold < firstHold/2; hold += guardHold {
 		release = s.holdRequests()
-		for begun := time.Now(); s.unfinished.Load() > 0 && time.Since(begun) < hold; {
+		for begun := time.Now(); s.gate.unfinished.Load() > 0 && time.Since(begun) < hold; {
 			if async.Sleep(ctx, time.Millisecond) != nil {
 				return release
 			}
 		}
-		if s.unfinished.Load() == 0 || !s.notifier.Busy() {
+		if s.gate.unfinished.Load() == 0 || !s.notifier.Busy() {
 			return release
 		}
 		release()
@@ -143,10 +153,10 @@ func (s *Server) holdRequests() (release func()) {
 	held := make(chan struct{})
 	s.owners.reading.Lock()
 	defer s.owners.reading.Unlock()
-	s.held.Store(&held)
+	s.gate.held.Store(&held)
 	return func() {
-		s.held.Store(nil)
-		s.sealed.Store(nil)
+		s.gate.held.Store(nil)
+		s.gate.sealed.Store(nil)
 		close(held)
 	}
 }
@@ -155,7 +165,7 @@ func (s *Server) holdRequests() (release func()) {
 func (s *Server) quiesce(ctx context.Context, b *sdk, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	for s.unfinished.Load() > 0 || s.owners.releasing() {
+	for s.gate.unfinished.Load() > 0 || s.owners.releasing() {
 		if err := async.Sleep(ctx, time.Millisecond); err != nil {
 			return err
 		}
@@ -173,7 +183,7 @@ func (s *Server) quiesce(ctx context.Context, b *sdk, timeout time.Duration) err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	for s.sealed.Store(s.held.Load()); s.replying.Load() > 0; {
+	for s.gate.sealed.Store(s.gate.held.Load()); s.gate.replying.Load() > 0; {
 		if err := async.Sleep(ctx, time.Millisecond); err != nil {
 			return err
 		}

@@ -67,8 +67,8 @@ func (s *Server) readFile(ctx context.Context, r *fuse.ReadRequest) error {
 	s.stats.users.Add(r.Uid, 0, n, 0)
 	out.Bytes = out.Bytes[:wire.OutHeaderSize+n]
 	out.MayBlock = !fillsPages(r)
-	s.beginReply()
-	defer s.replying.Add(-1)
+	s.gate.beginReply()
+	defer s.gate.replying.Add(-1)
 	s.send(&r.Header, out)
 	return nil
 }

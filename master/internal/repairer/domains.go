@@ -117,7 +117,7 @@ func (r *Repairer) improves(id dfs.ChunkID, rec *chunks.Record, fragment int, se
 func (r *Repairer) mayHaveStray(id dfs.ChunkID, server dfs.ServerID) bool {
 	s, _ := r.Fleet.Lookup(server)
 	r.mu.Lock()
-	_, overflowed := r.strayOverflow[server]
+	_, overflowed := r.strays.overflowed[server]
 	r.mu.Unlock()
 	return overflowed || !s.Reported || r.isStray(id, server)
 }

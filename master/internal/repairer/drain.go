@@ -86,8 +86,8 @@ func (mv *Mover) SetDraining(ctx context.Context, id dfs.ServerID, draining bool
 	}
 	mv.Fleet.SetDraining(id, draining)
 	mv.repairer.mu.Lock()
-	delete(mv.repairer.left, id)
-	delete(mv.repairer.toCopy.drain, id)
+	delete(mv.repairer.last.left, id)
+	delete(mv.repairer.last.toCopy.drain, id)
 	mv.repairer.mu.Unlock()
 	mv.Log.Info("chunkserver drain state changed", "server", id.String(), "draining", draining)
 	mv.repairer.Wake()
@@ -231,7 +231,7 @@ func (l chunksLeft) count(replicas []dfs.ServerID) {
 func (mv *Mover) ChunksLeft(id dfs.ServerID) int64 {
 	mv.repairer.mu.Lock()
 	defer mv.repairer.mu.Unlock()
-	if n, ok := mv.repairer.left[id]; ok {
+	if n, ok := mv.repairer.last.left[id]; ok {
 		return n
 	}
 	return -1

@@ -55,7 +55,7 @@ type Copy struct {
 // most.
 func (r *Repairer) Moving(most int) Moving {
 	r.mu.Lock()
-	m := Moving{Repair: r.toCopy.repair, Rebalance: r.Mover.balance.leftBytes, Drain: maps.Clone(r.toCopy.drain)}
+	m := Moving{Repair: r.last.toCopy.repair, Rebalance: r.Mover.balance.leftBytes, Drain: maps.Clone(r.last.toCopy.drain)}
 	for id, c := range r.inFlight {
 		m.Copies = append(m.Copies, Copy{Chunk: id, Source: c.source, Target: c.target, Size: c.size, BeganAt: c.beganAt})
 	}

@@ -83,17 +83,12 @@ type Repairer struct {
 	mu            sync.Mutex
 	planner       *repair.Planner                // guarded by mu
 	placer        *placement.Placer              // guarded by mu; used by the planner
-	strays        map[dfs.ChunkID][]repair.Stray // guarded by mu; fenced replicas outside configurations, at most maxStrays
+	strays        strayTable                     // guarded by mu
 	noSpace       map[dfs.ChunkID]time.Time      // guarded by mu; when a copy of the chunk last failed for lack of space; at most maxNoSpace
 	full          map[dfs.ChunkID]fullReplica    // guarded by mu
 	slow          slowReplicas                   // guarded by mu
 	measured      map[dfs.ChunkID]measurement    // guarded by mu; at most maxMeasured
-	pinsSent      map[strayKey]dfs.Version       // guarded by mu; for entries of strays: the version whose pins it was last sent
-	freed         map[dfs.ServerID]*fleet.Growth // guarded by mu; bytes of strays recently chosen for deletion
-	rejoined      map[strayKey]time.Time         // guarded by mu; when strays last joined chunks without a good replica
 	budgets       int                            // guarded by mu; of all live servers, as of the last tick
-	strayN        int                            // guarded by mu; number of entries in strays
-	strayOverflow map[dfs.ServerID]struct{}      // guarded by mu; servers with strays that exceeded maxStrays
 	inFlight      map[dfs.ChunkID]copyOrder      // guarded by mu; copies in progress
 	converting    map[dfs.ChunkID][]dfs.ServerID // guarded by mu; for each conversion in progress, the servers whose logs it spares
 	rackLimits    map[stripeShape]int            // guarded by mu; results of Ring.PerRack for the placer's ring
@@ -106,14 +101,8 @@ type Repairer struct {
 	counted       bool                           // guarded by mu; some scan has had what it needs from the servers
 	coverage      coverage                       // guarded by mu
 	copied        copySum                        // guarded by mu; since it was last logged
-	totals        repair.Totals                  // guarded by mu; from the last finished scan
-	findings      map[repair.Problem]int64       // guarded by mu; from the last finished scan
+	last          scanCounts                     // guarded by mu; from the last finished scan
 	findingsLog   findingsLog                    // guarded by mu
-	outside       map[string]Outside             // guarded by mu; from the last finished scan, by class; not modified
-	stripes       Stripes                        // guarded by mu; from the last finished scan
-	history       LostInHistory                  // guarded by mu; from the last finished scan
-	toCopy        toCopy                         // guarded by mu; from the last finished scan
-	left          chunksLeft                     // guarded by mu; from the last finished scan
 }
 
 // copyOrder is a copy in progress.
@@ -128,7 +117,6 @@ type copyOrder struct {
 
 const (
 	maxNoSpace = 65_536
-	maxStrays  = 65_536 // a later chunk report finds the strays beyond this limit
 	repairTick = time.Second
 )
 
@@ -141,15 +129,11 @@ func New(e *replicaenv.Env) *Repairer {
 		wakeFeed:      make(chan struct{}, 1),
 		coverage:      coverage{watched: map[dfs.ChunkID]uint64{}},
 		placer:        placement.NewPlacer(nil, placement.Options{}),
-		strayOverflow: map[dfs.ServerID]struct{}{},
-		strays:        map[dfs.ChunkID][]repair.Stray{},
+		strays:        newStrayTable(),
 		noSpace:       map[dfs.ChunkID]time.Time{},
 		full:          map[dfs.ChunkID]fullReplica{},
 		slow:          slowReplicas{},
 		measured:      map[dfs.ChunkID]measurement{},
-		pinsSent:      map[strayKey]dfs.Version{},
-		freed:         map[dfs.ServerID]*fleet.Growth{},
-		rejoined:      map[strayKey]time.Time{},
 		inFlight:      map[dfs.ChunkID]copyOrder{},
 		converting:    map[dfs.ChunkID][]dfs.ServerID{},
 		rackLimits:    map[stripeShape]int{},
@@ -181,7 +165,7 @@ func (r *Repairer) Start() {
 // have changed it triggers a scan, because the planner does not keep tasks that had no target.
 func (r *Repairer) updatePlacerLocked() {
 	before, ring := r.placer.Changes(), r.placer.Ring()
-	r.Fleet.UpdateRepairPlacer(r.placer, r.freed)
+	r.Fleet.UpdateRepairPlacer(r.placer, r.strays.freed)
 	if now := r.placer.Ring(); now != ring {
 		r.coverage.fullWanted = r.renewSpreadsLocked(now) || r.coverage.fullWanted || now.Reclassifies(ring) || now.Regroups(ring)
 	}
@@ -259,9 +243,9 @@ func (r *Repairer) ServerLost(server dfs.ServerID) {
 			r.Defects.updateLocked(id, server, 0, known&^DefectCorrupt)
 		}
 	}
-	delete(r.strayOverflow, server)
-	for id := range r.strays {
-		r.forgetStrayLocked(id, server)
+	delete(r.strays.overflowed, server)
+	for id := range r.strays.byChunk {
+		r.strays.forget(id, server)
 	}
 	r.mu.Unlock()
 	r.Wake()
@@ -275,7 +259,7 @@ func (r *Repairer) endCopyLocked(id dfs.ChunkID, target dfs.ServerID, failed boo
 		}
 		r.copied.add(c.size, failed)
 		delete(r.inFlight, id)
-		delete(r.pinsSent, strayKey{id, target}) // the copy may have brought other pins
+		delete(r.strays.pinsSent, strayKey{id, target}) // the copy may have brought other pins
 		r.planner.Done(id, target, failed, time.Now())
 		r.changes++
 		async.Wake(r.wakeExecute)
@@ -339,7 +323,7 @@ func (r *Repairer) chunkLocked(id dfs.ChunkID, rec *chunks.Record, size int64, s
 		c.Data, c.PerRack = f.Data, spread.PerRack
 	}
 	for _, s := range rec.Replicas {
-		r.forgetStrayLocked(id, s)
+		r.strays.forget(id, s)
 		c.AwaitsReport = c.AwaitsReport || states[s].State == cluster.Live && !states[s].Reported
 	}
 	for _, m := range c.Members {
@@ -347,7 +331,7 @@ func (r *Repairer) chunkLocked(id dfs.ChunkID, rec *chunks.Record, size int64, s
 			c.Leaving = append(c.Leaving, m.Server)
 		}
 	}
-	for _, s := range r.strays[id] {
+	for _, s := range r.strays.byChunk[id] {
 		if s.Bad = r.Defects.ofLocked(id, s.Server) != 0; states[s.Server].State == cluster.Live {
 			c.Strays = append(c.Strays, s)
 		}
@@ -369,19 +353,13 @@ func (r *Repairer) chunkLocked(id dfs.ChunkID, rec *chunks.Record, size int64, s
 // deletes it.
 func (r *Repairer) RecordStray(id dfs.ChunkID, stray repair.Stray) {
 	r.mu.Lock()
-	if slices.Contains(r.strays[id], stray) {
+	if slices.Contains(r.strays.byChunk[id], stray) {
 		// The stray was due for deletion but was kept. Observing the chunk again now would give the
 		// same result, so leave it to the next scan.
 		r.mu.Unlock()
 		return
 	}
-	r.forgetStrayLocked(id, stray.Server)
-	if r.strayN < maxStrays {
-		r.strays[id] = append(r.strays[id], stray)
-		r.strayN++
-	} else {
-		r.strayOverflow[stray.Server] = struct{}{}
-	}
+	r.strays.add(id, stray)
 	r.mu.Unlock()
 	r.Observe(id)
 }
@@ -390,7 +368,7 @@ func (r *Repairer) RecordStray(id dfs.ChunkID, stray repair.Stray) {
 func (r *Repairer) StraysOf(id dfs.ChunkID) []repair.Stray {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Clone(r.strays[id])
+	return slices.Clone(r.strays.byChunk[id])
 }
 
 // Replaced drops the strays and defects of replicas that were deleted or replaced by new copies.
@@ -398,24 +376,9 @@ func (r *Repairer) Replaced(id dfs.ChunkID, servers ...dfs.ServerID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, server := range servers {
-		r.forgetStrayLocked(id, server)
+		r.strays.forget(id, server)
 		r.Defects.updateLocked(id, server, 0, r.Defects.ofLocked(id, server))
 	}
-}
-
-func (r *Repairer) forgetStrayLocked(id dfs.ChunkID, server dfs.ServerID) {
-	list := r.strays[id]
-	at := slices.IndexFunc(list, func(s repair.Stray) bool { return s.Server == server })
-	if at < 0 {
-		return
-	}
-	r.strayN--
-	delete(r.pinsSent, strayKey{id, server})
-	if len(list) == 1 {
-		delete(r.strays, id)
-		return
-	}
-	r.strays[id] = slices.Delete(list, at, at+1)
 }
 
 // Observe passes one chunk to the planner without waiting for a scan.
@@ -463,10 +426,10 @@ func (r *Repairer) Status() Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.counted {
-		return Status{Totals: repair.Totals{Chunks: r.totals.Chunks}, Running: r.planner.Running()}
+		return Status{Totals: repair.Totals{Chunks: r.last.totals.Chunks}, Running: r.planner.Running()}
 	}
 	return Status{
-		Totals: r.totals, Waiting: r.findings[repair.Waiting], Stripes: r.stripes, History: r.history, Outside: r.outside,
+		Totals: r.last.totals, Waiting: r.last.findings[repair.Waiting], Stripes: r.last.stripes, History: r.last.history, Outside: r.last.outside,
 		Running: r.planner.Running(), Exact: r.scanned == r.changes, Counted: true, Margin: r.settled.with(r.unsettled.with(r.margin)),
 	}
 }

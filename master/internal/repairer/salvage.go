@@ -80,12 +80,12 @@ func (r *Repairer) noteRejoins(c repair.Command, rec *chunks.Record) {
 	defer r.mu.Unlock()
 	for _, s := range c.Replicas {
 		if !slices.Contains(rec.Replicas, s) {
-			maps.DeleteFunc(r.rejoined, func(k strayKey, _ time.Time) bool { return !r.justRejoinedLocked(k) })
-			r.rejoined[strayKey{c.Chunk, s}] = time.Now()
+			maps.DeleteFunc(r.strays.rejoined, func(k strayKey, _ time.Time) bool { return !r.justRejoinedLocked(k) })
+			r.strays.rejoined[strayKey{c.Chunk, s}] = time.Now()
 		}
 	}
 }
 
 func (r *Repairer) justRejoinedLocked(k strayKey) bool {
-	return time.Since(r.rejoined[k]) < jobRetryDelay
+	return time.Since(r.strays.rejoined[k]) < jobRetryDelay
 }

@@ -182,7 +182,7 @@ func (r *Repairer) scanLoop(ctx context.Context) {
 		began := time.Now()
 		in, troubled := r.problemScope()
 		r.mu.Lock()
-		auditDue := began.Sub(fullAt) >= max(scanEvery, time.Duration(r.totals.Chunks)*scanIntervalPerChunk)
+		auditDue := began.Sub(fullAt) >= max(scanEvery, time.Duration(r.last.totals.Chunks)*scanIntervalPerChunk)
 		in.All = in.All || (auditDue || r.coverage.fullWanted) && !began.Before(fullAllowedAt)
 		r.mu.Unlock()
 		total, _ := r.chunkCount()
@@ -245,16 +245,21 @@ func (r *Repairer) awaitTrigger(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// scanResult is what one scan has found so far.
-type scanResult struct {
+// scanCounts is what a scan finds for the reports.
+type scanCounts struct {
 	totals   repair.Totals
 	findings map[repair.Problem]int64
-	bytes    toCopy
+	toCopy   toCopy
 	left     chunksLeft
-	outside  map[string]Outside
+	outside  map[string]Outside // by class; not modified once the scan has finished
 	stripes  Stripes
 	history  LostInHistory
-	margins  margins // of the chunks with a problem
+}
+
+// scanResult is what one scan has found so far.
+type scanResult struct {
+	scanCounts
+	margins margins // of the chunks with a problem
 
 	toActivate, gone, corrupt int // chunks that need each of the jobs
 
@@ -269,8 +274,10 @@ func (r *Repairer) scan(ctx context.Context, in records.Scope, troubled []dfs.Se
 		return err
 	}
 	reporting, registering := r.awaitedServers()
-	found := scanResult{findings: map[repair.Problem]int64{}, left: drainingIn(r.Fleet.States()), inherited: r.Fleet.Inherited.Incomplete()}
-	found.outside = map[string]Outside{}
+	found := scanResult{
+		scanCounts: scanCounts{findings: map[repair.Problem]int64{}, left: drainingIn(r.Fleet.States()), outside: map[string]Outside{}},
+		inherited:  r.Fleet.Inherited.Incomplete(),
+	}
 	r.mu.Lock()
 	r.updatePlacerLocked()
 	began := r.changes
@@ -316,15 +323,14 @@ func (r *Repairer) scan(ctx context.Context, in records.Scope, troubled []dfs.Se
 		r.changes++ // the totals are not exact, and executeLoop requests another scan
 	}
 	summary := r.findingsLog.due(found.findings, time.Now())
-	r.totals, r.findings, r.left, r.toCopy = found.totals, found.findings, found.left, found.bytes
-	r.outside, r.stripes, r.history = found.outside, found.stripes, found.history
+	r.last = found.scanCounts
 	r.unsettled, r.margin = &found.margins, nil // only a full scan follows an unfinished one
 	r.planner.TakeDropped()
-	if r.strayN < maxStrays/2 {
-		for id := range r.strayOverflow {
+	if r.strays.count < maxStrays/2 {
+		for id := range r.strays.overflowed {
 			r.Fleet.WantReport(id)
 		}
-		clear(r.strayOverflow)
+		clear(r.strays.overflowed)
 	}
 	r.mu.Unlock()
 	if summary != "" {
@@ -407,7 +413,7 @@ func (r *Repairer) examineLocked(found *scanResult, v *fsm.View, id dfs.ChunkID,
 	c := r.chunkLocked(id, rec, bytesOf(v, rec), states)
 	found.margins.add(id, r.marginLocked(&c))
 	a := r.planner.Observe(c)
-	found.bytes.count(&c, a, states)
+	found.toCopy.count(&c, a, states)
 	found.totals.Add(a)
 	if a.Good == 0 && v.OnlyHistoryHas(rec) {
 		found.history.add(a)
@@ -429,7 +435,7 @@ func (r *Repairer) examineLocked(found *scanResult, v *fsm.View, id dfs.ChunkID,
 // healthyLocked is a cheap check that a chunk needs no repair, apart from its domains and its
 // class.
 func (r *Repairer) healthyLocked(id dfs.ChunkID, rec *chunks.Record, states fleet.States) bool {
-	if len(rec.Replicas) != Wanted(rec, states) || len(r.strays[id]) > 0 || r.full[id].current() {
+	if len(rec.Replicas) != Wanted(rec, states) || len(r.strays.byChunk[id]) > 0 || r.full[id].current() {
 		return false
 	}
 	if _, ok := r.Mover.balance.moving[id]; ok {

@@ -64,7 +64,7 @@ func (r *Repairer) MeasuredSize(id dfs.ChunkID, version dfs.Version) int64 {
 // plannedSizeLocked returns the size with which the planner looks for a target. A copy that
 // replaces a stray needs less than its size, and only its target can tell how much.
 func (r *Repairer) plannedSizeLocked(id dfs.ChunkID, rec *chunks.Record, estimate int64) int64 {
-	if len(r.strays[id]) > 0 {
+	if len(r.strays.byChunk[id]) > 0 {
 		return estimate
 	}
 	return max(estimate, r.measuredLocked(id, rec.Version))

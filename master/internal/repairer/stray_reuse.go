@@ -43,13 +43,13 @@ func (r *Repairer) reusesStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.
 	if n, _ := r.placer.Node(server); !n.Open() { // it has only just returned
 		r.updatePlacerLocked()
 	}
-	if r.Defects.ofLocked(id, server) == 0 && r.strayN < maxStrays && r.planner.ReusesStray(&c, server) {
+	if r.Defects.ofLocked(id, server) == 0 && r.strays.count < maxStrays && r.planner.ReusesStray(&c, server) {
 		return true
 	}
-	if r.freed[server] == nil {
-		r.freed[server] = &fleet.Growth{}
+	if r.strays.freed[server] == nil {
+		r.strays.freed[server] = &fleet.Growth{}
 	}
-	r.freed[server].At(time.Now(), c.Size)
+	r.strays.freed[server].At(time.Now(), c.Size)
 	if n, ok := r.placer.Node(server); ok {
 		r.placer.SetFreeSpace(server, n.FreeBytes+c.Size, n.Fill-fleet.ShareOf(c.Size, &n))
 	}

@@ -29,7 +29,7 @@ const (
 	straySpacePauseFactor = 100
 	// releaseBatch is how many strays one call names. The server may have to open the log of each.
 	releaseBatch = 64
-	// noPinsLeft is the value in Repairer.pinsSent for a stray that needs no further list: it has
+	// noPinsLeft is the value in strayTable.pinsSent for a stray that needs no further list: it has
 	// no pins, and gets none until it rejoins its configuration or a copy replaces it.
 	noPinsLeft = dfs.Version(math.MaxUint64)
 )
@@ -84,7 +84,7 @@ type strayReview struct {
 // over for deletion.
 func (r *Repairer) reviewStrays() (review strayReview, _ error) {
 	r.mu.Lock()
-	ids := slices.Collect(maps.Keys(r.strays))
+	ids := slices.Collect(maps.Keys(r.strays.byChunk))
 	r.mu.Unlock()
 	if len(ids) == 0 {
 		return review, nil
@@ -106,7 +106,7 @@ func (r *Repairer) reviewStrays() (review strayReview, _ error) {
 		whole := rec.Coded != nil && r.stripeIsWhole(&rec)
 		lost := rec.Coded != nil && r.stripeIsLost(&rec)
 		r.mu.Lock()
-		for _, s := range r.strays[id] {
+		for _, s := range r.strays.byChunk[id] {
 			switch {
 			case states[s.Server].State != cluster.Live || r.inFlight[id].target == s.Server:
 			case !exists:
@@ -115,7 +115,7 @@ func (r *Repairer) reviewStrays() (review strayReview, _ error) {
 				review.lastCopies = append(review.lastCopies, strayKey{id, s.Server})
 			case whole:
 				replaced[s.Server] = append(replaced[s.Server], chunkcalls.Item{Chunk: id, Version: rec.Version})
-			case rec.Replicated() && !slices.Contains(rec.Replicas, s.Server) && r.pinsSent[strayKey{id, s.Server}] < rec.Version:
+			case rec.Replicated() && !slices.Contains(rec.Replicas, s.Server) && r.strays.pinsSent[strayKey{id, s.Server}] < rec.Version:
 				due[s.Server] = append(due[s.Server], &dfsv1.DeleteReplicasRequest_Item{
 					Chunk: uint64(id), Version: uint64(rec.Version), Pins: dfs.Recast[uint64](rec.Pins),
 				})
@@ -142,12 +142,12 @@ func (r *Repairer) sendPins(ctx context.Context, server dfs.ServerID, items []*d
 		r.mu.Lock()
 		for _, it := range batch {
 			id := dfs.ChunkID(it.GetChunk())
-			if !done[id] || !slices.ContainsFunc(r.strays[id], func(s repair.Stray) bool { return s.Server == server }) {
+			if !done[id] || !slices.ContainsFunc(r.strays.byChunk[id], func(s repair.Stray) bool { return s.Server == server }) {
 				continue
 			}
-			r.pinsSent[strayKey{id, server}] = dfs.Version(it.GetVersion())
+			r.strays.pinsSent[strayKey{id, server}] = dfs.Version(it.GetVersion())
 			if len(it.GetPins()) == 0 {
-				r.pinsSent[strayKey{id, server}] = noPinsLeft
+				r.strays.pinsSent[strayKey{id, server}] = noPinsLeft
 			}
 		}
 		r.mu.Unlock()

@@ -119,11 +119,11 @@ func TestStraysBeyondTheLimitAreReportedAgain(t *testing.T) {
 			f.Sleep(time.Second)
 			return f.calls("Report")
 		}
-		f.r.strayN = maxStrays - 1
+		f.r.strays.count = maxStrays - 1
 		f.change("whole stray stray")
 		expect(f, "strays", len(f.r.StraysOf(f.id)), 1)
 		expect(f, "an unlisted stray is kept for reuse", f.r.KeepsStray(f.id, 3, f.record()), false)
-		f.r.strayN = maxStrays / 2
+		f.r.strays.count = maxStrays / 2
 		expect(f, "reports while there is little room", reports(), 0)
 		f.r.Replaced(f.id, 2)
 		expect(f, "reports once there is room", reports(), 1)
