@@ -36,7 +36,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
-	"dfs/master/internal/fleet"
 	"dfs/master/internal/garbage"
 	"dfs/master/internal/replicaenv"
 	"dfs/master/placement"
