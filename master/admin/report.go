@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dirreport"
@@ -176,10 +178,7 @@ func (a *Service) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.
 		r.Directories = dirreport.Messages(s.Directories)
 		if t := loads[s.ID]; t != nil && s.State == cluster.Live {
 			all = append(all, t)
-			r.Load = &dfsv1.Load{
-				Read: t.GetRead(), Written: t.GetWritten(), Stored: t.GetStored(), Copied: t.GetCopied(), ShortOfDescriptors: t.GetShortOfDescriptors(),
-				SmallWrites: t.GetSmallWrites(), SmallWriteMedianNs: t.GetSmallWriteMedianNs(), SmallWriteP99Ns: t.GetSmallWriteP99Ns(),
-			}
+			r.Load = withoutLists(t)
 		}
 	}
 	reply.Load = meter.Sum(all, reportedClients)
@@ -224,4 +223,12 @@ func (a *Service) totals(v *fsm.View) (*dfsv1.StatFsReply, error) {
 		Chunks: stats.Chunks, DataBytes: stats.Bytes, Masters: a.MasterAddrs(), ClusterId: uint64(a.Cluster),
 		Level: a.Level, Acls: stats.ACLs, TrashIntervalNs: a.cfg.Replicas.Settings().TrashInterval.Nanoseconds(),
 	}, nil
+}
+
+// withoutLists returns a chunkserver's load for the report, which has the lists only for the whole
+// cluster.
+func withoutLists(load *dfsv1.Load) *dfsv1.Load {
+	short := proto.CloneOf(load)
+	short.SmallWriteBuckets, short.Refused, short.Clients = nil, nil, nil
+	return short
 }

@@ -467,10 +467,8 @@ func (r *restorer) pair(key, value []byte) error {
 			v.Home = 0
 			v.RestoredIn = r.protected.topOf(dfs.InodeID(id))
 		case schema.DirSums:
-			if v.Policy != nil { // a later policy may have coded its files
-				v.Policy.RestoredNs = r.Now.UnixNano()
-			}
-			changed, keep = schema.DirSums{Limits: v.Limits, Policy: v.Policy}, v.Limits != nil || v.Policy != nil
+			settings := r.dirSettings(v)
+			changed, keep = settings, settings != schema.DirSums{}
 		case *chunks.Record:
 			id, idErr := schema.IDAt(key, schema.PrefixLen)
 			if idErr != nil {
@@ -651,4 +649,13 @@ func Newest(states []*dfsv1.ReplicaState) Found {
 func (r *Restoration) String() string {
 	return fmt.Sprintf("from index %d to %d, next inode %d, next chunk %s, %d chunks unknown, %d uploads kept",
 		r.Backup, r.Index, r.NextInode, r.NextChunk, len(r.Unknown), len(r.uploads))
+}
+
+// dirSettings returns a directory's record without what the new leader counts again.
+func (r *Restoration) dirSettings(d schema.DirSums) schema.DirSums {
+	d.Sums, d.Parent, d.Link, d.Height = schema.Sums{}, 0, 0, 0
+	if d.Policy != nil { // a later policy may have coded its files
+		d.Policy.RestoredNs = r.Now.UnixNano()
+	}
+	return d
 }

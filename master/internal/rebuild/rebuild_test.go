@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/master/chunks"
+	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -71,5 +73,15 @@ func TestLaterWritesEndARequiredSeq(t *testing.T) {
 		if rec.RequiredSeq != want {
 			t.Errorf("a chunk that was written at %d requires seq %d, want %d", writtenAt, rec.RequiredSeq, want)
 		}
+	}
+}
+
+// A new field of the record survives a restore, unless this test lists it as counted.
+func TestRestoreKeepsTheSettingsOfDirectories(t *testing.T) {
+	var full schema.DirSums
+	suite.Fill(&full)
+	got := (&Restoration{}).dirSettings(full)
+	if lost, want := suite.ZeroFields(&got), []string{"Sums", "Parent", "Link", "Height"}; !slices.Equal(lost, want) {
+		t.Errorf("a restore clears %q, want %q", lost, want)
 	}
 }
