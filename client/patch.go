@@ -157,10 +157,9 @@ func (p *Patcher) reread(ctx context.Context, live *Attr) (*Attr, error) {
 	return new(attrOf(metacache.AttrOf(a))), nil
 }
 
-// blame adds to an error about an unreadable chunk on which side that is. The leader says
-// that it is busy if no chunkserver tells it the length of a file that was being written.
+// blame adds to an error about an unreadable chunk on which side that is.
 func blame(side, err error) error {
-	if files.IsUnreadable(err) || errors.Is(err, dfserr.ErrBusy) {
+	if files.IsUnreadable(err) || errors.Is(err, dfserr.ErrLengthUnknown) {
 		return fmt.Errorf("%w: %w", side, err)
 	}
 	return err

@@ -20,3 +20,20 @@ func TestQuotaTravelsAsNoSpace(t *testing.T) {
 		}
 	}
 }
+
+func TestUnknownLengthTravelsAsBusy(t *testing.T) {
+	for _, c := range []struct {
+		err     error
+		unknown bool
+	}{
+		{Errorf(ErrLengthUnknown, "inode 7"), true},
+		{Errorf(ErrBusy, "chunk 1: cannot get its length from server 2 at the moment"), true}, // from 0.7.0
+		{Errorf(ErrBusy, "the primary waits for its disk"), false},
+	} {
+		sent := ToStatus(c.err)
+		info, got := status.Convert(sent).Details()[0].(*errdetails.ErrorInfo), FromStatus(sent)
+		if info.GetReason() != "BUSY" || !errors.Is(got, ErrBusy) || errors.Is(got, ErrLengthUnknown) != c.unknown {
+			t.Errorf("%v has the reason %s, and came back as %s", c.err, info.GetReason(), Reason(got))
+		}
+	}
+}

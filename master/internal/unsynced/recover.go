@@ -52,7 +52,7 @@ func (t *Tracker) Await(ctx context.Context, id dfs.InodeID) error {
 	pause := rpc.Backoff{First: awaitTimeout / 50, Last: awaitTimeout / 2}
 	for len(t.InDoubt(id)) > 0 && t.recoverNow(ctx, id) != nil {
 		if pause.Wait(ctx) != nil {
-			return dfserr.Errorf(dfserr.ErrBusy, "the master waits for the chunkservers of inode %d, to check whether they have lost its last writes", id)
+			return dfserr.Errorf(dfserr.ErrLengthUnknown, "the master waits for the chunkservers of inode %d, to check whether they have lost its last writes", id)
 		}
 	}
 	return nil

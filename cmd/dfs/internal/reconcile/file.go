@@ -55,7 +55,7 @@ func (w *walk) refuse(e *entry) {
 // name outside the copy, or it has lost a chunk, and perhaps its length with that.
 func needsNewInode(err error) bool {
 	return errors.Is(err, client.ErrReadOnly) || errors.Is(err, client.ErrCopyUnreadable) ||
-		errors.Is(err, dfserr.ErrBusy) && !errors.Is(err, client.ErrSourceUnreadable)
+		errors.Is(err, dfserr.ErrLengthUnknown) && !errors.Is(err, client.ErrSourceUnreadable)
 }
 
 // anyName gives e the same inode as the file's other names.
