@@ -1,5 +1,5 @@
 // Package scrub periodically reads every replica of a store and verifies all checksums, to find
-// corruption while other replicas are still intact. It is an implementation package and may change.
+// corruption while other replicas are still intact. It is an implementation package.
 //
 // Each disk has one goroutine, which reads its replicas in the order of their ids, and saves its
 // position on that disk (docs/design/repair.md). The scrubber only reports corruption; quarantine

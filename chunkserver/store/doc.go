@@ -1,8 +1,7 @@
 // Package store keeps a chunkserver's replicas on its disks, as one append-only log per replica
 // (docs/format/replica-log.md has the format and the recovery rules). It verifies and stores the
 // checksums that the writing clients computed. It knows nothing of leases, chains or the network.
-// It is an implementation package and may change, except for the types that package chunkserver
-// exposes.
+// It is an implementation package, except for the types that package chunkserver exposes.
 //
 // Invariants:
 //   - A log only grows: acknowledged data is never overwritten in place. A footer or preallocated

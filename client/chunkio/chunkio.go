@@ -1,7 +1,7 @@
 // Package chunkio reads and writes single chunks. It turns byte ranges into RPCs to chunkservers,
 // with failover, hedging, retries under the same request ids, and end-to-end checksums. It knows
 // nothing of files, names or file lengths; package files builds those on top. The package is
-// implementation and may change.
+// implementation.
 //
 // # Reading
 //

@@ -1,6 +1,6 @@
 // Package files implements a client's open files. It maps reads and writes to inline bytes and
 // chunks, syncs them, and records lengths at the leader. It knows neither paths nor file positions,
-// and its errors are not wrapped in fs.PathError. The package is implementation and may change.
+// and its errors are not wrapped in fs.PathError. The package is implementation.
 //
 // All handles on an inode share one record (docs/design/delegations.md). Package pending
 // decides which changes may use write-back.

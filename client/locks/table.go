@@ -1,7 +1,7 @@
 // Package locks is the client side of flock and fcntl locks, which the masters hold for the
 // client's session (docs/design/locks.md). It serializes each owner's requests, and waits in the
 // leader's queues. It ensures that no change made under a lock takes effect once another client may
-// hold that lock. The package is implementation and may change.
+// hold that lock. The package is implementation.
 //
 // All types are safe for concurrent use, and their mutexes are leaves. Each lock request runs in
 // its own goroutine of the client's task group.

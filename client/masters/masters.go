@@ -1,7 +1,7 @@
 // Package masters is a client's connection to the masters. It finds the leader, retries RPCs until
 // they are answered, and applies each change exactly once, in a session that a keep-alive stream
 // renews. It does not know what the RPCs mean or what the client caches: it reports session and
-// stream events to a [Holder] and a [Cache]. The package is implementation and may change.
+// stream events to a [Holder] and a [Cache]. The package is implementation.
 //
 // # Lifetimes
 //

@@ -1,4 +1,4 @@
-// Package metacache holds a client's cached metadata. It is implementation and may change.
+// Package metacache holds a client's cached metadata. It is implementation.
 //
 // [Cache] holds chunk locations by inode and chunk index. It bounds their number and age, evicts
 // the least recently used, and can invalidate a file from an index on. [Tree] holds attributes and

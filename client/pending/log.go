@@ -1,6 +1,6 @@
 // Package pending makes a client's changes and tracks its write-back: uncommitted changes of names
 // and small files, and chunk writes in flight. docs/design/delegations.md describes the cache modes
-// and the barriers. The package is implementation and may change.
+// and the barriers. The package is implementation.
 //
 // A call may return before the cluster has its change only under a delegation, which the leader
 // grants on an inode that no other session uses. The delegation must also be confirmed: the client

@@ -1,6 +1,6 @@
 // Package saved defines the values that the client's packages share in a mount's state file
 // (docs/format/mount-state.md). Each of them keeps its own records current, and continues from
-// those of an earlier process. The package is implementation and may change.
+// those of an earlier process. The package is implementation.
 package saved
 
 import (

@@ -1,6 +1,6 @@
 // Package frontend holds what the gateway's front ends share: the principal of a request, HTTP
 // ranges, preconditions and digests, and transfers between HTTP bodies and files. It is part of the
-// gateway's implementation and may change.
+// gateway's implementation.
 //
 // Package gateway authenticates the principal. A front end calls the cluster as that user and has
 // no privileges of its own. A Scheduler bounds the memory of all transfers. A download reads ahead

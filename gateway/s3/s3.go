@@ -1,5 +1,5 @@
 // Package s3 is the gateway's front end for the S3 protocol (docs/guide/s3.md). It is part of the
-// gateway's implementation and may change.
+// gateway's implementation.
 //
 // Package gateway calls FrontEnd.Parse, has the request's signature verified, and then calls
 // Request.Serve with the principal. Only a preflight and a read in a public bucket need no

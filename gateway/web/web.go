@@ -1,7 +1,7 @@
 // Package web is the gateway's front end for browsers. Its pages show the state of the cluster, and
 // the file tree as their user may see it. They never administer the cluster; they show the command
 // to run instead. Package gateway handles authentication, cookies and security headers. This
-// package is part of the gateway's implementation and may change.
+// package is part of the gateway's implementation.
 //
 // Run is the only long-lived goroutine. It polls the master on behalf of all browsers, and pages
 // about the cluster read its latest snapshot. Pages about files call the cluster as their user,

@@ -1,7 +1,7 @@
 // Package webhdfs is the gateway's front end for the REST API of HDFS, as documented in
 // docs/guide/webhdfs.md. It translates each request into SDK calls as the principal's user. It does
 // not authenticate users, and its permission checks only anticipate the master's. This package is
-// part of the gateway's implementation and may change.
+// part of the gateway's implementation.
 //
 // A FrontEnd keeps no state between requests, so the two steps of a transfer may reach different
 // gateways. It has no background goroutines. It acknowledges a change only when that is durable,

@@ -33,22 +33,36 @@ func TestAPI(t *testing.T) {
 // load returns a package as the compiler sees it.
 func load(t *testing.T, path string) *types.Package {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "go", "list", "-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}", path)
+	return loadAll(t, path)[0]
+}
+
+func loadAll(t *testing.T, paths ...string) (all []*types.Package) {
+	t.Helper()
+	exports, err := parseFacts(goList(t, append([]string{"-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}"}, paths...)...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	compiled := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
+	for _, path := range paths {
+		pkg, err := compiled.Import(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, pkg)
+	}
+	return all
+}
+
+func goList(t *testing.T, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "go", append([]string{"list"}, args...)...)
 	var errOut bytes.Buffer
 	cmd.Stderr = &errOut
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("go list: %v: %s", err, errOut.Bytes())
 	}
-	exports, err := parseFacts(string(out))
-	if err != nil {
-		t.Fatal(err)
-	}
-	pkg, err := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) }).Import(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return pkg
+	return string(out)
 }
 
 // api collects a package's exported names, and the exported parts of the module's other types that

@@ -1,5 +1,4 @@
-// Package admission bounds the concurrent calls of each member. It is implementation and may
-// change.
+// Package admission bounds the concurrent calls of each member. It is implementation.
 //
 // Each member has a number of slots, and a call occupies one until it is answered. The excess calls
 // of a busy member wait on its own connection, so it cannot starve the others. A call gives up

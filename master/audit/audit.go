@@ -1,5 +1,5 @@
 // Package audit writes the master's audit log, which has one line for each namespace call
-// (docs/design/security.md). It is implementation and may change.
+// (docs/design/security.md). It is implementation.
 //
 // Logging never delays a call. Add puts an event into a bounded queue and returns; events that do
 // not fit are counted. One goroutine drains the queue ten times a second, resolves the paths, and

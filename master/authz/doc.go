@@ -1,5 +1,5 @@
 // Package authz decides what a member may ask of the master (docs/design/security.md):
-// for which sessions, users and inodes, and in which subtree. It is implementation and may change.
+// for which sessions, users and inodes, and in which subtree. It is implementation.
 //
 // Authorize checks a request before its handler runs, and AddPermits adds permits to the reply
 // afterwards, so handlers need to know neither. Package auth has checked the sender's role before,

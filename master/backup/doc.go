@@ -4,5 +4,5 @@
 // running master. WriteFor encrypts a backup, and Decrypt undoes that.
 //
 // The package treats the state as an opaque stream that package kv writes, and does not restore it.
-// It is implementation and may change.
+// It is implementation.
 package backup

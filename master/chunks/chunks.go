@@ -1,7 +1,7 @@
 // Package chunks maintains the master's chunk records. A record says which part of a file a chunk
 // holds, what its configuration is (version and replicas), and what its primary must do before the
 // next write (store a seed or apply a truncation). A deleted chunk leaves a garbage record until
-// its replicas are gone. The package is implementation and may change.
+// its replicas are gone. The package is implementation.
 //
 // Like package namespace it is deterministic, and has no locks or goroutines. Each operation is a
 // function of a Txn, an Env and its arguments. One that fails may have modified its Txn, which the

@@ -1,5 +1,5 @@
 // Package cluster tracks the chunkservers for the leader: their liveness, their free space and
-// their serving leases. It is implementation and may change.
+// their serving leases. It is implementation.
 //
 // All of this is soft state. A new leader starts with the servers listed in the metadata and learns
 // the rest from heartbeats. Nothing is kept per chunk, so memory is proportional to the number of

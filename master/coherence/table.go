@@ -1,6 +1,6 @@
 // Package coherence tracks the cache leases and delegations that the leader has granted in one
 // term, and the replies that must wait until a recall has finished. It is part of the master's
-// implementation and may change.
+// implementation.
 //
 //   - A cache lease lets a session serve an inode's attributes and, for a directory, its dentries
 //     from memory (docs/design/caching.md). Many sessions may hold one on the same inode.

@@ -1,5 +1,5 @@
 // Package emptier is the leader's job that empties the users' trash (docs/admin/trash.md). It is
-// implementation and may change.
+// implementation.
 //
 // The job acts as root in directories that users can change at any moment, so what it has read is
 // only a hint. Every request is confined to a path (Caller.within). The state machine resolves that

@@ -1,6 +1,6 @@
 // Package expiry is the leader's service that deletes old files by the rules of their directories
 // (docs/guide/expiry.md, docs/design/deletion.md#expiry), and abandoned uploads of S3. It is
-// implementation and may change.
+// implementation.
 //
 // What a scan has read is only a hint. Each deletion is a batch that fails if the file, a directory
 // above it or the rule has changed since, and package meta spares the files that are open. The job

@@ -1,6 +1,6 @@
 // Package fsm is the master's replicated state machine. It applies the dfsv1.Command entries of the
 // Raft log, in order, to master/kv, and gives the RPC handlers views of the result. It is part of
-// the master's implementation and may change.
+// the master's implementation.
 //
 // Applying is a pure function of (state, index, command). Packages namespace, chunks and locks
 // implement the operations; this package decodes commands, manages sessions and the reply cache,

@@ -1,6 +1,6 @@
 // Package group manages the Raft group of masters: who is in it, who votes, and at which addresses.
 // A Node does a master's part for the life of its process, and a Leader does the leader's for one
-// term. It is implementation and may change.
+// term. It is implementation.
 //
 // The group of masters has one voter, or three of which any one may fail. Each master announces
 // itself to the leader, which adds it as a non-voter. The second and third master get their votes

@@ -1,6 +1,6 @@
 // Package intents logs write-back changes that are not committed yet, so that the master can commit
 // them if the client dies (docs/design/intents.md). It treats their contents as opaque. It is
-// part of the master's implementation and may change.
+// part of the master's implementation.
 //
 // Intents are held in memory and in an append-only file, which is compacted when it has grown
 // (docs/format/intents.md). The file is never synced: intents survive the crash of any process, but

@@ -1,5 +1,5 @@
 // Package keys manages the keys, tokens and sign-in codes with which users authenticate at gateways
-// (docs/design/gateway.md). It is implementation and may change.
+// (docs/design/gateway.md). It is implementation.
 //
 // A gateway verifies a secret once, and then names the key in each request. Package authz applies
 // the limits in the key's record to that request. The state holds only the hash of a secret. To

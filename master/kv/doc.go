@@ -1,5 +1,5 @@
 // Package kv stores the master's materialised metadata in Badger, in managed mode, with the Raft
-// index as the commit timestamp. It is part of the master's implementation and may change.
+// index as the commit timestamp. It is part of the master's implementation.
 //
 // The Raft log is authoritative, and this store is a cache of it that can be rebuilt. It therefore
 // gives only two guarantees: a read returns what was stored or an error, and the store never claims

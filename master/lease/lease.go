@@ -1,6 +1,6 @@
 // Package lease tracks write leases: which chunkserver is the primary of which chunk, and until
 // when. This is soft state of the leader, and starts empty after a failover. The package is
-// implementation and may change.
+// implementation.
 //
 // A lease lets a primary order writes, but versions do the fencing. The primary is the first
 // replica of the committed configuration, a change of primary needs a new version, and a replica

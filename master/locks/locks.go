@@ -1,6 +1,6 @@
 // Package locks implements advisory file locks: flock(2) locks on a whole file, and POSIX (fcntl)
 // locks on byte ranges. As on Linux, the two kinds are independent. It is part of the master's
-// implementation and may change.
+// implementation.
 //
 // Like packages namespace and chunks it is deterministic, and has no mutexes or goroutines: each
 // operation is a function of a Txn, an Env and its arguments. A failed operation may have modified

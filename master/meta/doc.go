@@ -1,6 +1,5 @@
 // Package meta answers the calls of the file system: sessions, names, attributes, the locations and
-// lengths of files, and locks. Service has one method for each. It is implementation and may
-// change.
+// lengths of files, and locks. Service has one method for each. It is implementation.
 //
 // A handler gets a request that package authz has accepted. It checks limits (limits.go), and then
 // proposes a command or reads the state. It recalls the write delegation on a file before it

@@ -1,6 +1,6 @@
 // Package pki is the cluster's certificate authority inside a master. It keeps the CA's key, issues
 // certificates and permits, rejects expelled members, and encrypts Raft's connections. Package
-// members decides who gets a certificate. It is implementation and may change.
+// members decides who gets a certificate. It is implementation.
 //
 // A nil *Authority stands for a cluster without certificates.
 //

@@ -1,6 +1,6 @@
 // Package placement chooses the chunkservers that hold a chunk. It is pure: the same nodes, loads
 // and request give the same result in every process, and it uses no clock, disk, network or
-// goroutine. It is implementation and may change.
+// goroutine. It is implementation.
 //
 // A Ring is a consistent-hash ring with virtual nodes in proportion to capacity. It is immutable
 // and safe for concurrent use. A Placer is a Ring plus the loads and flags of its nodes. It has no

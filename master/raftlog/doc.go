@@ -1,5 +1,5 @@
 // Package raftlog is the master's replicated log: hashicorp/raft with our own log store, stable
-// store and snapshot store. It is part of the master's implementation and may change.
+// store and snapshot store. It is part of the master's implementation.
 //
 // One voter and several voters use the same code path. Node.Propose appends an entry and returns
 // the state machine's result. Node.ReadBarrier returns an index that a linearizable read must

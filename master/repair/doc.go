@@ -1,7 +1,7 @@
 // Package repair plans re-replication: the copies to make, the configurations to commit and the
 // replicas to delete so that chunks have their wanted replicas. It moves no data itself. It is
 // deterministic: the same observations in the same order give the same commands in the same order.
-// The package is implementation and may change.
+// The package is implementation.
 //
 // The caller scans the chunk records and calls Observe for each, with what it knows of the
 // replicas. Observe keeps the most urgent tasks, at most Limits.Queue per class, so memory does not

@@ -2,7 +2,7 @@
 // connects them. It also has what needs several of them: the placement of new chunks, and an
 // administrator's orders to forget or replace a chunkserver and to revert or give up a chunk. It
 // knows nothing of sessions, and of files only which chunks they have. The package is
-// implementation and may change.
+// implementation.
 //
 // All of it is soft state, which starts with the servers listed in the metadata. Heartbeats and
 // chunk reports fill in the rest. Anything that must outlive the term is proposed as a command.

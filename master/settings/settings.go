@@ -1,7 +1,7 @@
 // Package settings defines the cluster-wide settings. They apply whichever master leads, so they
 // are stored in the replicated state (docs/design/metadata.md). Options of a single process, such
-// as its directory, exist only in that process's configuration. The package is implementation and
-// may change, except for Values, which master.Config embeds.
+// as its directory, exist only in that process's configuration. The package is implementation,
+// except for Values, which master.Config embeds.
 package settings
 
 import (

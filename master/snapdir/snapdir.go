@@ -1,5 +1,5 @@
 // Package snapdir resolves paths that lead through DIR/.snapshot (docs/design/snapshots.md). It is
-// implementation and may change.
+// implementation.
 //
 // It shows package namespace a tree in which each .snapshot is an ordinary directory, so symbolic
 // links, "..", permissions and a caller's confinement follow the usual rules. The way to .snapshot

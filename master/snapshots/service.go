@@ -1,7 +1,7 @@
 // Package snapshots is the leader's service for snapshots (docs/design/snapshots.md). It takes,
 // lists, compares and deletes them, and runs the schedules and the steps of mirrors. It also stands
 // in front of package meta for the calls that read, and answers those that lead into a snapshot. It
-// is implementation and may change.
+// is implementation.
 //
 // Package fsm keeps what a snapshot needs, package replicas pauses the writers, and package snapdir
 // resolves paths. This package decides who may do what, and puts the steps in order.

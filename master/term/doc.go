@@ -1,6 +1,5 @@
 // Package term has what every service needs of one term of the leader: reading the state, proposing
-// commands, the cluster's time, and goroutines that end with the term. It is implementation and may
-// change.
+// commands, the cluster's time, and goroutines that end with the term. It is implementation.
 //
 // Only Propose changes the metadata. A reply to a client is built from Read, which is linearizable;
 // View serves decisions that a later command or barrier confirms. Both Read and Propose record in

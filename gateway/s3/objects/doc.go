@@ -1,5 +1,5 @@
 // Package objects presents directories and files as S3's buckets and objects. It knows nothing of
-// HTTP, XML or signatures. It is part of the gateway's implementation and may change.
+// HTTP, XML or signatures. It is part of the gateway's implementation.
 //
 // A bucket is a directory or a link to one, and an object is a regular file. What S3 knows of an
 // object beyond its bytes is in one extended attribute (record.go). One commit publishes the file,

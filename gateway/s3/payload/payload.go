@@ -1,5 +1,5 @@
 // Package payload decodes and verifies the body of an S3 request. It is part of the gateway's
-// implementation and may change.
+// implementation.
 //
 // A body has one of five forms: hashed, unsigned, or in the aws-chunked encoding, which is unsigned
 // with a trailer, or signed with or without one. A Reader passes bytes on before it has verified

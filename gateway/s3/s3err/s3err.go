@@ -1,5 +1,4 @@
-// Package s3err has the error codes of S3. It is part of the gateway's implementation and may
-// change.
+// Package s3err has the error codes of S3. It is part of the gateway's implementation.
 package s3err
 
 import (

@@ -1,6 +1,5 @@
 // Package signature reads the signature of an S3 request: AWS Signature Version 4 in a header, and
-// Versions 4 and 2 in a presigned URL or a form. It is part of the gateway's implementation and may
-// change.
+// Versions 4 and 2 in a presigned URL or a form. It is part of the gateway's implementation.
 //
 // The package never sees a secret. The master verifies a Signature and returns the signing key for
 // its scope, with which the gateway verifies later requests and the chunks of a body.
