@@ -178,7 +178,12 @@ func TestLocalCluster(t *testing.T) {
 		!strings.Contains(errOut, "warning: files over 4 K cannot be written") {
 		t.Errorf("up with one chunkserver: exit %d %s", code, errOut)
 	}
-	w.ok("local", "up", "--dir", dir, "--chunkservers", "3")
+	for _, on := range []bool{false, true} {
+		w.ok("local", "up", "--dir", dir, "--chunkservers", "3", fmt.Sprint("--history=", on))
+		if out := w.ok("snapshot", "history", "--json"); strings.Contains(out, `"keep":24`) != on {
+			t.Errorf("with --history=%v: %s", on, out)
+		}
+	}
 	first := w.cluster(dir)
 	if len(first) != 5 {
 		t.Fatalf("cluster.json lists %d nodes", len(first))
@@ -372,8 +377,6 @@ func TestMini(t *testing.T) {
 	if code, _, errOut := w.dfs("mini"); code != 1 || !strings.Contains(errOut, "in use by another dfs mini") {
 		t.Errorf("a second mini: exit %d %s", code, errOut)
 	}
-	w.wantHistory("a new cluster", true)
-	w.ok("snapshot", "history", "off")
 	w.ok("rmdir", "/s3")
 	t.Logf("stopped in %s", m.interrupt(t).Round(time.Millisecond))
 
@@ -388,12 +391,10 @@ func TestMini(t *testing.T) {
 	if code, _, _ := w.dfs("test", "-e", "/s3"); code != 1 {
 		t.Error("a restart has created /s3")
 	}
-	w.wantHistory("a restarted cluster", false)
 	w.interruptPut()
 	m.interrupt(t)
 
-	m = w.startMini("--reset", "--no-history")
-	w.wantHistory("with --no-history", false)
+	m = w.startMini("--reset")
 	if got := w.ok("ls", "-C", "/"); got != "/s3\n/user\n" {
 		t.Errorf("after --reset there is %q", got)
 	}
@@ -405,13 +406,6 @@ func TestMini(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(other, "precious")); err != nil {
 		t.Error(err)
-	}
-}
-
-func (w *world) wantHistory(when string, on bool) {
-	w.t.Helper()
-	if out := w.ok("snapshot", "history", "--json"); strings.Contains(out, `"keep":24`) != on {
-		w.t.Errorf("%s: %s", when, out)
 	}
 }
 

@@ -42,9 +42,6 @@ func TestThreeMachines(t *testing.T) {
 	}
 	masters(first, 2, "follows")
 	t.Logf("three masters after %v", time.Since(began))
-	if out := first.must("dfs snapshot history"); !strings.Contains(out, "1h    24") || !strings.Contains(specified, "History is on") {
-		t.Errorf("init has printed:\n%s\nThe new cluster has:\n%s", specified, out)
-	}
 	user.login(first)
 	m := user.mount()
 	m.await()

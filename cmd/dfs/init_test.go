@@ -27,7 +27,7 @@ func TestInitOutput(t *testing.T) {
 		not  string
 	}{
 		{setup.InitResult{Address: "10.77.1.4:7400", Join: "dfs join 10.77.1.4 x"}, "dfs join 10.77.1.4 x", "backups"},
-		{setup.InitResult{Address: "10.77.1.4:7400", History: true}, "History is on: 'dfs undelete' can", "backups"},
+		{setup.InitResult{Address: "10.77.1.4:7400"}, "dfs snapshot history on", "backups"},
 		{setup.InitResult{Address: "127.0.0.1:7400", Join: "dfs join 127.0.0.1 x"}, "--advertise", "dfs join"},
 		{setup.InitResult{Cluster: "c1", Address: "10.77.1.4:7400", ExistingDir: "/m"}, "Found existing cluster c1, with its data in /m. This machine", "Created"},
 		{setup.InitResult{Address: "10.77.1.4:7400", Backups: "/b", OneDisk: true}, "hourly backups of the metadata to /b, which is on the same disk", "--advertise"},

@@ -62,16 +62,17 @@ func TestCostOfWrites(t *testing.T) {
 	})
 }
 
-// History takes a snapshot of the tree before its removal, and others while the programs run.
+// History takes a snapshot before each program. One that falls into cp -r costs it about a second,
+// once in ten minutes.
 func TestCostOfHistory(t *testing.T) {
 	suite.Long(t)
 	measure := func(history bool) (copying, removing time.Duration) {
 		run(t, func(c *cluster) {
 			if history {
-				c.check(c.admin.Admin().ScheduleHistory(c.ctx, "/", 2*time.Second, 6))
+				c.check(c.admin.Admin().ScheduleHistory(c.ctx, "/", time.Minute, 6))
 			}
 			files, m := sourceTree("cp", 1000), c.mount()
-			time.Sleep(time.Until(time.Now().Truncate(2 * time.Second).Add(3500 * time.Millisecond)))
+			time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(90 * time.Second)))
 			copying = m.waitOf(func() { m.copy(files) })
 			time.Sleep(time.Minute)
 			removing = m.waitOf(func() { m.remove(files) })

@@ -98,7 +98,7 @@ func Command(env *cli.Env) *cobra.Command {
 	up.Flags().StringVar(&mountDir, "mount", "", "also mount the cluster on this directory, creating it if necessary; 'dfs local down' unmounts it")
 	up.Flags().BoolVar(&encrypted, "encrypted", false, "create a cluster that uses TLS and admits only you and those who have a token (see 'dfs admin token')")
 	up.Flags().BoolVar(&noGateway, "no-gateway", false, "do not add a gateway, which serves the web UI, WebHDFS and S3")
-	up.Flags().BoolVar(&history, "history", false, "keep removed and overwritten files for a day, as a cluster of 'dfs init' does")
+	up.Flags().BoolVar(&history, "history", false, "keep removed and overwritten files for a day, as 'dfs snapshot history on' does")
 	up.Flags().IntVar(&masters, "masters", 1, "number of masters, 1 or 3; an existing cluster never shrinks")
 	up.Flags().IntVar(&chunkservers, "chunkservers", 4, "number of chunkservers; an existing cluster never shrinks")
 	up.Flags().StringSliceVar(&classes, "classes", nil, "classes of the first chunkservers, such as ssd,ssd,ssd; the others keep theirs, which is default at first")

@@ -47,7 +47,7 @@ type MiniBanner struct {
 // MiniCommand returns `dfs mini`.
 func MiniCommand(env *cli.Env) *cobra.Command {
 	var dir, mountDir string
-	var reset, asJSON, noHistory bool
+	var reset, asJSON bool
 	logs := config.LogSettings{LogLevel: "warn", LogFormat: "auto"}
 	c := &cobra.Command{
 		Use: "mini", Short: "Run a whole cluster in one process, without any configuration", Args: cobra.NoArgs,
@@ -57,14 +57,13 @@ func MiniCommand(env *cli.Env) *cobra.Command {
 				return cli.Usagef("mini: %v", err)
 			}
 			daemon.FitRuntime(cmd.Context(), env, 0)
-			m := &mini{env: env, dir: dir, mountDir: mountDir, noHistory: noHistory, log: log}
+			m := &mini{env: env, dir: dir, mountDir: mountDir, log: log}
 			return m.run(cmd.Context(), reset, asJSON)
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "dfs-data", "directory for the cluster's data")
 	c.Flags().StringVar(&mountDir, "mount", "", "also mount the cluster on this directory, creating it if necessary")
 	c.Flags().BoolVar(&reset, "reset", false, "delete all existing data before starting")
-	c.Flags().BoolVar(&noHistory, "no-history", false, cli.NoHistoryHelp)
 	c.Flags().BoolVar(&asJSON, "json", false, "print the addresses and directories as JSON")
 	c.Flags().StringVar(&logs.LogLevel, "log-level", logs.LogLevel, cli.LogLevels)
 	c.Flags().StringVar(&logs.LogFormat, "log-format", logs.LogFormat, "log format: text, json or auto")
@@ -76,8 +75,6 @@ type mini struct {
 	env         *cli.Env
 	dir         string
 	mountDir    string // "": not mounted
-	noHistory   bool
-	gotHistory  bool // from this start
 	log         hclog.Logger
 	master      daemon.Server
 	servers     []daemon.Server
@@ -306,8 +303,7 @@ func (m *mini) startServers(ctx context.Context, master string, pick func(string
 	return nil
 }
 
-// waitReady waits until every chunkserver has registered. It then gives a new cluster history, and
-// creates the user's home directory.
+// waitReady waits until every chunkserver has registered, and creates the user's home directory.
 func (m *mini) waitReady(ctx context.Context, masters []string) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -338,11 +334,6 @@ func (m *mini) waitReady(ctx context.Context, masters []string) error {
 		case <-tick.C:
 		}
 	}
-	if !m.noHistory {
-		if m.gotHistory, err = cli.StartHistoryIfNew(ctx, fsys); err != nil {
-			return err
-		}
-	}
 	return m.env.MakeHome(ctx, fsys)
 }
 
@@ -370,10 +361,6 @@ func (m *mini) banner(asJSON bool, took time.Duration) error {
 	if m.mountDir != "" {
 		mounted = fmt.Sprintf("    Mounted on  %s\n", m.mountDir)
 	}
-	history := ""
-	if m.gotHistory {
-		history = fmt.Sprintf("    History     %s\n", cli.HistoryNotice)
-	}
 	s3 := ""
 	if m.s3 != nil {
 		s3 = "  For S3 clients:\n" + m.s3.Exports("    ")
@@ -382,9 +369,9 @@ func (m *mini) banner(asJSON bool, took time.Duration) error {
     Masters     %s
     Web page    %s   and WebHDFS
     Data        %s   %s free
-%s%s%s  Try:   echo hello | dfs put -f - /hello && dfs cat /hello
+%s%s  Try:   echo hello | dfs put -f - /hello && dfs cat /hello
   Ctrl-C stops everything; data is kept.  'dfs mini --reset' wipes it.
-`, b.Version, len(b.Chunkservers), b.Replication, took.Seconds(), b.Masters[0], b.Gateway, b.DataDir, wording.Size(b.FreeBytes), history, mounted, s3)
+`, b.Version, len(b.Chunkservers), b.Replication, took.Seconds(), b.Masters[0], b.Gateway, b.DataDir, wording.Size(b.FreeBytes), mounted, s3)
 	return nil
 }
 

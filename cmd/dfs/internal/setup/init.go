@@ -62,7 +62,6 @@ Example:
 	s.AddFlags(c)
 	c.Flags().StringVar(&i.Advertise, "advertise", "", "address or host name at which other machines reach this one")
 	c.Flags().BoolVar(&i.masterOnly, "no-chunkserver", false, "run only a master on this machine")
-	c.Flags().BoolVar(&i.noHistory, "no-history", false, cli.NoHistoryHelp)
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -73,7 +72,6 @@ type Initializer struct {
 	env        *cli.Env
 	Advertise  string
 	masterOnly bool
-	noHistory  bool
 }
 
 // InitResult describes the new cluster.
@@ -84,7 +82,6 @@ type InitResult struct {
 	Join        string   `json:"join"`        // the command for other machines
 	Masters     string   `json:"join_master"` // the command for the second and third master
 	Backups     string   `json:"backup_dir"`  // of the master
-	History     bool     `json:"history"`     // the cluster has just got a day of it
 	OneDisk     bool     `json:"-"`           // the backups share a disk with the master's data
 	ExistingDir string   `json:"-"`           // the directory of the master's existing data; "" for a new cluster
 }
@@ -176,9 +173,6 @@ func (i *Initializer) admit(ctx context.Context, m daemon.MasterServer, made *In
 		return err
 	}
 	err = fsys.Chmod(ctx, "/", fs.ModeSticky|0o777) // like /tmp, so that every user can create files
-	if err == nil && !i.noHistory {
-		made.History, err = cli.StartHistoryIfNew(ctx, fsys)
-	}
 	if err = errors.Join(err, fsys.Close()); err != nil {
 		return err
 	}
@@ -226,8 +220,8 @@ func (m *InitResult) Print(env *cli.Env) {
 			"To keep a token out of 'ps' and the shell's history, pass - in its place and paste it at the prompt.\n"+
 			"To add a client machine, run 'dfs admin token client NAME' here; it prints the command to run there.\n", m.Masters, m.Join)
 	}
-	if m.History {
-		cli.PrintWrapped(env.Out, "\nHistory is on: %s\n", cli.HistoryNotice)
+	if m.ExistingDir == "" {
+		cli.PrintWrapped(env.Out, "\nRemoving a file is final until you run 'dfs snapshot history on', which keeps removed files for a day.\n")
 	}
 	if m.OneDisk {
 		cli.PrintWrapped(env.Out,
