@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"io/fs"
 	"time"
 
@@ -95,11 +96,34 @@ func (c *Client) recorded(ctx context.Context, shown *Attr) (*Attr, error) {
 	if shown.Mode.IsDir() || shown.Mode&(0o077|fs.ModeSetuid|fs.ModeSetgid) != 0 {
 		return shown, nil
 	}
-	a, err := c.files.Stat(ctx, &dfsv1.GetAttrRequest{Caller: c.caller, Ref: shown.ref(), Recorded: true, BoundOk: true})
+	a, err := c.statRecorded(ctx, shown)
 	if err != nil {
 		return nil, err
 	}
 	had, recorded := infoOf("", a).Attr, *shown
 	recorded.Mode, recorded.ACL = had.Mode, had.ACL
 	return &recorded, nil
+}
+
+// refusedByHistory is an ErrPermission whose words users need, because the permissions that they
+// know would allow the call.
+type refusedByHistory struct{ error }
+
+func (e refusedByHistory) Unwrap() error { return e.error }
+
+// statRecorded fails if the caller may not restore an inode from history.
+func (c *Client) statRecorded(ctx context.Context, shown *Attr) (*dfsv1.Attr, error) {
+	a, err := c.files.Stat(ctx, &dfsv1.GetAttrRequest{Caller: c.caller, Ref: shown.ref(), Recorded: true, BoundOk: true})
+	if errors.Is(err, ErrPermission) {
+		return nil, refusedByHistory{err}
+	}
+	return a, err
+}
+
+// restoreErr is pathErr for an entry of a restore.
+func restoreErr(name string, err error) error {
+	if _, ok := errors.AsType[refusedByHistory](err); ok {
+		return explainedErr("restore", name, stripPath(err))
+	}
+	return pathErr("restore", name, stripPath(err))
 }

@@ -143,7 +143,7 @@ func (i Inodes) CheckEmptying(ctx context.Context, who Caller, dir Attr) error {
 // check returns the error with which the leader would refuse to remove something in a directory.
 func (r removal) check(ctx context.Context, dir *FileInfo) error {
 	at := &dfsv1.Ref{Inode: uint64(dir.Attr.Inode), Permit: dir.Attr.permit}
-	about, err := ask(ctx, r.c, dfsv1.MasterClient.ListSnapshots, &dfsv1.ListSnapshotsRequest{Caller: r.c.caller, Ref: at, After: math.MaxUint64})
+	about, err := ask(ctx, r.c, dfsv1.MasterClient.ListSnapshots, &dfsv1.ListSnapshotsRequest{Caller: r.c.caller, Ref: at, After: math.MaxUint64, History: true})
 	if about.GetDir().GetSnapshots() > 0 {
 		return dfserr.Errorf(dfserr.ErrNotEmpty, "the directory %q has snapshots, which must be deleted first", dir.name)
 	} else if err != nil && !errors.Is(r.c.explainUnsupported(ctx, snapshotFeature, err), dfserr.ErrUnsupported) {

@@ -53,6 +53,8 @@ type RestoreTotals struct {
 	// Incomplete counts the inodes that lack their owner, group, flags or an extended attribute,
 	// because only root may set those.
 	Incomplete int64
+	// LeftLinks counts the hard links outside the restore that still lead to a replaced file.
+	LeftLinks int64
 }
 
 // Restore rebuilds a file or tree from a snapshot, with owners, modes, times, ACLs, extended
@@ -66,7 +68,10 @@ type RestoreTotals struct {
 // is ErrExist if dst exists and either path is not a directory. The totals are valid even after an
 // error.
 func (c *Client) Restore(ctx context.Context, src, dst string, o RestoreOptions) (RestoreTotals, error) {
-	r := &restore{attrCopier: attrCopier{c, c}, o: o, slots: make(async.Slots, restoresAtOnce), linked: map[dfs.InodeID]*linkedFile{}}
+	r := &restore{
+		attrCopier: attrCopier{c, c}, o: o, slots: make(async.Slots, restoresAtOnce),
+		linked: map[dfs.InodeID]*linkedFile{}, namesLeft: map[dfs.InodeID]int64{},
+	}
 	err := r.run(ctx, src, dst)
 	return r.totals, err
 }
@@ -100,11 +105,12 @@ type restore struct {
 	o     RestoreOptions
 	slots async.Slots
 
-	mu      sync.Mutex // guards the fields below, and serialises the functions of o
-	totals  RestoreTotals
-	linked  map[dfs.InodeID]*linkedFile // by inode in the snapshot
-	flagged []flagged
-	refused []refusedEntry
+	mu        sync.Mutex // guards the fields below, and serialises the functions of o
+	totals    RestoreTotals
+	linked    map[dfs.InodeID]*linkedFile // by inode in the snapshot
+	namesLeft map[dfs.InodeID]int64       // of the live files with several names that have lost one
+	flagged   []flagged
+	refused   []refusedEntry
 }
 
 // linkedFile is a file with several names in the snapshot.
@@ -225,7 +231,7 @@ func (r *restore) parents(ctx context.Context, old, live, rel string) error {
 	if err == nil {
 		_, err = r.mkdir(ctx, &from.Attr, at, false)
 	}
-	return pathErr("restore", name, stripPath(err))
+	return restoreErr(name, err)
 }
 
 // entry restores one name, and everything below it. top says that it is the destination itself.
@@ -252,7 +258,7 @@ func (r *restore) entry(ctx context.Context, from *Attr, at place, top bool) err
 	default:
 		err = r.nonDir(ctx, from, live, at)
 	}
-	return pathErr("restore", at.path, stripPath(err))
+	return restoreErr(at.path, err)
 }
 
 // existing returns what is at a place, or nil.
@@ -284,6 +290,11 @@ func (r *restore) keep(name string) {
 // mkdir creates a directory with all attributes at once, so that it has them even if the restore is
 // interrupted. Only the owner's permissions are wider, so that the owner can fill it.
 func (r *restore) mkdir(ctx context.Context, from *Attr, at place, replace bool) (*Attr, error) {
+	if from.UID != r.c.caller.GetUid() {
+		if _, err := r.c.statRecorded(ctx, from); err != nil {
+			return nil, err
+		}
+	}
 	made, err := r.create(ctx, at, replace, &dfsv1.CreateRequest{Mode: namespace.TypeDir | 0o700})
 	if err != nil {
 		return nil, err
@@ -348,7 +359,13 @@ func (r *restore) tolerate(ctx context.Context, err error) error {
 
 // nonDir restores one name of anything but a directory. live is what it replaces, or nil.
 func (r *restore) nonDir(ctx context.Context, from, live *Attr, at place) (err error) {
-	if from, err = r.c.recorded(ctx, from); err != nil {
+	shown := from
+	from, err = r.c.recorded(ctx, shown)
+	if errors.Is(err, ErrPermission) && live != nil && r.untouched(shown, live) && shown.Size == live.Size && shown.Mtime.Equal(live.Mtime) {
+		r.count(func(t *RestoreTotals) { t.Unchanged++ }) // It is another user's, and needs no restore.
+		return nil
+	}
+	if err != nil {
 		return err
 	}
 	file := &linkedFile{}
@@ -378,8 +395,25 @@ func (r *restore) nonDir(ctx context.Context, from, live *Attr, at place) (err e
 		file.ref = made.ref()
 		r.flagLater(from, made, at.path)
 	}
-	r.count(func(t *RestoreTotals) { t.Files++ })
+	r.count(func(t *RestoreTotals) {
+		t.Files++
+		if live != nil {
+			r.countReplacedLocked(live)
+		}
+	})
 	return nil
+}
+
+// countReplacedLocked records that a live file has lost a name to the restore.
+func (r *restore) countReplacedLocked(live *Attr) {
+	left, known := r.namesLeft[live.Inode]
+	if !known && live.Nlink > 1 {
+		r.namesLeft[live.Inode] = int64(live.Nlink) - 1
+		r.totals.LeftLinks += int64(live.Nlink) - 1
+	} else if left > 0 {
+		r.namesLeft[live.Inode]--
+		r.totals.LeftLinks--
+	}
 }
 
 func (r *restore) linkedFile(inode dfs.InodeID) *linkedFile {

@@ -35,7 +35,7 @@ type attrCopier struct{ src, c *Client }
 // earlier restore has made. A write to a file that is still open changes no attribute, so unchanged
 // compares the digests too.
 func (r *restore) unchanged(ctx context.Context, from, live *Attr) bool {
-	untouched := r.c.Inodes().LiveInode(from.Inode) == live.Inode && from.Version == live.Version
+	untouched := r.untouched(from, live)
 	alike := sameAttributes(from, live) && from.Nlink == live.Nlink && from.Flags == live.Flags &&
 		from.Target == live.Target && from.Rdev == live.Rdev && from.Replication == live.Replication
 	if !untouched && !alike || from.Size != live.Size {
@@ -50,6 +50,11 @@ func (r *restore) unchanged(ctx context.Context, from, live *Attr) bool {
 	}
 	now, err := r.digest(ctx, live)
 	return err == nil && now == then
+}
+
+// untouched reports whether a live inode is the one in the snapshot, with the same metadata.
+func (r *restore) untouched(from, live *Attr) bool {
+	return r.c.Inodes().LiveInode(from.Inode) == live.Inode && from.Version == live.Version
 }
 
 // sameAttributes reports whether restore.attributes would certainly change nothing but the access
@@ -79,7 +84,7 @@ func (r *restore) changedAttributes(ctx context.Context, from, live *Attr) (*Att
 		return nil, err
 	}
 	now := attrOf(metacache.AttrOf(a))
-	if sameAttributes(from, &now) || r.c.Inodes().LiveInode(from.Inode) == now.Inode && from.Version == now.Version {
+	if sameAttributes(from, &now) || r.untouched(from, &now) {
 		return live, nil
 	}
 	return r.attributes(ctx, from, live)
@@ -294,14 +299,15 @@ func (r attrCopier) owner(ctx context.Context, from, live *Attr) (*Attr, error) 
 }
 
 // modeAndTimes sets the permission bits and the times. As cp does, it omits setuid and setgid
-// unless the inode has got the owner or group to which they refer.
+// unless the inode has got the owner or group to which they refer. Another group gets no more
+// than its members had as others.
 func (r attrCopier) modeAndTimes(ctx context.Context, from, live *Attr) (*Attr, error) {
 	mode := from.Mode
 	if live.UID != from.UID {
 		mode &^= fs.ModeSetuid
 	}
 	if live.GID != from.GID {
-		mode &^= fs.ModeSetgid
+		mode &^= fs.ModeSetgid | (0o007&^mode)<<3
 	}
 	req := &dfsv1.SetAttrRequest{Ref: live.ref(), AtimeNs: nanos(&from.Atime), MtimeNs: nanos(&from.Mtime)}
 	if mode&fs.ModeSymlink == 0 {

@@ -94,6 +94,9 @@ func (c *Client) statVersion(ctx context.Context, name string) (*FileInfo, error
 	if err != nil {
 		return nil, err
 	}
+	if !InSnapshot(info.Attr.Inode) { // An absolute symbolic link has led back to the live tree.
+		return nil, pathErr("versions", name, ErrNotExist)
+	}
 	a, err := c.recorded(ctx, &info.Attr)
 	if err != nil {
 		return nil, explainedErr("versions", name, err)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"path"
 	"strings"
 	"testing"
 
@@ -47,6 +48,7 @@ func TestHistoryCommands(t *testing.T) {
 	r.ok("rm", "/d/f")
 	r.awaitOutput("df --json", `"history_bytes":8192`)
 	r.expectAll(typed{"df", 0, "History keeps up to 8 KiB"}, typed{"snapshot history", 0, "keeps up to 8 KiB"}, typed{"chmod 777 /d", 0, ""})
+	r.expectAll(typed{"snapshot ls", 0, "also has history"}, typed{"undelete /d/young", 1, "history has only what existed"})
 
 	r.logIn(auth.Client, "ws", auth.Users{})
 	r.env.IDs.UID = 1001
@@ -62,4 +64,27 @@ func TestHistoryCommands(t *testing.T) {
 		typed{"snapshot history off", 0, "off already"},
 		typed{"snapshot ls /", 0, "ordinary"},
 	)
+}
+
+// The rollback deleted files, and then failed at another user's file.
+func TestRollbackToHistoryChecksFirst(t *testing.T) {
+	suite.Long(t)
+	r := newRig(t)
+	r.env.WrapAdmin = nil
+	r.logIn(auth.Admin, "boss", auth.Users{})
+	admin := r.login
+	r.placeAll("/d/roots")
+	r.okAll("chmod 777 /d", "chmod 644 /d/roots", "snapshot schedule /d --history --every 1d --keep 2")
+	r.awaitOutput("snapshot ls --history /d", "-1d-history")
+	rollback := "snapshot rollback /d " + path.Base(strings.TrimSpace(r.ok("ls", "-C", "/d/.snapshot")))
+	r.expectAll(typed{"rm -r /d", 1, "snapshot history off"})
+
+	r.logIn(auth.Client, "ws", auth.Users{})
+	user := r.login
+	r.env.IDs.UID = 1001
+	r.expectAll(typed{"undelete -f /d", 0, "1 unchanged"}, typed{"touchz /d/new", 0, ""})
+	r.login, r.env.IDs.UID = admin, 0
+	r.ok("truncate", "1", "/d/roots")
+	r.login, r.env.IDs.UID = user, 1001
+	r.expectAll(typed{"undelete -f /d", 1, "only a file's owner and root"}, typed{rollback, 1, "Permission denied"}, typed{"test -e /d/new", 0, ""})
 }

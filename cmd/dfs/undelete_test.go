@@ -279,3 +279,15 @@ func TestUndeleteOnAMount(t *testing.T) {
 	w.ok("umount", part)
 	w.ok("umount", whole)
 }
+
+// Restoring the missing files in place gave SQLite an old write-ahead log, which it applied to the
+// newer database.
+func TestUndeleteKeepsOldJournalsFromNewFiles(t *testing.T) {
+	r := newRig(t)
+	r.placeAll("/p/app/db", "/p/app/db-wal", "/p/app/db-shm")
+	r.okAll("snapshot create /p open", "truncate 1 /p/app/db", "rm /p/app/db-wal /p/app/db-shm", "snapshot create /p closed", "rm -r /p/app")
+	const command = "dfs snapshot restore /p/.snapshot/open/app /p/app.open"
+	r.expectOffers("undelete /p/app", 0, command)
+	r.paste(command)
+	r.expectAll(typed{"test -e /p/app.open/db-wal", 0, ""}, typed{"test -e /p/app/db-wal", 1, ""})
+}

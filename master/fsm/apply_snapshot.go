@@ -268,6 +268,8 @@ func (t *txn) checkDirLeaves(dir, parent dfs.InodeID) error {
 	switch {
 	case snapshotDirsIn(d) == 0 || parent != 0 && !t.isInTrash(parent):
 		return nil
+	case len(d.GetSnapshots()) > 0 && slices.ContainsFunc(d.GetSchedules(), (*dfsv1.Schedule).GetHistory):
+		return dfserr.Errorf(dfserr.ErrNotEmpty, "the directory has history of its own; 'dfs snapshot history off' with its path ends that")
 	case len(d.GetSnapshots()) > 0:
 		return dfserr.Errorf(dfserr.ErrNotEmpty, "the directory has snapshots, which must be deleted first")
 	}

@@ -16,24 +16,30 @@ import (
 func hasContent(n *namespace.Inode) bool { return !n.IsDir() && !n.IsSymlink() }
 
 // ownerOnly returns an inode as history shows it. A mount shares its caches among users, and lets
-// the kernel check the permissions, so the attributes themselves must keep other users out.
+// the kernel check the permissions, so the attributes themselves must keep other users out. The
+// owner can always read, because nobody can run chmod there.
 func ownerOnly(n *namespace.Inode) *namespace.Inode {
 	if !hasContent(n) {
 		return n
 	}
 	shown := *n
-	shown.Mode, shown.ACL = n.Mode&^(0o077|namespace.SetUID|namespace.SetGID), ""
+	shown.Mode, shown.ACL = n.Mode&^(0o077|namespace.SetUID|namespace.SetGID)|0o400, ""
 	return &shown
 }
 
 // Recorded returns an inode of the snapshot that v shows, with the permissions that it had then. It
-// returns ErrPermission for another user's file in history.
+// returns ErrPermission for what the caller may not restore from history: another user's file, or a
+// directory that the caller would take from its owner by creating it.
 func (v *View) Recorded(c namespace.Caller, id dfs.InodeID) (namespace.Inode, error) {
 	recorded := View{txn: v.txn, reader: v.reader}
 	recorded.past = &past{present: v.past.present, index: v.past.index}
 	n, err := recorded.GetInode(id)
-	if err == nil && v.past.private && hasContent(&n) && c.UID != n.UID && namespace.Check(c, id, ownerOnly(&n), namespace.Read) != nil {
+	switch {
+	case err != nil || !v.past.private || c.UID == n.UID:
+	case hasContent(&n) && namespace.Check(c, id, ownerOnly(&n), namespace.Read) != nil:
 		return namespace.Inode{}, dfserr.Errorf(dfserr.ErrPermission, "only a file's owner and root can read it in history")
+	case n.IsDir() && namespace.Check(c, id, &n, namespace.Write) != nil:
+		return namespace.Inode{}, dfserr.Errorf(dfserr.ErrPermission, "only those who could write in a directory can restore it from history")
 	}
 	return n, err
 }

@@ -87,7 +87,7 @@ func (s *Service) GetAttr(ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.
 	reply, err := read(ctx, s, r, reading[*dfsv1.AttrReply]{
 		hidden: !r.GetSnapshots(), minIndex: r.GetMinIndex(), live: with(ctx, r, &r.Ref, s.meta.GetAttr),
 		past: func(found *snapdir.Found) (_ *dfsv1.AttrReply, err error) {
-			if r.GetRecorded() && !found.Node.IsDir() {
+			if r.GetRecorded() && !found.IsList() {
 				found.Node, err = found.View.Recorded(fsm.CallerOf(r.GetCaller()), found.Inode)
 			}
 			return &dfsv1.AttrReply{Attr: found.Attr(), Index: uint64(found.View.Index())}, err

@@ -142,6 +142,10 @@ func runFsck(ctx context.Context, sh *shell.Shell, defaults fsckOptions, args []
 				"  To do: close those files, and check again. Keep all disks until then, because snapshots may need the chunks.\n",
 				wording.Count(n, "chunk"))
 		}
+		if n := report.LostInHistory; n > 0 && !healthy {
+			sh.Printf("\nOnly history has %s that cannot be read. No live file is affected by that.\n"+
+				"  To do: wait until that history ends, or delete all history: dfs snapshot history clear\n", wording.Count(n, "chunk"))
+		}
 		sh.Printf("\nStatus: %s\n", verdict)
 		fsckTotals(sh, totals, found, report)
 		end := sh.Env.Now()

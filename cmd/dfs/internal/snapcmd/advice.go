@@ -3,6 +3,7 @@ package snapcmd
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"dfs/client"
@@ -22,6 +23,9 @@ type offer struct {
 	version   client.FileVersion
 	missing   int64 // files that it has, and the later versions lack
 	differing int64 // files with other contents, which only -f restores
+	// beside is where to restore the version, if its missing files must not join the later ones. A
+	// database would take an old journal for that of its present file.
+	beside string
 }
 
 // advice is the result of the search for earlier versions.
@@ -78,6 +82,8 @@ func offersForTree(ctx context.Context, sh *shell.Shell, t target, restored bool
 		later      = t.newest            // the version after v
 		quietUntil = later.Snapshot.Time // no file was lost between later and this time
 		missing    int64                 // of the last offer
+		modifiedIn = map[string]bool{}   // the directories whose files have changed since v
+		mixes      bool                  // a missing file would be beside one of those
 	)
 	for v, err := range t.earlierVersions(ctx, sh) {
 		if err != nil || !v.Info.IsDir() {
@@ -91,6 +97,9 @@ func offersForTree(ctx context.Context, sh *shell.Shell, t target, restored bool
 			return offers, err
 		}
 		later = v
+		for _, dir := range d.modifiedIn {
+			modifiedIn[dir] = true
+		}
 		if searching && d.modified > 0 && len(offers) == 0 {
 			offers = append(offers, offer{version: v, differing: d.modified})
 		}
@@ -106,7 +115,12 @@ func offersForTree(ctx context.Context, sh *shell.Shell, t target, restored bool
 			missing = 0
 		}
 		missing += d.removed
-		offers = append(offers, offer{version: v, missing: missing})
+		found := offer{version: v, missing: missing}
+		mixes = mixes || slices.ContainsFunc(d.lostIn, func(dir string) bool { return modifiedIn[dir] })
+		if mixes {
+			found.beside = t.Path + "." + v.Snapshot.Name
+		}
+		offers = append(offers, found)
 		if d.written() >= d.removed { // the removal began after v, and ordinary work came before
 			break
 		}
@@ -118,6 +132,9 @@ func offersForTree(ctx context.Context, sh *shell.Shell, t target, restored bool
 // command returns the command that restores the version. It names the snapshot, because --at could
 // select another one with the same time.
 func (o offer) command(sh *shell.Shell) string {
+	if o.beside != "" {
+		return commandLine("snapshot restore", namedMasters(sh), nil, o.version.Path) + " " + wording.QuoteOperand(o.beside)
+	}
 	var options []string
 	if o.differing > 0 {
 		options = append(options, "-f")
@@ -143,6 +160,8 @@ func (a advice) print(sh *shell.Shell, t target) {
 	for _, o := range a.offers {
 		text := "has other contents. To replace the file with it"
 		switch {
+		case o.beside != "":
+			text = fmt.Sprintf("has %s that later ones lack, beside files that have changed since. To restore it as a separate tree", wording.Count(o.missing, "file"))
 		case o.missing > 0:
 			text = fmt.Sprintf("has %s that later ones lack. To restore what is missing", wording.Count(o.missing, "file"))
 		case o.version.Info.IsDir():

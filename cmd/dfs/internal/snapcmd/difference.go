@@ -37,6 +37,8 @@ type difference struct {
 	// file that is new, renamed or modified.
 	lastRemoval, lastWrite client.Index
 	removedAt              time.Time // the time of lastRemoval
+
+	lostIn, modifiedIn []string // the directories that have lost a name, and those with a modified file
 }
 
 func (d difference) written() int64 { return d.added + d.modified }
@@ -134,14 +136,24 @@ func (w *treeWalk) entry(ctx context.Context, name string, before, after *client
 		return w.directory(ctx, name, before, after)
 	case after == nil:
 		w.balance[w.inode(before)]--
+		w.lostIn = appendNew(w.lostIn, path.Dir(name))
 	case before == nil:
 		w.balance[w.inode(after)]++
 		w.lastWrite = max(w.lastWrite, after.Attr.Version)
 	case !looksSame(before, after):
 		w.modified++
+		w.modifiedIn = appendNew(w.modifiedIn, path.Dir(name))
 		w.lastWrite = max(w.lastWrite, after.Attr.Version)
 	}
 	return nil
+}
+
+// appendNew appends a directory unless it is the last one already.
+func appendNew(dirs []string, dir string) []string {
+	if len(dirs) > 0 && dirs[len(dirs)-1] == dir {
+		return dirs
+	}
+	return append(dirs, dir)
 }
 
 // directory compares the entries of a directory. One of before and after may be nil.

@@ -100,8 +100,11 @@ func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 	if totals.Incomplete > 0 {
 		sh.Notify("%s: warning: only root can restore the owner, group, flags or some attributes of %s", sh.As, wording.Count(totals.Incomplete, "file"))
 	}
+	if totals.LeftLinks > 0 {
+		sh.Notify("%s: warning: the replaced files had %s elsewhere, and those still lead to the replaced contents", sh.As, wording.Count(totals.LeftLinks, "hard link"))
+	}
 	line, text := shell.Object{
-		"files": totals.Files, "directories": totals.Directories, "kept": totals.Kept, "unchanged": totals.Unchanged, "failed": failed,
+		"left_links": totals.LeftLinks, "files": totals.Files, "directories": totals.Directories, "kept": totals.Kept, "unchanged": totals.Unchanged, "failed": failed,
 		"incomplete": totals.Incomplete, "reused_bytes": totals.Adopted, "copied_bytes": totals.Copied,
 	}, summaryOf(totals, failed)
 	if r.rollback {
@@ -139,6 +142,12 @@ func restoreError(src string, err error) error {
 	}
 	if errors.Is(err, fs.ErrExist) {
 		return cli.Failuref(src, "File exists; use -f to replace it")
+	}
+	if client.QuotaMessage(err) != "" { // Its words name only the directory.
+		return &cli.OperandError{Path: src, Text: cli.Describe(err), Err: err}
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return cli.Explain(src, err)
 	}
 	return cli.WithPath(src, err)
 }

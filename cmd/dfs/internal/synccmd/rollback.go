@@ -31,9 +31,13 @@ func DeleteNewer(ctx context.Context, sh *shell.Shell, src, dst string) (deleted
 	return s.totals.deleted.Load(), nil
 }
 
-// checkRestorable fails in the plan of a rollback if the user cannot read a file that is missing.
+// checkRestorable fails in the plan of a rollback if the user cannot read a file that is missing
+// or has changed.
 func (s *syncJob) checkRestorable(ctx context.Context, src transfer.Source, dst transfer.DestEntry) error {
-	if !s.rollback || !s.plan || dst.Exists() || !src.Info().Mode.IsRegular() || s.sh.FS.IDs.UID == 0 {
+	if !s.rollback || !s.plan || !src.Info().Mode.IsRegular() || s.sh.FS.IDs.UID == 0 {
+		return nil
+	}
+	if dst.Exists() && dst.Info().Size == src.Info().Size && dst.Info().Mtime.Equal(src.Info().Mtime) {
 		return nil
 	}
 	f, err := src.Open(ctx)

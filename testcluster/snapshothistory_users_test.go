@@ -1,0 +1,92 @@
+package testcluster
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"testing"
+	"time"
+
+	"dfs/client"
+)
+
+// What users get back from history.
+
+// withTreeOfAnn runs a test after root has removed /d/tree, which fill has filled, and history has.
+func withTreeOfAnn(t *testing.T, fill, test func(ctx context.Context, t *testing.T, root *client.Client)) {
+	withDirD(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, _ *Cluster, c *client.Client) {
+		root := c.As(client.Caller{})
+		check(t, errors.Join(root.Chmod(ctx, "/d", 0o777), root.As(ann).Mkdir(ctx, "/d/tree", 0o755)))
+		fill(ctx, t, root)
+		check(t, root.Admin().ScheduleHistory(ctx, "/", 24*time.Hour, 2))
+		time.Sleep(5 * time.Second)
+		check(t, root.RemoveAll(ctx, "/d/tree"))
+		test(ctx, t, root)
+	})
+}
+
+func undeleteTree(ctx context.Context, c *client.Client) error {
+	_, _, err := c.Undelete(ctx, "/d/tree", time.Time{}, client.RestoreOptions{})
+	return err
+}
+
+func TestOwnerUndeletesWithSafeModes(t *testing.T) {
+	const foreignGroup = 33
+	files := map[string]struct {
+		gid       int
+		was, want fs.FileMode
+	}{
+		"unreadable":         {int(ann.GID), 0o200, 0o200},
+		"own group":          {int(ann.GID), 0o640, 0o640},
+		"foreign group":      {foreignGroup, 0o640, 0o600},
+		"foreign and public": {foreignGroup, 0o664, 0o644},
+	}
+	withTreeOfAnn(t, func(ctx context.Context, t *testing.T, root *client.Client) {
+		for name, f := range files {
+			mustWriteFile(ctx, t, root.As(ann), "/d/tree/"+name, before)
+			check(t, errors.Join(root.Chown(ctx, "/d/tree/"+name, int(ann.UID), f.gid), root.Chmod(ctx, "/d/tree/"+name, f.was)))
+		}
+	}, func(ctx context.Context, t *testing.T, root *client.Client) {
+		check(t, undeleteTree(ctx, root.As(ann)))
+		for name, f := range files {
+			if info, err := root.Stat(ctx, "/d/tree/"+name); err != nil || info.Mode() != f.want {
+				t.Errorf("%s has come back as %v: %v", name, info, err)
+			}
+			wantContent(ctx, t, root, "/d/tree/"+name, before)
+		}
+	})
+}
+
+// Another user's attempt left the directories as that user's, so the owner could not fill them.
+func TestFailedUndeleteBlocksNoOwner(t *testing.T) {
+	withTreeOfAnn(t, func(ctx context.Context, t *testing.T, root *client.Client) {
+		mustWriteFile(ctx, t, root.As(ann), "/d/tree/f", before)
+	}, func(ctx context.Context, t *testing.T, root *client.Client) {
+		wantErr(t, "another user", undeleteTree(ctx, root.As(bob)), os.ErrPermission)
+		check(t, undeleteTree(ctx, root.As(ann)))
+	})
+}
+
+func TestVersionsIgnoreLinksToTheLiveTree(t *testing.T) {
+	withTreeOfAnn(t, func(ctx context.Context, t *testing.T, root *client.Client) {
+		check(t, root.Symlink(ctx, "/d", "/link"))
+	}, func(ctx context.Context, t *testing.T, root *client.Client) {
+		mustWriteFile(ctx, t, root, "/d/young", before)
+		for v, err := range root.Versions(ctx, "/link/young", time.Time{}) {
+			t.Errorf("a new file has the version %s: %v", v.Path, err)
+		}
+	})
+}
+
+func TestRestoreCountsTheLinksThatItLeaves(t *testing.T) {
+	withDirD(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, _ *Cluster, c *client.Client) {
+		mustWriteFile(ctx, t, c, "/d/f", before)
+		check(t, errors.Join(c.Link(ctx, "/d/f", "/d/g"), c.Link(ctx, "/d/f", "/outside")))
+		takeOfD(ctx, t, c, "s")
+		check(t, c.Truncate(ctx, "/d/f", 0))
+		if totals, err := c.Restore(ctx, "/d/.snapshot/s", "", client.RestoreOptions{Replace: true}); totals.LeftLinks != 1 || err != nil {
+			t.Errorf("%+v: %v", totals, err)
+		}
+	})
+}
