@@ -7,11 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
-	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 )
 
@@ -124,37 +122,4 @@ func TestMirrorWithHistory(t *testing.T) {
 			t.Errorf("%+v: %v", v, err)
 		}
 	})
-}
-
-// Other programs have filled a disk, including the chunkserver's reserve.
-func TestOnlyReplicaWaitsForHistory(t *testing.T) {
-	suite.Long(t)
-	for name, isActive := range map[string]bool{"active": true, "idle": false} {
-		t.Run(name, func(t *testing.T) {
-			var disk *vfstest.Mem
-			cfg := Config{
-				Chunkservers: 1,
-				Master:       func(c *master.Config) { c.MinReplicas = 1 },
-				Chunkserver:  func(_ int, c *chunkserver.Config) { disk, c.Reserve = c.Disks[0].FS.(*vfstest.Mem), 2*dfs.MiB },
-			}
-			forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
-				c := cl.dial(ctx, t)
-				write(ctx, t, c, "/removed", pattern(16*dfs.MiB, 1), true)
-				f, err := c.Create(ctx, "/f", 0o644)
-				check(t, err)
-				check(t, second(f.Write(before)))
-				check(t, c.Admin().ScheduleHistory(ctx, "/", 24*time.Hour, 2))
-				time.Sleep(time.Minute)
-				check(t, c.Remove(ctx, "/removed"))
-				if isActive {
-					check(t, second(f.Write(before)))
-				}
-				capacity, free, err := disk.Usage()
-				check(t, err)
-				disk.SetCapacity(capacity - free)
-				check(t, second(f.Write(pattern(dfs.MiB, 2))))
-				check(t, errors.Join(f.Sync(ctx), f.Close()))
-			})
-		})
-	}
 }

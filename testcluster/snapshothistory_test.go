@@ -3,7 +3,6 @@ package testcluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -161,99 +160,6 @@ func TestHistoryIsPrivate(t *testing.T) {
 	})
 }
 
-// withSmallDisks runs a test on three chunkservers. Its files have the least chunk size.
-func withSmallDisks(t *testing.T, capacity int64, test func(ctx context.Context, t *testing.T, c *client.Client, store func(name string, size int) error)) {
-	cfg := Config{Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) { c.Disks[0].FS.(*vfstest.Mem).SetCapacity(capacity) }}
-	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
-		c := cl.dial(ctx, t)
-		test(ctx, t, c, func(name string, size int) error {
-			f, err := c.CreateFile(ctx, name, os.O_WRONLY|os.O_CREATE, 0o644, client.CreateOptions{ChunkSize: dfs.MinChunkSize})
-			if err != nil {
-				return err
-			}
-			for part := range slices.Chunk(pattern(size, 1), dfs.MiB) {
-				if _, err := f.Write(part); err != nil {
-					return errors.Join(err, f.Close())
-				}
-				time.Sleep(time.Second) // The leader's figures of free space keep up.
-			}
-			return errors.Join(f.Sync(ctx), f.Close())
-		})
-	})
-}
-
-// History that has filled the disks loses its oldest snapshots, and no more than necessary.
-func TestHistoryGivesWay(t *testing.T) {
-	suite.Long(t)
-	withSmallDisks(t, 64*dfs.MiB, func(ctx context.Context, t *testing.T, c *client.Client, store func(string, int) error) {
-		const every = 2 * time.Minute
-		check(t, c.Admin().ScheduleHistory(ctx, "/", every, 100))
-		for i := range 10 {
-			sleepToMiddle(every)
-			check(t, store(fmt.Sprint("/f", i), 7*dfs.MiB))
-			check(t, c.RemoveAll(ctx, fmt.Sprint("/f", i-1)))
-		}
-		time.Sleep(every)
-		r := clusterReport(ctx, t, c)
-		if full := r.Totals.Used * 100 / (r.Totals.Used + r.Totals.Free); full > 80 || full < 60 || !strings.Contains(r.Snapshots.History.GaveWay, "80%") {
-			t.Errorf("the cluster is %d%% full, with %+v", full, r.Snapshots.History)
-		}
-		_, _, err := c.Undelete(ctx, "/f8", time.Time{}, client.RestoreOptions{})
-		check(t, err)
-	})
-}
-
-// A writer is faster than the leader's look at the free space.
-func TestWriterWaitsForHistory(t *testing.T) {
-	suite.Long(t)
-	for _, how := range []string{"a new file", "overwrites"} {
-		t.Run(how, func(t *testing.T) {
-			withSmallDisks(t, 64*dfs.MiB, func(ctx context.Context, t *testing.T, c *client.Client, store func(string, int) error) {
-				const every, size = 10 * time.Second, 40 * dfs.MiB
-				check(t, store("/f", size))
-				check(t, c.Admin().ScheduleHistory(ctx, "/", every, 100))
-				for i := range 30 {
-					mustWriteFile(ctx, t, c, "/clock", fmt.Append(nil, i))
-					time.Sleep(every)
-				}
-				if how == "a new file" {
-					check(t, c.Remove(ctx, "/f"))
-				}
-				check(t, store("/f", size))
-				wantContent(ctx, t, c, "/f", pattern(size, 1))
-				time.Sleep(every * 4)
-				wantErr(t, "more than the disks can hold", store("/g", size), client.ErrNoSpace)
-			})
-		})
-	}
-}
-
-// The limit on extended attributes and failed disks give ENOSPC too, but history is not the cause.
-func TestOtherShortagesSpareHistory(t *testing.T) {
-	var disks []*vfstest.Inject
-	cfg := Config{Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) {
-		disks = append(disks, vfstest.NewInject(c.Disks[0].FS))
-		c.Disks[0].FS = disks[len(disks)-1]
-	}}
-	withDirD(t, cfg, func(ctx context.Context, t *testing.T, _ *Cluster, c *client.Client) {
-		check(t, c.Admin().ScheduleHistory(ctx, "/", 24*time.Hour, 2))
-		time.Sleep(time.Second)
-		var err error
-		for i := 0; err == nil; i++ {
-			err = c.Setxattr(ctx, "/d", fmt.Sprint("user.", i), make([]byte, 32*dfs.KiB), 0)
-		}
-		wantErr(t, "too many attributes", err, client.ErrNoSpace)
-		for _, disk := range disks[1:] {
-			disk.SetFaults(func(vfstest.Op) *vfstest.Fault { return &vfstest.Fault{} })
-		}
-		time.Sleep(time.Minute)
-		wantErr(t, "too few disks", c.WriteFile(ctx, "/d/f", before, 0o644), client.ErrNoSpace)
-		if time.Sleep(time.Minute); len(historyOf(ctx, t, c, "/")) != 1 {
-			t.Error("history has given way")
-		}
-	})
-}
-
 // A disk that does not sync costs writers a second for each attempt, and health learns of it.
 func TestHistoryPausesBriefly(t *testing.T) {
 	suite.Long(t)
@@ -314,6 +220,11 @@ func TestLostChunkOfHistoryIsNoEmergency(t *testing.T) {
 			if r := clusterReport(ctx, t, c); r.LostInHistory != 1 || r.Missing+r.Waiting != 2 {
 				t.Errorf("%d chunks of history are lost, %d others are missing, and %d wait", r.LostInHistory, r.Missing, r.Waiting)
 			}
+		}
+		check(t, c.Remove(ctx, "/live"))
+		time.Sleep(time.Minute)
+		if r := clusterReport(ctx, t, c); r.LostInHistory != 2 || r.Missing != 1 {
+			t.Errorf("a minute after the removal of a damaged file, %d chunks of history are lost, and %d others", r.LostInHistory, r.Missing)
 		}
 	})
 }

@@ -254,7 +254,7 @@ func (s *Service) nextSnapshot(id ruleID, now time.Time) (*dfsv1.TakeSnapshotCom
 	}
 	name := scheduledName(now, id.every)
 	if id.history {
-		if why := s.shortage(); why != "" {
+		if why := s.need(); why != "" {
 			return nil, dfserr.Errorf(dfserr.ErrNoSpace, "%s", why)
 		}
 		name += "-history"

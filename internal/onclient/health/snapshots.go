@@ -39,7 +39,7 @@ func (v *Verdict) history(r *client.ClusterReport) {
 	case h == nil:
 	case h.GaveWay != "":
 		v.add(historyMissing, 1, "history has given way, because "+h.GaveWay, "",
-			Step{"Free or add space. The leader then takes history again, and the warning ends within an hour.", "dfs admin servers"},
+			Step{"Free or add space. The leader then takes history again, and the warning ends within an hour.", "dfs admin disks"},
 			Step{"If the cluster will stay this full, turn history off.", "dfs snapshot history off"})
 	case h.OverdueRules > 0:
 		v.add(historyMissing, h.OverdueRules, "no history could be taken for an hour", "",

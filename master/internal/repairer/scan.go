@@ -37,6 +37,7 @@ const (
 	// the interval of full scans is scanIntervalPerChunk for each chunk. A record takes about 5 µs,
 	// so these use at most 0.25% of one core.
 	scanEvery            = 10 * time.Minute
+	missingScanEvery     = 30 * time.Second
 	scanIntervalPerChunk = 2 * time.Millisecond
 
 	// fewChunks is the number of chunks up to which every scan is a full one.
@@ -231,6 +232,9 @@ func (r *Repairer) awaitTrigger(ctx context.Context) bool {
 	every := max(scanEvery, time.Duration(status.Chunks)*scanIntervalPerChunk)
 	if n := outsideChunks(status.Outside); n > 0 {
 		every = min(every, max(outsideScanEvery, time.Duration(n)*outsideIntervalPerChunk))
+	}
+	if status.Missing > 0 { // An operator may be removing their files, and waiting for health to notice.
+		every = min(every, missingScanEvery)
 	}
 	if len(drainingIn(r.Fleet.States())) > 0 {
 		every = drainScanEvery
