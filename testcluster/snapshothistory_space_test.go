@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -42,11 +43,24 @@ func withSmallDisks(t *testing.T, capacity int64, test func(ctx context.Context,
 }
 
 // History that has filled the disks loses its oldest snapshots, and no more than necessary.
+// Temporary files keep the used space changing meanwhile.
 func TestHistoryGivesWay(t *testing.T) {
 	suite.Long(t)
 	withSmallDisks(t, 64*dfs.MiB, func(ctx context.Context, t *testing.T, c *client.Client, store func(string, int) error) {
 		const every = 2 * time.Minute
 		check(t, c.Admin().ScheduleHistory(ctx, "/", every, 100))
+		churning, stop := context.WithCancel(ctx)
+		var churn sync.WaitGroup
+		defer churn.Wait()
+		defer stop()
+		churn.Go(func() {
+			for ; churning.Err() == nil; time.Sleep(5 * time.Second) {
+				if err := errors.Join(store("/temporary", 64*dfs.KiB), c.Remove(ctx, "/temporary")); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
 		for i := range 10 {
 			sleepToMiddle(every)
 			check(t, store(fmt.Sprint("/f", i), 7*dfs.MiB))

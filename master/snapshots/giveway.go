@@ -200,8 +200,9 @@ func (s *Service) spare(ctx context.Context, all []fsm.Snapshot) error {
 
 // awaitFreed waits until the space of deleted snapshots has returned. Nothing reports that, because
 // each chunkserver counts it in the background. So it waits until the used space stops falling.
+// Only a new low counts, because other files come and go all the time.
 func (s *Service) awaitFreed(ctx context.Context, last bool) error {
-	used, fellAt := s.replicas.Fleet.Totals().Used, time.Now()
+	lowest, fellAt := s.replicas.Fleet.Totals().Used, time.Now()
 	for {
 		if err := async.Sleep(ctx, time.Second); err != nil {
 			return err
@@ -210,9 +211,8 @@ func (s *Service) awaitFreed(ctx context.Context, last bool) error {
 		if err != nil {
 			return err
 		}
-		before := used
-		if used = s.replicas.Fleet.Totals().Used; purging || used < before {
-			fellAt = time.Now()
+		if used := s.replicas.Fleet.Totals().Used; purging || used < lowest {
+			lowest, fellAt = min(lowest, used), time.Now()
 		}
 		if quiet := time.Since(fellAt); quiet >= freeingTime || quiet >= urgentFreeingTime && !last && s.history.isWanted() {
 			return nil
