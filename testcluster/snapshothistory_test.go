@@ -160,8 +160,8 @@ func TestHistoryIsPrivate(t *testing.T) {
 	})
 }
 
-// A disk that does not sync costs writers a second for each attempt, and health learns of it.
-func TestHistoryPausesBriefly(t *testing.T) {
+// withOneSlowDisk runs a test with an open file, on a cluster in which one disk takes 1.8 s for a sync.
+func withOneSlowDisk(t *testing.T, test func(ctx context.Context, t *testing.T, c *client.Client, f *client.File, slow *vfstest.Inject)) {
 	suite.Long(t)
 	var slow *vfstest.Inject
 	cfg := Config{Chunkservers: 3, Chunkserver: func(i int, c *chunkserver.Config) {
@@ -183,6 +183,14 @@ func TestHistoryPausesBriefly(t *testing.T) {
 			}
 			return nil
 		})
+		test(ctx, t, c, f, slow)
+		check(t, f.Close())
+	})
+}
+
+// A disk that does not sync costs writers a second for each attempt, and health learns of it.
+func TestHistoryPausesBriefly(t *testing.T) {
+	withOneSlowDisk(t, func(ctx context.Context, t *testing.T, c *client.Client, f *client.File, slow *vfstest.Inject) {
 		check(t, c.Admin().ScheduleHistory(ctx, "/", 10*time.Minute, 6))
 		longest := time.Duration(0)
 		for until := time.Now().Add(65 * time.Minute); time.Now().Before(until); time.Sleep(200 * time.Millisecond) {
@@ -198,7 +206,19 @@ func TestHistoryPausesBriefly(t *testing.T) {
 		if h := clusterReport(ctx, t, c).Snapshots.History; h.Snapshots == 0 || h.OverdueRules != 0 {
 			t.Errorf("with a fast disk, the report has %+v", h)
 		}
-		check(t, f.Close())
+	})
+}
+
+func TestOrdinarySnapshotWaitsForSlowSyncs(t *testing.T) {
+	withOneSlowDisk(t, func(ctx context.Context, t *testing.T, c *client.Client, f *client.File, _ *vfstest.Inject) {
+		check(t, c.Admin().ScheduleSnapshots(ctx, "/", time.Hour, 1))
+		for range 100 {
+			check(t, second(f.Write(make([]byte, 200))))
+			time.Sleep(200 * time.Millisecond)
+		}
+		if names := snapshotNames(ctx, t, c, "/"); len(names) != 1 {
+			t.Errorf("the schedule has taken %q", names)
+		}
 	})
 }
 
@@ -225,6 +245,21 @@ func TestLostChunkOfHistoryIsNoEmergency(t *testing.T) {
 		time.Sleep(time.Minute)
 		if r := clusterReport(ctx, t, c); r.LostInHistory != 2 || r.Missing != 1 {
 			t.Errorf("a minute after the removal of a damaged file, %d chunks of history are lost, and %d others", r.LostInHistory, r.Missing)
+		}
+	})
+}
+
+func TestLostChunkOfLiveFileIsMissingDespiteHistory(t *testing.T) {
+	forWeeks(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		write(ctx, t, c, "/f", before, true)
+		check(t, c.Admin().ScheduleHistory(ctx, "/", 24*time.Hour, 2))
+		time.Sleep(time.Minute)
+		write(ctx, t, c, "/f", before, true)
+		cl.kills(ctx, t, 0, 1, 2)
+		time.Sleep(16 * time.Minute)
+		if r := clusterReport(ctx, t, c); r.LostInHistory != 0 || r.Missing != 1 {
+			t.Errorf("%d chunks of history are lost, and %d others", r.LostInHistory, r.Missing)
 		}
 	})
 }

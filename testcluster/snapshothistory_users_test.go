@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/auth"
 )
 
 // What users get back from history.
@@ -88,5 +89,55 @@ func TestRestoreCountsTheLinksThatItLeaves(t *testing.T) {
 		if totals, err := c.Restore(ctx, "/d/.snapshot/s", "", client.RestoreOptions{Replace: true}); totals.LeftLinks != 1 || err != nil {
 			t.Errorf("%+v: %v", totals, err)
 		}
+	})
+}
+
+func TestHistoryHidesTheACLAndRestoresIt(t *testing.T) {
+	var had client.Attr
+	withTreeOfAnn(t, func(ctx context.Context, t *testing.T, root *client.Client) {
+		mustWriteFile(ctx, t, root.As(ann), "/d/tree/f", before)
+		check(t, errors.Join(root.Chmod(ctx, "/d/tree/f", 0o750|fs.ModeSetgid), root.SetACL(ctx, "/d/tree/f", []client.ACLEntry{
+			{Tag: client.ACLOwner, Perm: 7}, {Tag: client.ACLUser, ID: bob.UID, Perm: 5}, {Tag: client.ACLOwnerGroup}, {Tag: client.ACLOther},
+		})))
+		info, err := root.Stat(ctx, "/d/tree/f")
+		check(t, err)
+		had = info.Attr
+	}, func(ctx context.Context, t *testing.T, root *client.Client) {
+		past := "/d/.snapshot/" + historyOf(ctx, t, root, "/d")[0].Name + "/tree/f"
+		if info, err := root.Stat(ctx, past); err != nil || info.Mode() != 0o700 || info.Attr.ACL != "" {
+			t.Errorf("history shows %v: %v", info, err)
+		}
+		wantErr(t, "a user whom the ACL names", second(root.As(bob).ReadFile(ctx, past)), os.ErrPermission)
+		check(t, undeleteTree(ctx, root.As(ann)))
+		if info, err := root.Stat(ctx, "/d/tree/f"); err != nil || info.Mode() != had.Mode || info.Attr.ACL != had.ACL {
+			t.Errorf("the file has come back as %v: %v", info, err)
+		}
+	})
+}
+
+// Whoever can read a tree in an ordinary snapshot can restore it, also if that was history once.
+func TestOthersRestoreFromRenamedHistory(t *testing.T) {
+	withTreeOfAnn(t, func(ctx context.Context, t *testing.T, root *client.Client) {
+		mustWriteFile(ctx, t, root.As(ann), "/d/tree/f", before)
+	}, func(ctx context.Context, t *testing.T, root *client.Client) {
+		check(t, root.RenameSnapshot(ctx, "/", historyOf(ctx, t, root, "/")[0].Name, "kept"))
+		check(t, second(root.As(bob).Restore(ctx, "/d/.snapshot/kept/tree", "/d/copy", client.RestoreOptions{})))
+		wantContent(ctx, t, root.As(bob), "/d/copy/f", before)
+	})
+}
+
+// Not even the owner of the directory that has the history may end it.
+func TestOnlyAdministratorsDeleteHistory(t *testing.T) {
+	inMemory(t, Config{Chunkservers: 3, Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		admin := cl.dialAs(ctx, t, auth.Admin, "boss", auth.Users{}, client.Caller{})
+		owner := cl.dialAs(ctx, t, auth.Client, "owner", auth.Users{First: ann.UID, Last: ann.UID}, ann)
+		check(t, errors.Join(admin.Mkdir(ctx, "/d", 0o755), admin.Chown(ctx, "/d", int(ann.UID), int(ann.GID))))
+		check(t, admin.Admin().ScheduleHistory(ctx, "/d", 24*time.Hour, 2))
+		time.Sleep(5 * time.Second)
+		name := historyOf(ctx, t, owner, "/d")[0].Name
+		wantErr(t, "delete one", owner.DeleteSnapshot(ctx, "/d", name), client.ErrNotPermitted)
+		wantErr(t, "rename one", owner.RenameSnapshot(ctx, "/d", name, "public"), client.ErrNotPermitted)
+		wantErr(t, "delete all", second(owner.Admin().DeleteHistory(ctx)), client.ErrNotPermitted)
+		wantErr(t, "remove the rule", owner.Admin().ScheduleHistory(ctx, "/d", 24*time.Hour, 0), client.ErrNoAccess)
 	})
 }

@@ -163,6 +163,11 @@ func (m *masterService) StatFs(_ context.Context, r *dfsv1.StatFsRequest) (*dfsv
 	})
 }
 
+// ScheduleSnapshots accepts every rule, and takes no snapshot.
+func (m *masterService) ScheduleSnapshots(_ context.Context, r *dfsv1.ScheduleSnapshotsRequest) (*dfsv1.ScheduleSnapshotsReply, error) {
+	return handle(m.c, "ScheduleSnapshots", r, nil, func() (*dfsv1.ScheduleSnapshotsReply, error) { return &dfsv1.ScheduleSnapshotsReply{}, nil })
+}
+
 // appendEntry appends an entry to every column.
 func appendEntry(e *dfsv1.DirEntries, name string, a *dfsv1.Attr) {
 	e.Names, e.NameBytes = append(e.Names, name...), append(e.NameBytes, uint32(len(name)))
