@@ -43,7 +43,7 @@ func TestSubpackages(t *testing.T) {
 }
 
 // subpackages returns the API of those packages. Many of them expose the same types, whose members
-// it lists only once.
+// it lists only once. It leaves out the members of internal types.
 func subpackages(t *testing.T) facts {
 	paths := strings.Fields(goList(t, "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, "dfs/..."))
 	paths = slices.DeleteFunc(paths, func(path string) bool {
@@ -54,7 +54,7 @@ func subpackages(t *testing.T) facts {
 	for _, pkg := range loadAll(t, paths...) {
 		for name, text := range apiOf(pkg) {
 			switch {
-			case strings.Contains(name, "dfs/proto/"):
+			case strings.Contains(name, "dfs/proto/"), strings.Contains(name, "/internal/"):
 			case strings.Contains(name, "dfs/"): // A member has the path of its type.
 				all[name] = text
 			default:
