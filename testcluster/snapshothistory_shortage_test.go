@@ -48,8 +48,14 @@ func removeIntoHistory(ctx context.Context, t *testing.T, c *client.Client, path
 }
 
 // A writer needs a second replica. The other disks are below 80%, but have no room for the copy.
+// Repair learns that from the file's length, or else by measuring the replica.
 func TestWriterWaitsForHistoryOnSmallDisks(t *testing.T) {
 	suite.Long(t)
+	t.Run("a long file", func(t *testing.T) { testWriterNeedsAReplica(t, false) })
+	t.Run("a file with two states", func(t *testing.T) { testWriterNeedsAReplica(t, true) })
+}
+
+func testWriterNeedsAReplica(t *testing.T, twoStates bool) {
 	cfg := Config{Chunkservers: 3, Chunkserver: func(i int, c *chunkserver.Config) {
 		if i > 0 {
 			c.Disks[0].FS.(*vfstest.Mem).SetCapacity(32 * dfs.MiB)
@@ -64,9 +70,13 @@ func TestWriterWaitsForHistoryOnSmallDisks(t *testing.T) {
 		}
 		store("/removed", 20*dfs.MiB, client.CreateOptions{ChunkSize: dfs.MinChunkSize})
 		exists := removeIntoHistory(ctx, t, c, "/removed")
-		store("/f", 6*dfs.MiB, client.CreateOptions{Replication: 1})
-		check(t, second(c.CreateSnapshot(ctx, "/", "ordinary"))) // The copy needs both states.
-		store("/f", 6*dfs.MiB, client.CreateOptions{})
+		if twoStates {
+			store("/f", 6*dfs.MiB, client.CreateOptions{Replication: 1})
+			check(t, second(c.CreateSnapshot(ctx, "/", "ordinary")))
+			store("/f", 6*dfs.MiB, client.CreateOptions{})
+		} else {
+			store("/f", 12*dfs.MiB, client.CreateOptions{Replication: 1})
+		}
 		check(t, c.SetReplication(ctx, "/f", 3))
 		if time.Sleep(time.Minute); !exists() {
 			t.Fatal("history has given way before a writer has needed its space")
@@ -212,5 +222,44 @@ func TestMirrorGoesOnWithoutHistory(t *testing.T) {
 		time.Sleep(time.Minute)
 		p.must(p.admin.Admin().ScheduleHistory(ctx, "/copy", time.Hour, 2))
 		p.stepped(run.Admin().OpenMirrorRound(ctx, m, 2, time.Now()))
+	})
+}
+
+// wantNoSpaceSoon fails unless a call gets ErrNoSpace before it has waited for long.
+func wantNoSpaceSoon(t *testing.T, what string, call func() error) {
+	t.Helper()
+	began := time.Now()
+	if err := call(); !errors.Is(err, client.ErrNoSpace) || time.Since(began) > 10*time.Second {
+		t.Errorf("%s, after %v: %v", what, time.Since(began), err)
+	}
+}
+
+func TestNoWriterWaitsForHistoryThatCannotGo(t *testing.T) {
+	const minFree = 512 * dfs.MiB
+	var free atomic.Int64
+	free.Store(100 * minFree)
+	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {
+		c.MinFree, c.DiskUsage = minFree, func() (int64, int64, error) { return 100 * minFree, free.Load(), nil }
+	}}
+	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		write(ctx, t, c, "/removed", pattern(dfs.MiB, 1), true)
+		removeIntoHistory(ctx, t, c, "/removed")
+		free.Store(dfs.MiB)
+		time.Sleep(time.Minute)
+		wantNoSpaceSoon(t, "a master that refuses deletions", func() error { return c.Mkdir(ctx, "/d", 0o777) })
+	})
+	forWeeks(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		write(ctx, t, c, "/removed", pattern(dfs.MiB, 1), true)
+		removeIntoHistory(ctx, t, c, "/removed")
+		f, err := c.Create(ctx, "/f", 0o644)
+		check(t, err)
+		defer f.Close()
+		check(t, errors.Join(second(f.Write(pattern(dfs.MiB, 1))), f.Sync(ctx)))
+		check(t, c.Admin().SetSettings(ctx, map[string]string{"safe_mode": "on"}))
+		fillDisks(t, cl, 0, 1, 2)
+		time.Sleep(time.Minute)
+		wantNoSpaceSoon(t, "safe mode", func() error { return errors.Join(second(f.Write(pattern(dfs.MiB, 1))), f.Sync(ctx)) })
 	})
 }

@@ -83,7 +83,7 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 		return nil
 	}
 	measured := rs.Repairer.MeasuredSize(dfs.ChunkID(c.GetChunk()), dfs.Version(c.GetVersion()))
-	freeBytes := max(measured, dfs.MinChunkSize)
+	freeBytes := max(measured, rs.Repairer.EstimatedSize(dfs.ChunkID(c.GetChunk())), dfs.MinChunkSize)
 	if rs.Repairer.HadNoSpace(dfs.ChunkID(c.GetChunk())) {
 		freeBytes = 2 * max(measured, c.GetChunkSize()) // a copy failed with less: a log exceeds its chunk, and may raise the reserve
 	}

@@ -97,6 +97,9 @@ func (h *history) recentReason() string {
 // MakeRoom is for a writer that lacks space. It reports whether the writer should wait, because
 // history is giving way. full is the chunkserver that has refused the write, or 0.
 func (s *Service) MakeRoom(full dfs.ServerID) bool {
+	if s.replicas.Settings().ManualSafeMode() { // The leader deletes nothing then.
+		return false
+	}
 	all, err := s.allHistory()
 	h := &s.history
 	h.mu.Lock()

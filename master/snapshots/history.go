@@ -3,6 +3,7 @@ package snapshots
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -119,6 +120,9 @@ func (s *Service) trimHistory(ctx context.Context) {
 			err = s.giveWayIfNeeded(ctx, all)
 		}
 		if err != nil && ctx.Err() == nil {
+			if errors.Is(err, dfserr.ErrNoSpace) { // A master's disk is too full even for deletions.
+				s.history.turnWritersAway()
+			}
 			s.Log.Warn("cannot delete history; trying again", "error", err)
 			_ = async.Sleep(ctx, historyPoll)
 		}

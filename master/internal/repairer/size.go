@@ -61,6 +61,21 @@ func (r *Repairer) MeasuredSize(id dfs.ChunkID, version dfs.Version) int64 {
 	return r.measuredLocked(id, version)
 }
 
+// EstimatedSize returns the free space without which the planner tries no copy of a chunk. It is 0
+// after an error, and if a stray may be completed with less.
+func (r *Repairer) EstimatedSize(id dfs.ChunkID) int64 {
+	v, err := r.Meta.View()
+	if err != nil {
+		return 0
+	}
+	defer v.Close()
+	rec, ok, err := v.Chunk(id)
+	if !ok || err != nil || len(r.StraysOf(id)) > 0 {
+		return 0
+	}
+	return bytesOf(v, &rec)
+}
+
 // plannedSizeLocked returns the size with which the planner looks for a target. A copy that
 // replaces a stray needs less than its size, and only its target can tell how much.
 func (r *Repairer) plannedSizeLocked(id dfs.ChunkID, rec *chunks.Record, estimate int64) int64 {
