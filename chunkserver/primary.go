@@ -18,8 +18,8 @@ const maxTries = 3
 
 // orderAndUnlock processes the first queued frame, which came from a client. The primary validates
 // it, detects a retry, assigns the next seq, sends it to the secondaries and appends it. If the
-// chunk needs an activation first, orderAndUnlock starts one and leaves the frame queued. The caller
-// holds the token and mu.
+// chunk needs an activation first, orderAndUnlock starts one and leaves the frame queued. The
+// caller holds the token and mu.
 func (c *chunk) orderAndUnlock(w *work) {
 	h := w.client
 	now := c.srv.boot.Now()

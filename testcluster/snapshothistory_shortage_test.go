@@ -178,7 +178,8 @@ func TestShortageLeavesOrdinarySnapshotsAlone(t *testing.T) {
 	})
 }
 
-// A full class stops history, although the cluster is nearly empty. What history holds elsewhere stays.
+// A full class stops history, although the cluster is nearly empty. What history holds elsewhere
+// stays.
 func TestFullClassSparesHistoryElsewhere(t *testing.T) {
 	withClasses(t, Config{}, onSSD+" "+onDefault, func(k *classed) {
 		k.set("/fast", client.Policy{Class: "ssd"})

@@ -160,7 +160,8 @@ func TestHistoryIsPrivate(t *testing.T) {
 	})
 }
 
-// withOneSlowDisk runs a test with an open file, on a cluster in which one disk takes 1.8 s for a sync.
+// withOneSlowDisk runs a test with an open file, on a cluster in which one disk takes 1.8 s for a
+// sync.
 func withOneSlowDisk(t *testing.T, test func(ctx context.Context, t *testing.T, c *client.Client, f *client.File, slow *vfstest.Inject)) {
 	suite.Long(t)
 	var slow *vfstest.Inject

@@ -201,8 +201,8 @@ const (
 	leaderKey  = "leader"
 )
 
-// Clients of earlier releases know neither ErrQuota nor ErrLengthUnknown. A status therefore has the
-// reason of the sentinel that these wrap, and their own under one of these keys.
+// Clients of earlier releases know neither ErrQuota nor ErrLengthUnknown. A status therefore has
+// the reason of the sentinel that these wrap, and their own under one of these keys.
 const (
 	quotaKey = "quota"
 	busyKey  = "busy"

@@ -18,8 +18,8 @@ const (
 	// Draining replicas are good but on a server that is being drained. They can be the source of a
 	// copy, but do not count towards the wanted number.
 	Draining
-	// Away replicas are on a server that does not answer, or may lack writes until an activation has
-	// compared them. They count until the server is dead.
+	// Away replicas are on a server that does not answer, or may lack writes until an activation
+	// has compared them. They count until the server is dead.
 	Away
 	// Dead replicas are missing, or on a server that is dead.
 	Dead

@@ -31,7 +31,8 @@ const (
 	writerRetry = 2 * time.Second
 	// sparedPoll is how often the leader looks again at history whose deletion would not help.
 	sparedPoll = 30 * time.Second
-	// sparedLife is how long each snapshot of such history stays the oldest. No new ones replace it.
+	// sparedLife is how long each snapshot of such history stays the oldest. No new ones replace
+	// it.
 	sparedLife = time.Hour
 )
 

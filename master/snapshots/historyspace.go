@@ -10,8 +10,8 @@ import (
 	"dfs/master/internal/retained"
 )
 
-// This file finds out whether history holds any of the space that is short. If it does not, deleting
-// it would cost everybody their history, and help nobody.
+// This file finds out whether history holds any of the space that is short. If it does not,
+// deleting it would cost everybody their history, and help nobody.
 
 const (
 	// scarceBelow is the free space that the leader may want for a copy of a chunk (MayGrow).
@@ -43,8 +43,8 @@ func (s *Service) deletionHelps(ctx context.Context) bool {
 	return false
 }
 
-// scarceServers returns the chunkservers that are short of space. Failed disks give writers the same
-// error, but are no reason to end history.
+// scarceServers returns the chunkservers that are short of space. Failed disks give writers the
+// same error, but are no reason to end history.
 func (s *Service) scarceServers() map[dfs.ServerID]bool {
 	scarce := map[dfs.ServerID]bool{}
 	for id, server := range s.replicas.Fleet.States() {
