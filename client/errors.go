@@ -51,7 +51,6 @@ var (
 	ErrNoReplica      = dfserr.ErrNoReplica      // none of a chunk's replicas could be read
 	ErrTooFewReplicas = dfserr.ErrTooFewReplicas // a chunk has too few replicas to be written
 	ErrCorrupt        = dfserr.ErrCorrupt        // the data fails its checksums
-	ErrLengthUnknown  = dfserr.ErrLengthUnknown  // no chunkserver that has a file's last writes answers; it also matches EAGAIN
 	ErrSnapshotLost   = dfserr.ErrStateLost      // no replica has the bytes as they were in the snapshot
 	ErrNoAccess       = dfserr.ErrNoAccess       // the cluster does not know this member, or does not allow this; the text says what to do
 	ErrUnknownSession = dfserr.ErrUnknownSession // the session has ended; an operation in flight may have taken effect

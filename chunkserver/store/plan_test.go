@@ -173,10 +173,18 @@ func TestOpenDirect(t *testing.T) {
 	wantErr(t, err, dfserr.ErrNotExist)
 }
 
+// emptyLooking hides how full the machine's disk is, because a store does not preallocate on a disk
+// that is nearly low on space.
+type emptyLooking struct{ *vfs.Disk }
+
+func (emptyLooking) Usage() (capacity, free int64, err error) {
+	return 100 * dfs.GiB, 100 * dfs.GiB, nil
+}
+
 // TestPlanInPrealloc: a reader that opened the log before it had preallocation sees later writes
 // into that space, even after the rest is trimmed.
 func TestPlanInPrealloc(t *testing.T) {
-	s := openStore(t, osDisk(t), testOptions())
+	s := openStore(t, emptyLooking{osDisk(t)}, testOptions())
 	r, err := s.Create(testChunk, 5)
 	must(t, err)
 	syncedAppends(t, r, 1)

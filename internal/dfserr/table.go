@@ -62,7 +62,6 @@ var (
 	ErrSafeMode       = sentinel("in safe mode", nil)
 	ErrLeaseHeld      = sentinel("lease held by another chunkserver", nil)
 	ErrBusy           = sentinel("busy, try again", nil)
-	ErrLengthUnknown  = sentinel(ErrBusy.Error(), ErrBusy) // no chunkserver that has a file's last writes answers the leader
 	ErrNamesHeld      = sentinel("another client holds a delegation on the directory, try again", nil)
 	ErrUnavailable    = sentinel("not available", nil)
 	ErrRefused        = sentinel("connection refused", ErrUnavailable)
@@ -166,7 +165,6 @@ var table = []row{
 	{ErrNotLeader, "NOT_LEADER", codes.Unavailable, syscall.EAGAIN, Backoff},
 	{ErrSafeMode, "SAFE_MODE", codes.Unavailable, syscall.EAGAIN, Backoff},
 	{ErrLeaseHeld, "LEASE_HELD", codes.Unavailable, syscall.EAGAIN, Backoff},
-	{ErrLengthUnknown, "LENGTH_UNKNOWN", codes.Unavailable, syscall.EAGAIN, Backoff},
 	{ErrBusy, "BUSY", codes.Unavailable, syscall.EAGAIN, Backoff},
 	{ErrNamesHeld, "NAMES_HELD", codes.Unavailable, syscall.EAGAIN, Backoff},
 	{ErrRefused, "REFUSED", codes.Unavailable, syscall.EIO, Backoff},
@@ -201,26 +199,9 @@ const (
 	leaderKey  = "leader"
 )
 
-// Clients of earlier releases know neither ErrQuota nor ErrLengthUnknown. A status therefore has
-// the reason of the sentinel that these wrap, and their own under one of these keys.
-const (
-	quotaKey = "quota"
-	busyKey  = "busy"
-)
-
-// lengthWords are the only sign of ErrLengthUnknown in the reply of a leader up to 0.7.0.
-const lengthWords = ": cannot get its length from server "
-
-// reasonIn returns the most exact reason of a status.
-func reasonIn(st *status.Status, info *errdetails.ErrorInfo) string {
-	if exact := cmp.Or(info.GetMetadata()[quotaKey], info.GetMetadata()[busyKey]); exact != "" {
-		return exact
-	}
-	if info.GetReason() == Reason(ErrBusy) && strings.Contains(st.Message(), lengthWords) {
-		return Reason(ErrLengthUnknown)
-	}
-	return info.GetReason()
-}
+// quotaKey holds the reason of an ErrQuota in a status. The status itself has that of ErrNoSpace,
+// which clients of earlier releases know.
+const quotaKey = "quota"
 
 // ToStatus turns an error into what gRPC sends. nil stays nil; an error that already is a status
 // passes unchanged; one that wraps no sentinel becomes Internal.
@@ -241,9 +222,6 @@ func ToStatus(err error) error {
 	}
 	if errors.Is(err, ErrQuota) {
 		info.Reason, info.Metadata = Reason(ErrNoSpace), map[string]string{quotaKey: r.reason}
-	}
-	if errors.Is(err, ErrLengthUnknown) {
-		info.Reason, info.Metadata = Reason(ErrBusy), map[string]string{busyKey: r.reason}
 	}
 	st, detailErr := status.New(r.code, err.Error()).WithDetails(info)
 	if detailErr != nil {
@@ -268,9 +246,8 @@ func FromStatus(err error) error {
 		if !ok || info.GetDomain() != domain {
 			continue
 		}
-		reason := reasonIn(st, info)
 		for i := range table {
-			if table[i].reason == reason {
+			if table[i].reason == cmp.Or(info.GetMetadata()[quotaKey], info.GetReason()) {
 				out := &textError{text: st.Message(), sentinel: table[i].sentinel}
 				if cluster, err := strconv.ParseUint(info.GetMetadata()[clusterKey], 16, 64); err == nil {
 					return Redirected(out, Redirect{cluster, strings.Split(info.GetMetadata()[mastersKey], ","), info.GetMetadata()[leaderKey]})
