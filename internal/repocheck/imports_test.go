@@ -135,7 +135,7 @@ func mayImport() map[string][]string {
 		"master/snapdir": {"master/fsm", "proto/…", "internal/…"},
 		"master/snapshots": {
 			"master/term", "master/authz", "master/meta", "master/gc", "master/fsm", "master/pki", "master/replicas", "master/internal/configs", "master/snapdir",
-			"proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "master/session", "internal/…",
+			"proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "master/session", "master/chunks", "internal/…",
 		},
 		"master/admin": {
 			"master/snapdir", "master/term", "master/authz", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
