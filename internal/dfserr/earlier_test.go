@@ -27,13 +27,15 @@ func TestUnknownLengthTravelsAsBusy(t *testing.T) {
 		unknown bool
 	}{
 		{Errorf(ErrLengthUnknown, "inode 7"), true},
-		{Errorf(ErrBusy, "chunk 1: cannot get its length from server 2 at the moment"), true}, // from 0.7.0
+		{Errorf(BusyAfter(ErrRefused), "a primary is down"), true},
+		{Errorf(BusyAfter(ErrLengthUnknown), "a second step"), true},
+		{Errorf(BusyAfter(ErrBusy), "a primary waits"), false},
 		{Errorf(ErrBusy, "the primary waits for its disk"), false},
 	} {
 		sent := ToStatus(c.err)
 		info, got := status.Convert(sent).Details()[0].(*errdetails.ErrorInfo), FromStatus(sent)
 		if info.GetReason() != "BUSY" || !errors.Is(got, ErrBusy) || errors.Is(got, ErrLengthUnknown) != c.unknown {
-			t.Errorf("%v has the reason %s, and came back as %s", c.err, info.GetReason(), Reason(got))
+			t.Errorf("%v has the reason %s, and came back as %#v", c.err, info.GetReason(), got)
 		}
 	}
 }

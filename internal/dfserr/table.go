@@ -86,6 +86,20 @@ var (
 	ErrClosed         = sentinel("already closed", fs.ErrClosed)
 )
 
+// ErrLengthUnknown is the ErrBusy of a leader that cannot learn or settle a file's length, because
+// its chunkservers do not answer. Trying again helps only once they are back. It has no row in the
+// table, because everything but a mirror treats it as ErrBusy.
+var ErrLengthUnknown = sentinel(ErrBusy.Error(), ErrBusy)
+
+// BusyAfter returns the sentinel for a call that must be repeated because a call to a chunkserver
+// has failed: ErrBusy if that server only waits, and otherwise ErrLengthUnknown.
+func BusyAfter(cause error) error {
+	if errors.Is(cause, ErrBusy) && !errors.Is(cause, ErrLengthUnknown) {
+		return ErrBusy
+	}
+	return ErrLengthUnknown
+}
+
 // LostChunkAdvice is the text of an error about a chunk whose logs are all missing or short.
 const LostChunkAdvice = "all its servers have lost data of it; replace the file, or see 'dfs admin fsck' and 'dfs admin revert'"
 
@@ -203,6 +217,10 @@ const (
 // which clients of earlier releases know.
 const quotaKey = "quota"
 
+// waitsKey marks an ErrBusy that is no ErrLengthUnknown. Servers up to 0.7.0 do not tell the two
+// apart, so theirs may be either.
+const waitsKey = "waits"
+
 // ToStatus turns an error into what gRPC sends. nil stays nil; an error that already is a status
 // passes unchanged; one that wraps no sentinel becomes Internal.
 func ToStatus(err error) error {
@@ -222,6 +240,9 @@ func ToStatus(err error) error {
 	}
 	if errors.Is(err, ErrQuota) {
 		info.Reason, info.Metadata = Reason(ErrNoSpace), map[string]string{quotaKey: r.reason}
+	}
+	if r.reason == Reason(ErrBusy) && !errors.Is(err, ErrLengthUnknown) {
+		info.Metadata = map[string]string{waitsKey: "true"}
 	}
 	st, detailErr := status.New(r.code, err.Error()).WithDetails(info)
 	if detailErr != nil {
@@ -249,6 +270,9 @@ func FromStatus(err error) error {
 		for i := range table {
 			if table[i].reason == cmp.Or(info.GetMetadata()[quotaKey], info.GetReason()) {
 				out := &textError{text: st.Message(), sentinel: table[i].sentinel}
+				if info.GetReason() == Reason(ErrBusy) && info.GetMetadata()[waitsKey] == "" {
+					out.sentinel = ErrLengthUnknown
+				}
 				if cluster, err := strconv.ParseUint(info.GetMetadata()[clusterKey], 16, 64); err == nil {
 					return Redirected(out, Redirect{cluster, strings.Split(info.GetMetadata()[mastersKey], ","), info.GetMetadata()[leaderKey]})
 				}

@@ -86,7 +86,7 @@ func (s *Service) retireFenced(ctx context.Context, id dfs.InodeID) error {
 	for _, c := range s.replicas.Configs.Unsynced(id) {
 		g.Go(func() error {
 			if err := s.replicas.Configs.Retire(ctx, c); err != nil && !isGone(err) {
-				return dfserr.Errorf(dfserr.ErrBusy, "inode %d: chunk %s may still be written under an old version (%v)", id, c, err)
+				return dfserr.Errorf(dfserr.BusyAfter(err), "inode %d: chunk %s may still be written under an old version (%v)", id, c, err)
 			}
 			return nil
 		})

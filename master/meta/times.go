@@ -46,7 +46,7 @@ func (s *Service) watchingWrites(
 	res, err := propose(ctx, cmd)
 	for _, id := range res.GetWatched() {
 		if err := s.replicas.Configs.HoldWrites(ctx, dfs.InodeID(id)); err != nil {
-			return nil, dfserr.Errorf(dfserr.ErrBusy, "inode %d has its new time, but a primary of its chunks does not answer (%v)", id, err)
+			return nil, dfserr.Errorf(dfserr.BusyAfter(err), "inode %d has its new time, but a primary of its chunks does not answer (%v)", id, err)
 		}
 	}
 	return res, err

@@ -547,7 +547,7 @@ func (s *Service) applyTruncation(ctx context.Context, id dfs.InodeID, length in
 	if err := s.replicas.Configs.ApplyTruncation(ctx, chunk); errors.Is(err, dfserr.ErrUnsyncedLost) {
 		return err
 	} else if err != nil && !isGone(err) {
-		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: chunk %s cannot be truncated at the moment (%v)", id, chunk, err)
+		return dfserr.Errorf(dfserr.BusyAfter(err), "inode %d: chunk %s cannot be truncated at the moment (%v)", id, chunk, err)
 	}
 	return nil
 }

@@ -98,7 +98,7 @@ func (c *Coder) decodeRetrying(ctx context.Context, id dfs.ChunkID, class string
 		}
 	}
 	if err != nil {
-		return dfserr.Errorf(dfserr.ErrBusy, "chunk %s cannot be decoded at the moment (%v)", id, err)
+		return dfserr.Errorf(dfserr.BusyAfter(err), "chunk %s cannot be decoded at the moment (%v)", id, err)
 	}
 	return nil
 }

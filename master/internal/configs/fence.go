@@ -197,7 +197,7 @@ func (co *Coordinator) FenceDropped(ctx context.Context, index dfs.Index, inheri
 	for _, id := range dropped {
 		co.Fleet.Leases.Forget(id)
 		if err := co.Fleet.Exclusions.AwaitFence(ctx, id, inherited); err != nil {
-			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s was removed by a truncation but may still be read (%v)", id, err)
+			return dfserr.Errorf(dfserr.BusyAfter(err), "chunk %s was removed by a truncation but may still be read (%v)", id, err)
 		}
 	}
 	return co.fenceOwnerless(ctx, ownerless)
@@ -228,7 +228,7 @@ func (co *Coordinator) fenceOwnerless(ctx context.Context, ids []dfs.ChunkID) er
 	for _, id := range ids {
 		g.Go(func() error {
 			if err := co.retireOldVersions(ctx, id); err != nil {
-				return dfserr.Errorf(dfserr.ErrBusy, "chunk %s was removed by a truncation but may still be read (%v)", id, err)
+				return dfserr.Errorf(dfserr.BusyAfter(err), "chunk %s was removed by a truncation but may still be read (%v)", id, err)
 			}
 			return nil
 		})

@@ -104,10 +104,7 @@ func (co *Coordinator) askPrimary(
 			co.recoverFrom(ctx, id, r, err)
 		}
 		if async.Sleep(ctx, wait) != nil {
-			if errors.Is(err, dfserr.ErrBusy) { // The primary answers, and only waits.
-				return dfserr.Errorf(dfserr.ErrBusy, "chunk %s: server %s is still busy (%v)", id, r.Replicas[0], err)
-			}
-			return dfserr.Errorf(dfserr.ErrLengthUnknown, "chunk %s: cannot %s server %s at the moment (%v)", id, what, r.Replicas[0], err)
+			return dfserr.Errorf(dfserr.BusyAfter(err), "chunk %s: cannot %s server %s at the moment (%v)", id, what, r.Replicas[0], err)
 		}
 		wait = min(2*wait, lengthRetryMax)
 	}

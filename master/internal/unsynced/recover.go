@@ -247,7 +247,7 @@ func (t *Tracker) recoverChunk(ctx context.Context, file dfs.InodeID, id dfs.Chu
 	switch {
 	case err != nil:
 	case found == awaited:
-		err = dfserr.Errorf(dfserr.ErrBusy, "the master is waiting for the chunkservers of chunk %s", id)
+		err = dfserr.Errorf(dfserr.ErrLengthUnknown, "the master is waiting for the chunkservers of chunk %s", id)
 	case found == damaged && !t.MarkOf(file).Chunk(id).GetDamaged(): // a later power failure must not excuse the loss
 		err = t.commit(ctx, &dfsv1.SyncedCommand_File{
 			Inode: uint64(file), Chunks: []*dfsv1.SyncedCommand_Chunk{{Chunk: uint64(id), Version: uint64(r.Version), Damaged: true}},
