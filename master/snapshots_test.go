@@ -155,6 +155,7 @@ func TestLargeDiffsRunOneAtATime(t *testing.T) {
 
 // An older master would stop at a command that has the flag.
 func TestHistoryWaitsForItsLevel(t *testing.T) {
+	suite.NoRace(t) // It changes the level of a running term.
 	inBubble(t, func(t *testing.T, w *world) {
 		synctest.Wait()
 		w.m.leader.Load().Level = dfs.LevelHistory - 1
