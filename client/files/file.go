@@ -24,7 +24,7 @@ type File struct {
 	Locks  locks.Handle
 	Caller *dfsv1.Caller // the user that writes; set before first use
 
-	scans scans
+	scans *scans
 
 	handle         uint64                // the leader's id for the handle; 0 if the leader does not count it
 	writes         bool                  // open for writing
@@ -142,7 +142,7 @@ func (t *Table) openLeased(id dfs.InodeID, mayWrite bool, may func(*metacache.At
 func (t *Table) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest) (*File, metacache.Attr, error) {
 	o := t.Begin(true)
 	r.Open, r.Handle, r.NearServer = true, o.Handle, uint64(t.Masters.NearForPlacing())
-	f := &File{handle: o.Handle, writes: true}
+	f := &File{scans: &scans{}, handle: o.Handle, writes: true}
 	truncated := t.BeginTruncation()
 	p, a, reply, err := t.Pending.Create(ctx, who, r, func(id dfs.InodeID, p *pending.File) pending.User {
 		in := t.newInode(f, id, dfs.DefaultChunkSize, p)
@@ -187,7 +187,7 @@ func (t *Table) CreateUnnamed(ctx context.Context, who *dfsv1.Caller, r *dfsv1.C
 }
 
 func (t *Table) open(o Opening, a *metacache.Attr) *File {
-	f := &File{handle: o.Handle, writes: o.Writes && o.Handle != 0}
+	f := &File{scans: &scans{}, handle: o.Handle, writes: o.Writes && o.Handle != 0}
 	f.attach(t.Pending.Open(a.ID, f.writes, func(id dfs.InodeID, p *pending.File) pending.User { return t.newInode(f, id, a.ChunkSize(), p) }), a)
 	return f
 }

@@ -100,16 +100,12 @@ type Cache interface {
 	// Resumed handles the first reply on a stream. refused lists the delegations of inUse that are
 	// no longer valid. Trust starts now, as after Trusted. Conn.mu is held.
 	Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRight)
-	// Revoked precedes Resumed, and lists those of refused that other sessions may have used since.
-	Revoked(delegations []*dfsv1.BehindRight)
 	// Trusted handles each later reply, to a message sent at asked, and extends trust until
 	// dfs.CacheTrust after that. It returns false if trust had lapsed, so that the leader may have
 	// revoked delegations in use. Only a new stream reveals which ones. Conn.mu is held.
 	Trusted(asked boottime.Instant) bool
 	// Distrust ends trust at once.
 	Distrust()
-	// Trust reports whether trust lasts now. It has had no gap while period stays the same.
-	Trust() (period uint64, ok bool)
 
 	// Recall invalidates inodes that another session is about to change. forget waits until
 	// external copies of their attributes are no longer in use.
@@ -130,6 +126,15 @@ type Cache interface {
 	Permit(inode dfs.InodeID) uint64
 	// Permitted stores the permit of an inode that write-back created.
 	Permitted(inode dfs.InodeID, permit uint64)
+}
+
+// ExtendedCache has the optional methods of a Cache.
+type ExtendedCache interface {
+	Cache
+	// Revoked precedes Resumed, and lists those of refused that other sessions may have used since.
+	Revoked(delegations []*dfsv1.BehindRight)
+	// Trust reports whether trust lasts now. It has had no gap while period stays the same.
+	Trust() (period uint64, ok bool)
 }
 
 // Conn is a client's connection to the masters.

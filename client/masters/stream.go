@@ -455,7 +455,9 @@ func (st *stream) trust(sentAt boottime.Instant, r *dfsv1.KeepAliveReply) error 
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master did not reply to the first keep-alive message")
 	case !st.heard:
 		st.heard = true
-		st.m.cache.Revoked(r.GetRevoked())
+		if cache, ok := st.m.cache.(ExtendedCache); ok {
+			cache.Revoked(r.GetRevoked())
+		}
 		st.m.cache.Resumed(sentAt, st.inUse, r.GetRefused())
 	case !st.m.cache.Trusted(sentAt):
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master's keep-alive reply arrived too late")

@@ -9,7 +9,7 @@ import (
 
 // scriptedTrust is a cache whose trust the test sets.
 type scriptedTrust struct {
-	Cache
+	ExtendedCache
 	period  uint64
 	trusted bool
 }

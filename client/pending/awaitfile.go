@@ -47,4 +47,4 @@ func (l *Log) AwaitBriefly(ctx context.Context, p masters.Barrier, inodes ...dfs
 }
 
 // stalled reports whether a chunkserver holds up reads or writes.
-func (l *Log) stalled() bool { return l.cfg.Stalled != nil && l.cfg.Stalled() }
+func (l *Log) stalled() bool { return l.cfg.Chunks != nil && l.cfg.Chunks.AwaitsChunkserver() }

@@ -53,11 +53,17 @@ type Config struct {
 	Copies  Copies
 	Tasks   *async.Group
 	Logger  hclog.Logger
-	Stalled func() bool // reports whether a chunkserver holds up reads or writes; may be nil
+	Chunks  Chunks // may be nil
 
 	Caches     bool // if false, the client asks for no delegations
 	SyncNames  bool // if true, it asks for no directory delegations
 	AsyncClose bool // if true, the close of a new private file may return early
+}
+
+// Chunks stands for the client's reads and writes at chunkservers.
+type Chunks interface {
+	// AwaitsChunkserver reports whether a chunkserver holds one of them up.
+	AwaitsChunkserver() bool
 }
 
 // Copies stands for attributes and names that are cached outside the Tree, by a kernel.

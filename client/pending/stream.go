@@ -30,8 +30,8 @@ func (l *Log) Begin(giveBack func(*dfsv1.BehindRight)) (inUse []*dfsv1.BehindRig
 	return inUse
 }
 
-// Revoked implements masters.Cache. It stops the first bytes of new files that are still on their
-// way under a directory delegation.
+// Revoked implements masters.ExtendedCache. It stops the first bytes of new files that are still on
+// their way under a directory delegation.
 func (l *Log) Revoked(delegations []*dfsv1.BehindRight) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -148,7 +148,7 @@ func (l *Log) RecallDelegations(delegations []*dfsv1.BehindRight) {
 // Distrust implements masters.Cache.
 func (l *Log) Distrust() { l.cfg.Tree.Reset() }
 
-// Trust implements masters.Cache.
+// Trust implements masters.ExtendedCache.
 func (l *Log) Trust() (period uint64, ok bool) { return l.cfg.Tree.Trusted() }
 
 // Recall implements masters.Cache.
