@@ -195,7 +195,7 @@ func (r *Repairer) scanLoop(ctx context.Context) {
 			r.Log.Warn("cannot scan chunk records", "error", err)
 		}
 		factor := scanPauseFactor
-		if r.Status().Missing > 0 {
+		if s := r.Status(); s.Missing > s.History.Missing {
 			factor = 1 // an operator may be waiting to see the missing chunks return
 		}
 		if rest := async.Rest(factor, time.Since(began), async.MaxPass(total)); in.All {
