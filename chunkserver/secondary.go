@@ -38,10 +38,10 @@ func (c *chunk) followAndUnlock(w *work) {
 	seq := dfs.Seq(l.GetSeq())
 	switch {
 	case l.GetSync() && l.GetKind() == dfsv1.MutationKind_MUTATION_UNSPECIFIED:
-		c.followSyncAndUnlock(w) // unlocks
+		c.followSyncAndUnlock(w)
 		return
 	case l.GetKind() == dfsv1.MutationKind_MUTATION_UNSPECIFIED:
-		c.followNoticeLocked(w) // unlocks
+		c.followNoticeAndUnlock(w)
 		return
 	}
 	c.secondary.upstream = w.fs
@@ -65,7 +65,7 @@ func (c *chunk) followAndUnlock(w *work) {
 		w.refuse(c.srv.ID(), dfserr.Errorf(dfserr.Sentinel(err), "forward to chunk %s: %v", c.id, err))
 		return
 	}
-	c.follow(w, m) // unlocks
+	c.followMutationAndUnlock(w, m)
 }
 
 // prepareFromFrame prepares this replica from a first mutation, which carries the configuration.
@@ -93,9 +93,9 @@ func (c *chunk) prepareFromFrame(l *dfsv1.ForwardHeader) error {
 	return err
 }
 
-// follow forwards a validated mutation and appends it. The caller holds the token and mu; follow
-// releases mu.
-func (c *chunk) follow(w *work, m *store.Mutation) {
+// followMutationAndUnlock forwards a validated mutation and appends it. The caller holds the token
+// and mu.
+func (c *chunk) followMutationAndUnlock(w *work, m *store.Mutation) {
 	c.sentTo = c.sentTo[:0]
 	if len(c.chain) > 0 {
 		next := &c.chain[0]
@@ -144,9 +144,9 @@ func (c *chunk) flushAcks(f *forwardStream) {
 	}
 }
 
-// followNoticeLocked records a commit notice and forwards it to the successor that received the
-// last mutation. The caller holds mu; followNoticeLocked releases it.
-func (c *chunk) followNoticeLocked(w *work) {
+// followNoticeAndUnlock records a commit notice and forwards it to the successor that received the
+// last mutation. The caller holds mu.
+func (c *chunk) followNoticeAndUnlock(w *work) {
 	var down *downstream
 	if len(c.chain) > 0 && c.chain[0].down != nil {
 		w.link.Chain = c.chain[0].rest

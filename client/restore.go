@@ -361,7 +361,7 @@ func (r *restore) tolerate(ctx context.Context, err error) error {
 func (r *restore) nonDir(ctx context.Context, from, live *Attr, at place) (err error) {
 	shown := from
 	from, err = r.c.recorded(ctx, shown)
-	if errors.Is(err, ErrPermission) && live != nil && r.untouched(shown, live) && shown.Size == live.Size && shown.Mtime.Equal(live.Mtime) {
+	if errors.Is(err, ErrPermission) && live != nil && r.looksUnchanged(shown, live) {
 		r.count(func(t *RestoreTotals) { t.Unchanged++ }) // It is another user's, and needs no restore.
 		return nil
 	}

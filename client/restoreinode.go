@@ -57,6 +57,11 @@ func (r *restore) untouched(from, live *Attr) bool {
 	return r.c.Inodes().LiveInode(from.Inode) == live.Inode && from.Version == live.Version
 }
 
+// looksUnchanged replaces unchanged for a file in history whose contents the caller may not read.
+func (r *restore) looksUnchanged(shown, live *Attr) bool {
+	return r.untouched(shown, live) && shown.Size == live.Size && shown.Mtime.Equal(live.Mtime)
+}
+
 // sameAttributes reports whether restore.attributes would certainly change nothing but the access
 // time.
 func sameAttributes(from, live *Attr) bool {

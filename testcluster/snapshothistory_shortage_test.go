@@ -101,7 +101,7 @@ func TestQuotaSparesHistory(t *testing.T) {
 }
 
 // Only a chunkserver can say that its disk is full. A client that may only read could otherwise end
-// everybody's history.
+// all users' history.
 func TestClientsReportSparesHistory(t *testing.T) {
 	forWeeks(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

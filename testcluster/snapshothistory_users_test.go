@@ -115,7 +115,7 @@ func TestHistoryHidesTheACLAndRestoresIt(t *testing.T) {
 	})
 }
 
-// Whoever can read a tree in an ordinary snapshot can restore it, also if that was history once.
+// A user who can read a tree in an ordinary snapshot can restore it, also if that was history once.
 func TestOthersRestoreFromRenamedHistory(t *testing.T) {
 	withTreeOfAnn(t, func(ctx context.Context, t *testing.T, root *client.Client) {
 		mustWriteFile(ctx, t, root.As(ann), "/d/tree/f", before)

@@ -126,10 +126,15 @@ func (r *Replica) recountGarbage() {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
 	if g := r.garbage; g != nil {
-		bytes := r.bytes.Load()
-		r.disk.garbage.Add(bytes - g.bytes)
-		g.bytes = bytes
+		g.recountLocked()
 	}
+}
+
+// recountLocked makes the disk's count of garbage follow the size of the replica's log.
+func (g *garbage) recountLocked() {
+	bytes := g.r.bytes.Load()
+	g.r.disk.garbage.Add(bytes - g.bytes)
+	g.bytes = bytes
 }
 
 // reviveIfNewer unmarks a garbage replica if its new version v is above the discarded one.

@@ -109,9 +109,8 @@ func (r *Replica) checkSavedMarkLocked(v dfs.Version) {
 		g.dropUncheckedLocked()
 		return
 	}
-	bytes := r.bytes.Load() // recovery may have truncated the log
-	r.disk.garbage.Add(bytes - g.bytes)
-	g.bytes, g.unchecked = bytes, false
+	g.recountLocked() // recovery may have truncated the log
+	g.unchecked = false
 }
 
 // checkLog opens the log of a replica whose mark is unchecked. Afterwards the mark is either

@@ -17,7 +17,7 @@ func hasContent(n *namespace.Inode) bool { return !n.IsDir() && !n.IsSymlink() }
 
 // ownerOnly returns an inode as history shows it. A mount shares its caches among users, and lets
 // the kernel check the permissions, so the attributes themselves must keep other users out. The
-// owner can always read, because nobody can run chmod there.
+// owner can always read, because no one can run chmod there.
 func ownerOnly(n *namespace.Inode) *namespace.Inode {
 	if !hasContent(n) {
 		return n

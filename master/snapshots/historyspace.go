@@ -11,7 +11,7 @@ import (
 )
 
 // This file finds out whether history holds any of the space that is short. If it does not,
-// deleting it would cost everybody their history, and help nobody.
+// deleting it would cost all users their history, and help no one.
 
 const (
 	// scarceBelow is the free space that the leader may want for a copy of a chunk (MayGrow).

@@ -46,11 +46,9 @@ func runDf(ctx context.Context, sh *shell.Shell, args []string) error {
 	return err
 }
 
-// historyBytes returns 0 after an error, because the other figures stand without it.
 func historyBytes(ctx context.Context, sh *shell.Shell) int64 {
-	report, err := sh.FS.Cluster.ClusterReport(ctx)
-	if err != nil || report.History() == nil {
-		return 0
+	if h := sh.History(ctx); h != nil {
+		return h.Retained
 	}
-	return report.History().Retained
+	return 0
 }

@@ -3,7 +3,7 @@ package snapcmd
 import (
 	"context"
 	"fmt"
-	"slices"
+	"maps"
 	"time"
 
 	"dfs/client"
@@ -97,9 +97,7 @@ func offersForTree(ctx context.Context, sh *shell.Shell, t target, restored bool
 			return offers, err
 		}
 		later = v
-		for _, dir := range d.modifiedIn {
-			modifiedIn[dir] = true
-		}
+		maps.Copy(modifiedIn, d.modifiedIn)
 		if searching && d.modified > 0 && len(offers) == 0 {
 			offers = append(offers, offer{version: v, differing: d.modified})
 		}
@@ -116,7 +114,9 @@ func offersForTree(ctx context.Context, sh *shell.Shell, t target, restored bool
 		}
 		missing += d.removed
 		found := offer{version: v, missing: missing}
-		mixes = mixes || slices.ContainsFunc(d.lostIn, func(dir string) bool { return modifiedIn[dir] })
+		for dir := range d.lostIn {
+			mixes = mixes || modifiedIn[dir]
+		}
 		if mixes {
 			found.beside = t.Path + "." + v.Snapshot.Name
 		}

@@ -38,7 +38,7 @@ type difference struct {
 	lastRemoval, lastWrite client.Index
 	removedAt              time.Time // the time of lastRemoval
 
-	lostIn, modifiedIn []string // the directories that have lost a name, and those with a modified file
+	lostIn, modifiedIn map[string]bool // the directories that have lost a name, and those with a modified file
 }
 
 func (d difference) written() int64 { return d.added + d.modified }
@@ -69,6 +69,7 @@ func (c *comparer) compare(ctx context.Context, older, newer client.FileVersion)
 		return d, nil
 	}
 	w := &treeWalk{comparer: c, older: older, newer: newer, balance: map[client.InodeID]int{}}
+	w.lostIn, w.modifiedIn = map[string]bool{}, map[string]bool{}
 	if c.fullWalks >= maxFullWalks && c.listings >= maxListings && w.changedDirs(ctx) == nil {
 		return difference{}, errTooLarge
 	}
@@ -136,24 +137,16 @@ func (w *treeWalk) entry(ctx context.Context, name string, before, after *client
 		return w.directory(ctx, name, before, after)
 	case after == nil:
 		w.balance[w.inode(before)]--
-		w.lostIn = appendNew(w.lostIn, path.Dir(name))
+		w.lostIn[path.Dir(name)] = true
 	case before == nil:
 		w.balance[w.inode(after)]++
 		w.lastWrite = max(w.lastWrite, after.Attr.Version)
 	case !looksSame(before, after):
 		w.modified++
-		w.modifiedIn = appendNew(w.modifiedIn, path.Dir(name))
+		w.modifiedIn[path.Dir(name)] = true
 		w.lastWrite = max(w.lastWrite, after.Attr.Version)
 	}
 	return nil
-}
-
-// appendNew appends a directory unless it is the last one already.
-func appendNew(dirs []string, dir string) []string {
-	if len(dirs) > 0 && dirs[len(dirs)-1] == dir {
-		return dirs
-	}
-	return append(dirs, dir)
 }
 
 // directory compares the entries of a directory. One of before and after may be nil.

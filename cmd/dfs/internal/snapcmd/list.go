@@ -147,10 +147,8 @@ func listDirectories(ctx context.Context, sh *shell.Shell) error {
 	default:
 		t.Print(sh.Out)
 	}
-	if !sh.JSON && !sh.Opts.On("history") {
-		if r, err := sh.FS.Cluster.ClusterReport(ctx); err == nil && r.History() != nil { // It is only a hint.
-			sh.Notify("The cluster also has history, which keeps removed files: see 'dfs snapshot history'.")
-		}
+	if !sh.JSON && !sh.Opts.On("history") && sh.History(ctx) != nil {
+		sh.Notify("The cluster also has history, which keeps removed files: see 'dfs snapshot history'.")
 	}
 	return nil
 }

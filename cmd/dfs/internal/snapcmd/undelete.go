@@ -209,12 +209,10 @@ func newestVersion(ctx context.Context, sh *shell.Shell, o shell.Operand, at tim
 	case !at.IsZero():
 		why = fmt.Sprintf("No snapshot that was taken up to %s has this path", sh.LocalTime(at))
 	}
-	if r, err := sh.FS.Cluster.ClusterReport(ctx); err == nil { // It is only a hint.
-		if h := r.History(); h != nil && h.GaveWay != "" {
-			sh.Notify("%s: history has given way, because %s.", sh.As, sh.Text(h.GaveWay))
-		} else if h != nil {
-			sh.Notify("%s: history has only what existed when one of its snapshots was taken; 'dfs snapshot history' shows how often that is.", sh.As)
-		}
+	if h := sh.History(ctx); h != nil && h.GaveWay != "" {
+		sh.Notify("%s: history has given way, because %s.", sh.As, sh.Text(h.GaveWay))
+	} else if h != nil {
+		sh.Notify("%s: history has only what existed when one of its snapshots was taken; 'dfs snapshot history' shows how often that is.", sh.As)
 	}
 	return client.FileVersion{}, cli.Failuref(o.Shown, "%s", why)
 }
