@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
@@ -128,5 +129,25 @@ func TestSyncBatchedOneByOne(t *testing.T) {
 		if syncs != 4 {
 			t.Fatalf("%d logs were synced, want 4", syncs)
 		}
+	})
+}
+
+// A snapshot syncs logs whose writers have asked for no sync, and should not notice it.
+func TestAppendsGoOnDuringTheFirstSync(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := openStore(t, slowSyncs(memOf(t, dfs.GiB)), testOptions())
+		r, err := s.Create(testChunk, 1)
+		must(t, err)
+		next(t, r, write(0, fill(1, 100)))
+		synced := make(chan error, 1)
+		go func() { synced <- r.Sync() }()
+		for len(synced) == 0 {
+			time.Sleep(time.Millisecond)
+			began := time.Now()
+			if next(t, r, write(0, fill(2, 100))); time.Since(began) > 0 {
+				t.Errorf("an append has waited for %v", time.Since(began))
+			}
+		}
+		must(t, <-synced)
 	})
 }
