@@ -102,10 +102,15 @@ type failure struct {
 	class        class
 	waits        bool // the RetryAfter backoff has not elapsed
 	lastRetryDue bool // the RetryLast backoff has elapsed
+	lackedSpace  bool // the copy did not fit on the target
+	hurried      bool // Hurry has ended the backoff
 	at           time.Time
 	target       dfs.ServerID
 	// sources holds the distinct sources of the chunk's failed copies, the most recent last.
 	sources []dfs.ServerID
+	// full holds the distinct targets on which the chunk's copies did not fit, the most recent
+	// last.
+	full []dfs.ServerID
 
 	consecutive   int    // consecutive failures before this one
 	memberChanges uint64 // Placer.MemberChanges at the time of the failure
@@ -119,6 +124,14 @@ func (f *failure) backoff(first, most time.Duration) time.Duration {
 		}
 	}
 	return first
+}
+
+// targets returns the servers that the next copy should avoid, the most recent last.
+func (f failure) targets() []dfs.ServerID {
+	if f.target == 0 || f.lackedSpace {
+		return f.full
+	}
+	return append(slices.Clip(f.full), f.target)
 }
 
 // avoidFactor is how long a failed copy's target is avoided, as a multiple of the backoff.
@@ -330,10 +343,27 @@ func (p *Planner) Done(chunk dfs.ChunkID, target dfs.ServerID, failedCopy bool, 
 // LacksSpace follows Done for a copy that did not fit. The planner prefers a chunk's class while
 // that has any space left, so after a first such failure it tries another server at once.
 func (p *Planner) LacksSpace(chunk dfs.ChunkID) {
-	if f, ok := p.failed[chunk]; ok && f.consecutive == 0 && f.class == classCopy && p.placer.Ring().Classes() > 1 {
+	f, ok := p.failed[chunk]
+	if !ok {
+		return
+	}
+	f.lackedSpace = true
+	f.full = append(slices.DeleteFunc(f.full, func(s dfs.ServerID) bool { return s == f.target }), f.target)
+	if f.consecutive == 0 && f.class == classCopy && p.placer.Ring().Classes() > 1 {
 		f.at, f.waits = f.at.Add(-p.limits.RetryAfter), false
+	}
+	p.failed[chunk] = f
+}
+
+// Hurry is for a chunk whose writer waits for a replica. If the last copy did not fit, it ends the
+// backoff after RetryLast, because space may return at any time and such an attempt costs little.
+// It reports whether the chunk has a task or a copy in progress.
+func (p *Planner) Hurry(chunk dfs.ChunkID, now time.Time) (planned bool) {
+	if f := p.failed[chunk]; f.lackedSpace && now.Sub(f.at) >= p.limits.RetryLast {
+		f.hurried, f.waits = true, false
 		p.failed[chunk] = f
 	}
+	return p.byChunk[chunk] != nil || p.IsRunning(chunk)
 }
 
 // Resize corrects the size of a copy that is about to begin, and with it the copy's timeout and its
@@ -396,7 +426,7 @@ func (p *Planner) hasFailed(t *task) bool {
 
 // fail records a failure, and evicts the oldest if there are too many.
 func (p *Planner) fail(chunk dfs.ChunkID, r running, now time.Time) {
-	f := failure{class: r.class, waits: true, at: now, target: r.target, memberChanges: p.placer.MemberChanges()}
+	f := failure{class: r.class, waits: true, at: now, target: r.target, memberChanges: p.placer.MemberChanges(), full: p.failed[chunk].full}
 	f.sources = append(slices.DeleteFunc(p.failed[chunk].sources, func(s dfs.ServerID) bool { return s == r.source }), r.source)
 	if before, ok := p.failed[chunk]; ok {
 		if before.memberChanges == f.memberChanges {
@@ -425,7 +455,7 @@ func (p *Planner) expire(now time.Time) {
 			f.consecutive = 0
 		}
 		since, pause := now.Sub(f.at), f.backoff(p.limits.RetryAfter, p.limits.RetryMax)
-		f.waits, f.lastRetryDue = since < pause, since >= f.backoff(p.limits.RetryLast, p.limits.RetryAfter)
+		f.waits, f.lastRetryDue = since < pause && !f.hurried, since >= f.backoff(p.limits.RetryLast, p.limits.RetryAfter)
 		if since >= avoidFactor*pause {
 			delete(p.failed, c)
 			return true
@@ -545,14 +575,15 @@ func (p *Planner) source(t *task, parts int) (dfs.ServerID, bool) {
 	}), true
 }
 
-// freeTarget returns a target that can take the task's copy now, or 0. It reuses the target of a
-// recently failed copy only if no other target exists, busy or not.
+// freeTarget returns a target that can take the task's copy now, or 0. It reuses the target of the
+// last failed copy, or one that has lacked space, only if no other target exists, busy or not. It
+// then prefers the one that failed longest ago.
 func (p *Planner) freeTarget(t *task, busy []dfs.ServerID) dfs.ServerID {
-	if f := p.failed[t.chunk.ID]; f.target != 0 {
-		if target := p.targetInTurn(t, busy, f.target); target != 0 {
+	for avoid := p.failed[t.chunk.ID].targets(); len(avoid) > 0; avoid = avoid[1:] {
+		if target := p.targetInTurn(t, busy, avoid...); target != 0 {
 			return target
 		}
-		if p.target(t, []dfs.ServerID{f.target}) != 0 {
+		if p.target(t, avoid) != 0 {
 			return 0
 		}
 	}

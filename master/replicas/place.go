@@ -82,15 +82,16 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 	if have >= need {
 		return nil
 	}
-	measured := rs.Repairer.MeasuredSize(dfs.ChunkID(c.GetChunk()), dfs.Version(c.GetVersion()))
-	freeBytes := max(measured, rs.Repairer.EstimatedSize(dfs.ChunkID(c.GetChunk())), dfs.MinChunkSize)
-	if rs.Repairer.HadNoSpace(dfs.ChunkID(c.GetChunk())) {
+	id := dfs.ChunkID(c.GetChunk())
+	freeBytes := max(rs.Repairer.WriterWaits(id), dfs.MinChunkSize)
+	if rs.Repairer.HadNoSpace(id) {
+		measured := rs.Repairer.MeasuredSize(id, dfs.Version(c.GetVersion()))
 		freeBytes = 2 * max(measured, c.GetChunkSize()) // a copy failed with less: a log exceeds its chunk, and may raise the reserve
 	}
 	if others := rs.Fleet.Others(membersOf(c), freeBytes, need-have); others.Full > 0 && have+others.Live-others.Full < need {
 		return dfserr.Errorf(dfserr.ErrNoSpace,
 			"write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full or have no usable disk",
-			dfs.ChunkID(c.GetChunk()), have, need, others.Full, others.Live)
+			id, have, need, others.Full, others.Live)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package repairer
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -123,7 +124,44 @@ func TestCopyOfAnOldVersionIsNotOrdered(t *testing.T) {
 		f.Renew(f.id)
 		f.r.execute(f.ctx, c)
 		expect(f, "orders", f.calls("CopyReplica"), 0)
+		expect(f, "the version of the copy that follows at once", f.command().Version, f.record().Version)
+	})
+}
+
+// A copy that did not fit is repeated soon, but only for a writer.
+func TestWriterHurriesACopyThatDidNotFit(t *testing.T) {
+	with(t, "whole whole dead", func(f *fixture) {
+		f.copied(f.command().Target, dfserr.ErrNoSpace)
+		f.r.WriterWaits(f.id)
+		f.Sleep(time.Second)
 		f.expectFailedCopy()
+		f.r.WriterWaits(f.id)
+		f.copied(f.command().Target, dfserr.ErrUnavailable)
+		f.Sleep(time.Second)
+		f.r.WriterWaits(f.id)
+		f.expectFailedCopy()
+	})
+}
+
+// The planner prefers strays, but must not alternate between two that are too small.
+func TestCopyTriesEachTargetThatMayHaveSpace(t *testing.T) {
+	with(t, "whole whole dead stray+oldSeq stray+oldSeq other", func(f *fixture) {
+		var targets []dfs.ServerID
+		for range 6 {
+			f.r.WriterWaits(f.id)
+			targets = append(targets, f.command().Target)
+			f.copied(targets[len(targets)-1], dfserr.ErrNoSpace)
+			f.Sleep(time.Second)
+		}
+		expect(f, "the targets", fmt.Sprint(dfs.Recast[uint64](targets)), "[4 5 6 4 5 6]")
+	})
+}
+
+// The writer gets "no space" exactly if the planner has no target, also if a full server has a
+// stray.
+func TestWriterLearnsWhatACopyNeeds(t *testing.T) {
+	with(t, "whole dead dead stray+oldSeq+full", func(f *fixture) {
+		expect(f, "the free bytes", f.r.WriterWaits(f.id), replicatest.Length)
 	})
 }
 

@@ -219,8 +219,9 @@ func (r *Repairer) orderCopy(ctx context.Context, c repair.Command) error {
 	if err != nil {
 		return err
 	}
-	if rec.Version != c.Version {
-		return dfserr.Errorf(dfserr.ErrStaleVersion, "copy chunk %s", c.Chunk)
+	if rec.Version != c.Version { // Each snapshot gives an open chunk a new version, perhaps sooner than a backoff would end.
+		r.replan(c)
+		return nil
 	}
 	rejoins, err := r.rejoinsForSalvage(ctx, c)
 	if err != nil {
@@ -235,11 +236,29 @@ func (r *Repairer) orderCopy(ctx context.Context, c repair.Command) error {
 			return err
 		}
 		if !fits {
-			r.Observe(c.Chunk)
+			r.replan(c)
 			return nil
 		}
 	}
 	return r.Calls.Copy(ctx, c.Target, r.Records.Config(c.Chunk, &rec), c.Source, c.Salvage, c.Share)
+}
+
+// replan withdraws a copy that has not been ordered, and has the planner look at its chunk again.
+// That counts as no failure.
+func (r *Repairer) replan(c repair.Command) {
+	r.mu.Lock()
+	r.withdrawLocked(c)
+	r.mu.Unlock()
+	r.Observe(c.Chunk)
+}
+
+// withdrawLocked ends a copy without a backoff, unless it has failed meanwhile.
+func (r *Repairer) withdrawLocked(c repair.Command) {
+	if r.inFlight[c.Chunk].target == c.Target {
+		delete(r.inFlight, c.Chunk)
+		r.planner.Withdraw(c.Chunk)
+		r.changes++ // the next scan counts the chunk if it has no target now
+	}
 }
 
 // trim executes a Reconfigure command, which usually shrinks the configuration. It first checks

@@ -61,19 +61,22 @@ func (r *Repairer) MeasuredSize(id dfs.ChunkID, version dfs.Version) int64 {
 	return r.measuredLocked(id, version)
 }
 
-// EstimatedSize returns the free space without which the planner tries no copy of a chunk. It is 0
-// after an error, and if a stray may be completed with less.
-func (r *Repairer) EstimatedSize(id dfs.ChunkID) int64 {
-	v, err := r.Meta.View()
+// WriterWaits hurries the repair of a chunk that has too few replicas to be written. It returns the
+// free space without which the planner tries no copy, or 0 after an error.
+func (r *Repairer) WriterWaits(id dfs.ChunkID) (needBytes int64) {
+	rec, err := r.Records.Chunk(id)
 	if err != nil {
 		return 0
 	}
-	defer v.Close()
-	rec, ok, err := v.Chunk(id)
-	if !ok || err != nil || len(r.StraysOf(id)) > 0 {
-		return 0
+	estimate := r.sizeOf(&rec)
+	r.mu.Lock()
+	planned := r.planner.Hurry(id, time.Now())
+	needBytes = r.plannedSizeLocked(id, &rec, estimate)
+	r.mu.Unlock()
+	if !planned { // It had no target, and a small gain of space triggers no scan.
+		r.Observe(id)
 	}
-	return bytesOf(v, &rec)
+	return needBytes
 }
 
 // plannedSizeLocked returns the size with which the planner looks for a target. A copy that
@@ -86,8 +89,8 @@ func (r *Repairer) plannedSizeLocked(id dfs.ChunkID, rec *chunks.Record, estimat
 }
 
 // measure asks the source of a planned copy for its size, and corrects the copy's timeout and its
-// share of the limits. If the target has no room for it, measure withdraws the copy and returns
-// false. The planner then chooses a target for the measured size.
+// share of the limits. It returns false if the target has no room for the copy. The planner then
+// chooses targets for the measured size.
 func (r *Repairer) measure(ctx context.Context, c repair.Command, rec *chunks.Record) (fits bool, err error) {
 	state, err := r.Calls.StatWithin(ctx, chunkcalls.MeasureTimeout, c.Source, c.Chunk)
 	if err != nil {
@@ -108,11 +111,5 @@ func (r *Repairer) measure(ctx context.Context, c repair.Command, rec *chunks.Re
 	}
 	order.size = size
 	r.inFlight[c.Chunk] = order
-	if r.planner.Resize(c.Chunk, size, time.Now()) || r.plannedSizeLocked(c.Chunk, rec, c.Size) == c.Size {
-		return true, nil
-	}
-	delete(r.inFlight, c.Chunk)
-	r.planner.Withdraw(c.Chunk)
-	r.changes++ // the next scan counts the chunk if it has no target now
-	return false, nil
+	return r.planner.Resize(c.Chunk, size, time.Now()) || r.plannedSizeLocked(c.Chunk, rec, c.Size) == c.Size, nil
 }

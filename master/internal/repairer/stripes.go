@@ -188,9 +188,8 @@ func (r *Repairer) rebuild(ctx context.Context, c repair.Command) {
 		r.salvageStripe(ctx, c.Chunk)
 	}
 	r.mu.Lock()
-	if outdated && r.inFlight[c.Chunk].target == c.Target {
-		delete(r.inFlight, c.Chunk)
-		r.planner.Withdraw(c.Chunk)
+	if outdated {
+		r.withdrawLocked(c)
 	}
 	r.endCopyLocked(c.Chunk, c.Target, err != nil)
 	r.mu.Unlock()
