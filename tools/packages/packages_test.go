@@ -190,11 +190,11 @@ func (u *unpacked) command(t *testing.T, root string, args ...string) *exec.Cmd 
 
 // testImage reads the image as runtimes do, and runs a cluster in it.
 func testImage(t *testing.T, program string) {
-	data, err := image(program, release(testVersion))
+	data, err := image(program, release(testVersion, time.Time{}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := image(program, release(testVersion))
+	again, err := image(program, release(testVersion, time.Time{}))
 	if err != nil || !bytes.Equal(data, again) {
 		t.Errorf("a second image of the same binary differs: %v", err)
 	}
@@ -273,7 +273,7 @@ func testDeb(t *testing.T, program string) {
 	if err := os.WriteFile(small, []byte("#!/bin/sh\nexec "+program+" \"$@\"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := systemPackages(small, "arm64", program, small, release(testVersion), out); err != nil {
+	if err := systemPackages(small, "arm64", program, small, release(testVersion, time.Time{}), out); err != nil {
 		t.Fatal(err)
 	}
 	debs, err := filepath.Glob(filepath.Join(out, "dfs_1.2.3+4.gabc_arm64.deb"))
