@@ -78,7 +78,7 @@ twice = {test = "p TestClamp", in = "p/p.go", old = "max", new = "min"}
 syntax = {test = "p TestClamp", in = "p/p.go", old = "9", new = "nine"}`
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, fstest.MapFS{
-		"go.mod": {Data: []byte("module m\ngo 1.26\n")}, "p/p.go": {Data: []byte(product)},
+		"go.mod": {Data: []byte("module m\ngo 1.27\n")}, "p/p.go": {Data: []byte(product)},
 		"p/p_test.go": {Data: []byte(tests)}, tableDir + "/t.toml": {Data: []byte(table)},
 	}); err != nil {
 		t.Fatal(err)

@@ -55,7 +55,7 @@ func TestRunsContinue(t *testing.T) {
 	}
 	t.Chdir(t.TempDir())
 	must(t, os.CopyFS(".", fstest.MapFS{
-		"go.mod": {Data: []byte("module m\ngo 1.26\n")}, ".gitignore": {Data: []byte("/out\n")},
+		"go.mod": {Data: []byte("module m\ngo 1.27\n")}, ".gitignore": {Data: []byte("/out\n")},
 		"a/p_test.go": source(`
 			func TestScaled(t *testing.T) { ran(t); t.Run("sub", func(t *testing.T) { t.Log("` + suite.FewerCases + `") }) }
 			func TestRapid(t *testing.T) { ran(t); t.Log("[rapid] OK, passed 20 tests") }

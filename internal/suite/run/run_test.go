@@ -163,7 +163,7 @@ func TestOutcomes(t *testing.T) {
 	}
 	t.Chdir(t.TempDir())
 	must(t, os.CopyFS(".", fstest.MapFS{
-		"go.mod": {Data: []byte("module m\ngo 1.26\n")},
+		"go.mod": {Data: []byte("module m\ngo 1.27\n")},
 		"a/p/p_test.go": source(`
 			func TestPasses(t *testing.T) { t.Log("noise") }
 			func TestFails(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Error("the cause") }) }

@@ -2,7 +2,7 @@
 // need most of Kubernetes.
 module dfs/tools/kubernetes/sidecars
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	github.com/kubernetes-csi/external-provisioner/v6/cmd/csi-provisioner
