@@ -2,6 +2,7 @@ package chunkserver
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -193,10 +194,8 @@ func (c Config) Validate() error {
 		}
 		seen[d.Name] = true
 	}
-	for _, m := range c.Masters {
-		if m == "" {
-			return bad("a master's address is empty")
-		}
+	if slices.Contains(c.Masters, "") {
+		return bad("a master's address is empty")
 	}
 	return nil
 }

@@ -86,8 +86,7 @@ func react(sig syscall.Signal, change func(*sigaction)) error {
 }
 
 func errnoName(err error) string {
-	var e syscall.Errno
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[syscall.Errno](err); ok {
 		return unix.ErrnoName(e)
 	}
 	return err.Error()

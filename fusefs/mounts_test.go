@@ -398,7 +398,7 @@ func TestHugeDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	var peak int
-	for _, line := range strings.Split(string(status), "\n") {
+	for line := range strings.SplitSeq(string(status), "\n") {
 		if strings.HasPrefix(line, "VmHWM:") {
 			fmt.Sscanf(line, "VmHWM: %d", &peak)
 		}

@@ -22,7 +22,7 @@ import (
 func aclOf(t testing.TB, text string) []byte {
 	t.Helper()
 	var entries []namespace.ACLEntry
-	for _, field := range strings.Fields(text) {
+	for field := range strings.FieldsSeq(text) {
 		e, parts := namespace.ACLEntry{}, strings.Split(field, ":")
 		e.Tag = map[byte]namespace.ACLTag{'u': namespace.ACLOwner, 'g': namespace.ACLOwnerGroup, 'm': namespace.ACLMask, 'o': namespace.ACLOther}[field[0]]
 		if _, err := fmt.Sscan(parts[1], &e.ID); err == nil {

@@ -327,7 +327,7 @@ func checkLog(p interface {
 		p.Fatalf("%v", err)
 	}
 	next := make([]int, writers)
-	for _, line := range strings.Split(strings.TrimSuffix(string(b), "\n"), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSuffix(string(b), "\n"), "\n") {
 		var w, i int
 		if _, err := fmt.Sscanf(line, "writer %d line %d", &w, &i); err != nil || w < 0 || w >= writers {
 			p.Fatalf("torn line %q", line)

@@ -244,7 +244,7 @@ func TestEveryCallDecided(t *testing.T) {
 		"SetPolicy": "setpolicy", "GetPolicy": "getpolicy", "ListPolicies": "", "PolicyStatus": "",
 		"ChangeNames": "", "Batch": "", "Witness": "", // a line for each change, once it is committed
 	}
-	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline StoreContent GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListQuotas ListSnapshotDirs ListSettings ListMasters ListKeys CheckKey KeepKeys CheckSignature") {
+	for m := range strings.FieldsSeq("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline StoreContent GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListQuotas ListSnapshotDirs ListSettings ListMasters ListKeys CheckKey KeepKeys CheckSignature") {
 		ops[m] = "" // it carries data, leases or metrics
 	}
 	methods := dfsv1.File_dfs_v1_master_proto.Services().ByName("Master").Methods()

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -179,9 +180,7 @@ func TestFlippedBitInMasterFiles(t *testing.T) {
 		for _, name := range names {
 			off := rng.IntN(len(files[name]))
 			damaged := map[string][]byte{}
-			for n, b := range files {
-				damaged[n] = b
-			}
+			maps.Copy(damaged, files)
 			b := slices.Clone(files[name])
 			b[off] ^= 1 << rng.IntN(8)
 			damaged[name] = b

@@ -118,7 +118,7 @@ func TestSnapshotsByInode(t *testing.T) {
 		who, inodes := client.Caller{UID: 1000, GID: 1000}, c.Inodes()
 		walk := func(name string) (a client.Attr, err error) {
 			a.Inode = client.RootInode
-			for _, element := range strings.Split(name, "/") {
+			for element := range strings.SplitSeq(name, "/") {
 				if _, err = inodes.GetAttr(ctx, a.Inode); err == nil { // the kernel checks the permission
 					a, err = inodes.Lookup(ctx, who, a.Inode, []byte(element))
 				}

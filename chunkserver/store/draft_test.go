@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -123,9 +124,7 @@ func TestDraftFailsAtEveryOperation(t *testing.T) {
 	image, data := codedOriginal(t)
 	faults := map[string]vfstest.Fault{"no space": {Err: vfstest.NoSpace}, "dead after": faultKinds["dead after"]}
 	if suite.Scale(t, 0, 1) == 1 {
-		for name, fault := range faultKinds {
-			faults[name] = fault
-		}
+		maps.Copy(faults, faultKinds)
 	}
 	for _, id := range []dfs.ChunkID{testStripe, testChunk} {
 		want, put := snapshot{true, data, 20, 2}, func(s *Store) error { return storeDecoded(s, image, 20, data, 7) }

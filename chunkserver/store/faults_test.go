@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"dfs/internal/dfs"
@@ -432,12 +433,7 @@ func operations(t *testing.T) (numbers []int) {
 
 // oneOf reports whether got is among the snapshots.
 func oneOf(got snapshot, of ...snapshot) bool {
-	for _, s := range of {
-		if got.equal(s) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(of, got.equal)
 }
 
 // checkKilled checks that a process kill lost nothing.

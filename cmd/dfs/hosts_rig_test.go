@@ -110,8 +110,7 @@ func (h *host) typed(line string, more ...string) (string, error) {
 // output runs a command to completion. Its error includes the command's messages.
 func output(line string, cmd *exec.Cmd) (string, error) {
 	out, err := cmd.Output()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = fmt.Errorf("%s: %w: %s", line, err, exit.Stderr)
 	}
 	return string(out), err

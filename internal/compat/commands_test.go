@@ -169,7 +169,7 @@ func (p *program) help(now facts, command string) {
 	now["command "+command] = "there"
 	option := regexp.MustCompile(`^ {2,}(-[^ ,]+(?:, -[^ ,]+)*)(?: (\S.*?))? {2,}(.*)$`)
 	standard := regexp.MustCompile(`\(default ([^:)][^)]*)\)`)
-	for _, line := range strings.Split(page, "\n") {
+	for line := range strings.SplitSeq(page, "\n") {
 		m := option.FindStringSubmatch(line)
 		if m == nil {
 			continue

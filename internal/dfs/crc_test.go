@@ -26,7 +26,7 @@ func TestCRCKnownAnswer(t *testing.T) {
 
 func TestCombineCRC(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	for i := 0; i < 500; i++ {
+	for range 500 {
 		a, b := randomBytes(rng, rng.IntN(300)), randomBytes(rng, rng.IntN(9000))
 		if got, want := CombineCRC(CRC(a), CRC(b), int64(len(b))), CRC(append(slices.Clone(a), b...)); got != want {
 			t.Fatalf("CombineCRC of %d and %d bytes = %08x, want %08x", len(a), len(b), got, want)
@@ -47,7 +47,7 @@ func TestZeroCRC(t *testing.T) {
 
 func TestBlockCRCs(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
-	for i := 0; i < 300; i++ {
+	for range 300 {
 		off, data := rng.Int64N(3*BlockSize), randomBytes(rng, rng.IntN(4*BlockSize))
 		got := BlockCRCs(off, data)
 		if len(got) != BlockPieces(off, int64(len(data))) {

@@ -34,7 +34,7 @@ func SplitPath(path []byte) ([][]byte, error) {
 		return nil, dfserr.Errorf(dfserr.ErrNameTooLong, "path %.32q… is %d bytes long, the limit is %d", path, len(path), PathMax)
 	}
 	var names [][]byte
-	for _, c := range bytes.Split(path, []byte{'/'}) {
+	for c := range bytes.SplitSeq(path, []byte{'/'}) {
 		if len(c) == 0 || string(c) == "." {
 			continue
 		}

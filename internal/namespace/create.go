@@ -2,6 +2,7 @@ package namespace
 
 import (
 	"math/bits"
+	"slices"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -135,10 +136,8 @@ func (a *CreateArgs) check() (uint32, error) {
 			return 0, dfserr.Errorf(dfserr.ErrNameTooLong, "create %q: the link's target is %d bytes long, the limit is %d",
 				a.Name, len(a.Target), dfs.SymlinkMax)
 		}
-		for _, c := range a.Target {
-			if c == 0 {
-				return 0, dfserr.Errorf(dfserr.ErrInvalid, "create %q: the link's target contains a NUL byte", a.Name)
-			}
+		if slices.Contains(a.Target, 0) {
+			return 0, dfserr.Errorf(dfserr.ErrInvalid, "create %q: the link's target contains a NUL byte", a.Name)
 		}
 	case TypeBlock, TypeChar:
 	default:

@@ -303,7 +303,7 @@ func (kernel) tree() ([]string, error) {
 		buf := make([]byte, 1000)
 		n, _ := unix.Llistxattr(path, buf)
 		var xattrs []string
-		for _, x := range bytes.Split(buf[:max(n, 0)], []byte{0}) {
+		for x := range bytes.SplitSeq(buf[:max(n, 0)], []byte{0}) {
 			if len(x) > 0 {
 				xattrs = append(xattrs, string(x))
 			}

@@ -31,6 +31,8 @@
 package namespace
 
 import (
+	"slices"
+
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -89,12 +91,7 @@ func (c Caller) InGroup(gid uint32) bool {
 	if c.GID == gid {
 		return true
 	}
-	for _, g := range c.Groups {
-		if g == gid {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(c.Groups, gid)
 }
 
 // Env is the context of an operation, besides the state and the arguments.

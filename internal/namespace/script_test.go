@@ -52,7 +52,7 @@ func TestScripts(t *testing.T) {
 func runScript(t *testing.T, text string) string {
 	w := newWorld(t)
 	var out strings.Builder
-	for _, line := range strings.Split(strings.TrimRight(text, "\n"), "\n") {
+	for line := range strings.SplitSeq(strings.TrimRight(text, "\n"), "\n") {
 		switch {
 		case line == "" || strings.HasPrefix(line, "#"):
 			out.WriteString(line + "\n")

@@ -138,7 +138,7 @@ func dirs(files []string) []string {
 func listFiles(root string) ([]string, error) {
 	var files []string
 	if out, err := exec.Command("git", "-C", root, "ls-files", "-co", "--exclude-standard", "-z").Output(); err == nil {
-		for _, name := range bytes.Split(bytes.TrimRight(out, "\x00"), []byte{0}) {
+		for name := range bytes.SplitSeq(bytes.TrimRight(out, "\x00"), []byte{0}) {
 			if info, err := os.Stat(filepath.Join(root, string(name))); err == nil && info.Mode().IsRegular() {
 				files = append(files, string(name))
 			}

@@ -207,10 +207,8 @@ func checkReplicas(replicas []dfs.ServerID) error {
 		return dfserr.Errorf(dfserr.ErrInvalid, "a chunk on %d servers, the limit is %d", len(replicas), dfs.MaxReplication)
 	}
 	for i, s := range replicas {
-		for _, o := range replicas[:i] {
-			if s == o {
-				return dfserr.Errorf(dfserr.ErrInvalid, "a chunk twice on server %s", s)
-			}
+		if slices.Contains(replicas[:i], s) {
+			return dfserr.Errorf(dfserr.ErrInvalid, "a chunk twice on server %s", s)
 		}
 		if s == 0 {
 			return dfserr.Errorf(dfserr.ErrInvalid, "a chunk on server 0")

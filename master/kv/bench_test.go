@@ -146,7 +146,7 @@ func BenchmarkGet(b *testing.B) {
 
 func load(b testing.TB, db *DB, keys uint64) {
 	value := make([]byte, 150)
-	for i := uint64(0); i < keys; i++ {
+	for i := range keys {
 		txn := db.Begin(dfs.Index(i + 1))
 		binary.BigEndian.PutUint64(value, i)
 		must(b, txn.Set(key("i/", i), append([]byte(nil), value...)))

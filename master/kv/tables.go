@@ -30,9 +30,7 @@ func verifyTables(path string, tables []tableInfo) error {
 		wg    sync.WaitGroup
 	)
 	for range min(runtime.GOMAXPROCS(0), maxVerifiers, len(tables)) {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			var v tableVerifier
 			for t := range next {
 				name := table.NewFilename(t.id, path)
@@ -40,7 +38,7 @@ func verifyTables(path string, tables []tableInfo) error {
 					first.set(fmt.Errorf("table %s: %w", name, err))
 				}
 			}
-		}()
+		})
 	}
 	for _, t := range tables {
 		if first.get() != nil {

@@ -202,13 +202,11 @@ func (g *group) leader(except string) (string, *Node) {
 		if id == except {
 			continue
 		}
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			if n.WaitLeader(ctx) == nil {
 				found <- id
 			}
-		}()
+		})
 	}
 	defer wg.Wait()
 	defer cancel()

@@ -451,16 +451,14 @@ func (s *snapshotStore) stream(r record) (*raft.SnapshotMeta, io.ReadCloser, err
 		return nil, nil, fmt.Errorf("measure snapshot of index %d: %w", r.index, err)
 	}
 	pr, pw := io.Pipe()
-	s.wg.Add(1)
-	go func() {
-		defer s.wg.Done()
+	s.wg.Go(func() {
 		var sent counter
 		err := s.state.WriteStream(s.ctx, r.state, io.MultiWriter(pw, &sent))
 		if err == nil && sent.n < r.size {
 			_, err = pw.Write(make([]byte, r.size-sent.n))
 		}
 		_ = pw.CloseWithError(err) // always nil
-	}()
+	})
 	return r.meta(), pr, nil
 }
 

@@ -33,7 +33,7 @@ func TestScripts(t *testing.T) {
 			var out strings.Builder
 			var command []string
 			expecting := false
-			for _, line := range strings.Split(strings.TrimRight(string(text), "\n")+"\n", "\n") {
+			for line := range strings.SplitSeq(strings.TrimRight(string(text), "\n")+"\n", "\n") {
 				switch {
 				case expecting && line != "": // old expectation
 				case expecting:
@@ -149,7 +149,7 @@ func (s *script) print(out *strings.Builder, a Assessment) {
 // args splits "k=v k=v flag".
 func (s *script) args(text string) map[string]string {
 	m := map[string]string{}
-	for _, f := range strings.Fields(text) {
+	for f := range strings.FieldsSeq(text) {
 		k, v, _ := strings.Cut(f, "=")
 		m[k] = v
 	}

@@ -219,7 +219,7 @@ func (m *masterService) Create(_ context.Context, r *dfsv1.CreateRequest) (*dfsv
 	return handle(c, "Create", r, r.GetHeader(), func() (*dfsv1.OpenReply, error) {
 		if r.GetMakeParents() {
 			at := "/"
-			for _, name := range strings.Split(string(r.GetParent().GetPath()), "/") {
+			for name := range strings.SplitSeq(string(r.GetParent().GetPath()), "/") {
 				if name == "" {
 					continue
 				}

@@ -77,7 +77,7 @@ func (p Processes) Groups(pid uint32) (groups []uint32, seen bool) {
 	if !ok {
 		return nil, false
 	}
-	for _, s := range strings.Fields(lines[0]) {
+	for s := range strings.FieldsSeq(lines[0]) {
 		if n, err := strconv.ParseUint(s, 10, 32); err == nil {
 			groups = append(groups, uint32(n))
 		}

@@ -102,7 +102,7 @@ func (t *tree) lookupLocked(op, name string) (*node, error) {
 	if name == "." {
 		return n, nil
 	}
-	for _, part := range strings.Split(name, "/") {
+	for part := range strings.SplitSeq(name, "/") {
 		if !n.mode.IsDir() {
 			return nil, pathErr(op, name, errNotDir)
 		}

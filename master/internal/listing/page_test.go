@@ -60,7 +60,7 @@ func TestPageHasEveryAttribute(t *testing.T) {
 	}
 	// By name, so that an attribute without a column is noticed.
 	columns := reflect.ValueOf(e).Elem()
-	fields := reflect.TypeOf(dfsv1.Attr{})
+	fields := reflect.TypeFor[dfsv1.Attr]()
 	targets := e.GetSymlinkTargets()
 	for i, a := range want {
 		for f := range fields.NumField() {

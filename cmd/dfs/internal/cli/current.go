@@ -276,7 +276,7 @@ func (env *Env) DropCurrent(ctx context.Context, masters []string) {
 func listening(ctx context.Context, masters string) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	for _, address := range strings.Split(masters, ",") {
+	for address := range strings.SplitSeq(masters, ",") {
 		var d net.Dialer
 		if conn, err := hosts.Try(ctx, d.DialContext, "tcp", address); err == nil {
 			return conn.Close() == nil

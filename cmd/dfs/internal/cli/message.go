@@ -45,8 +45,7 @@ func WithPath(path string, err error) error {
 	if err == nil {
 		return nil
 	}
-	var known *OperandError
-	if errors.As(err, &known) {
+	if _, ok := errors.AsType[*OperandError](err); ok {
 		return err
 	}
 	if client.QuotaMessage(err) != "" { // it names the directory

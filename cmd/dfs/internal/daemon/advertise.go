@@ -55,8 +55,7 @@ func AdvertisedAddr(specified, listen string, masters ...string) (string, error)
 // localAddrFor returns this machine's source address on the route to address. It sends no packet.
 func localAddrFor(address string) (string, error) {
 	conn, err := hosts.Try(context.Background(), new(net.Dialer).DialContext, "udp", address)
-	var unknown *net.DNSError
-	if errors.As(err, &unknown) {
+	if unknown, ok := errors.AsType[*net.DNSError](err); ok {
 		return "", fmt.Errorf("cannot resolve host %s: %w", unknown.Name, unknown)
 	}
 	if err != nil {

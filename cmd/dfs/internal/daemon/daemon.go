@@ -492,8 +492,7 @@ func PortFree(ctx context.Context, address string) error {
 
 // opCause unwraps a net.OpError.
 func opCause(err error) error {
-	var op *net.OpError
-	if errors.As(err, &op) {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
 		return op.Err
 	}
 	return err

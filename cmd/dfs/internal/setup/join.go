@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -349,10 +350,8 @@ func tokenArgs(ctx context.Context, env *cli.Env, args []string, roles ...auth.R
 	if err != nil {
 		return nil, token, err
 	}
-	for _, r := range roles {
-		if r == token.Role {
-			return masters, token, nil
-		}
+	if slices.Contains(roles, token.Role) {
+		return masters, token, nil
 	}
 	if token.Role.Numbered() {
 		return nil, token, fmt.Errorf("this is a %s token; use it with 'dfs join'", token.Role)

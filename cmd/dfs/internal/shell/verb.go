@@ -502,8 +502,7 @@ func (sh *Shell) EachItem(ctx context.Context, items []Operand, missing, do func
 		default:
 			err = cli.Failure(item.Shown, fs.ErrNotExist)
 		}
-		var usage *cli.UsageError
-		if errors.As(err, &usage) {
+		if _, ok := errors.AsType[*cli.UsageError](err); ok {
 			return err
 		}
 		sh.Fail(cli.WithPath(item.Shown, err))
