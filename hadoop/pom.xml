@@ -6,7 +6,7 @@
   <version>1</version>
 
   <properties>
-    <!-- The jar is compiled against the oldest Hadoop that it supports. -->
+    <!-- The jar runs in its users' Hadoop, so it is compiled for the oldest Hadoop and Java that it supports. -->
     <hadoop.version>3.3.0</hadoop.version>
     <output>${project.basedir}/../out/hadoop</output>
     <maven.compiler.release>8</maven.compiler.release>
@@ -31,11 +31,11 @@
     <plugins>
       <plugin>
         <artifactId>maven-resources-plugin</artifactId>
-        <version>3.3.1</version>
+        <version>3.5.0</version>
       </plugin>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.13.0</version>
+        <version>3.16.0</version>
         <configuration>
           <failOnWarning>true</failOnWarning>
           <!-- The exceptions are about the age of Java 8, and about other projects' jars. -->
@@ -44,7 +44,7 @@
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>3.5.2</version>
+        <version>3.7.0</version>
         <configuration>
           <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC</argLine>
           <workingDirectory>${output}</workingDirectory>
@@ -55,7 +55,7 @@
       </plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
-        <version>3.4.2</version>
+        <version>3.5.1</version>
       </plugin>
     </plugins>
   </build>
@@ -64,7 +64,9 @@
     <profile>
       <id>check</id>
       <properties>
-        <hadoop.version>3.4.2</hadoop.version>
+        <hadoop.version>3.5.0</hadoop.version>
+        <junit.version>6.1.3</junit.version>
+        <maven.compiler.testRelease>25</maven.compiler.testRelease>
         <output>${project.basedir}/../out/hadoop-check</output>
         <maven.test.skip>false</maven.test.skip>
       </properties>
@@ -84,33 +86,39 @@
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
-          <groupId>junit</groupId>
-          <artifactId>junit</artifactId>
-          <version>4.13.2</version>
+          <groupId>org.junit.jupiter</groupId>
+          <artifactId>junit-jupiter</artifactId>
+          <version>${junit.version}</version>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.junit.platform</groupId>
+          <artifactId>junit-platform-console</artifactId>
+          <version>${junit.version}</version>
           <scope>test</scope>
         </dependency>
         <dependency>
           <groupId>org.assertj</groupId>
           <artifactId>assertj-core</artifactId>
-          <version>3.12.2</version>
+          <version>3.12.2</version> <!-- Hadoop's suites do not link with later ones. -->
           <scope>test</scope>
         </dependency>
         <dependency>
           <groupId>org.apache.commons</groupId>
           <artifactId>commons-lang3</artifactId>
-          <version>3.17.0</version>
+          <version>3.22.0</version>
           <scope>test</scope>
         </dependency>
         <dependency>
           <groupId>commons-io</groupId>
           <artifactId>commons-io</artifactId>
-          <version>2.16.1</version>
+          <version>2.22.0</version>
           <scope>test</scope>
         </dependency>
         <dependency>
           <groupId>org.apache.hadoop.thirdparty</groupId>
           <artifactId>hadoop-shaded-guava</artifactId>
-          <version>1.4.0</version>
+          <version>1.6.0</version>
           <scope>test</scope>
         </dependency>
         <dependency>
@@ -122,26 +130,26 @@
         <dependency>
           <groupId>org.eclipse.jetty</groupId>
           <artifactId>jetty-util</artifactId>
-          <version>9.4.57.v20241219</version>
+          <version>9.4.58.v20250814</version>
           <scope>test</scope>
         </dependency>
         <dependency>
           <groupId>com.puppycrawl.tools</groupId>
           <artifactId>checkstyle</artifactId>
-          <version>9.3</version>
+          <version>14.6.0</version>
           <scope>test</scope>
         </dependency>
         <dependency>
           <groupId>org.mockito</groupId>
           <artifactId>mockito-core</artifactId>
-          <version>4.11.0</version>
+          <version>5.25.0</version>
           <scope>test</scope>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
           <groupId>io.delta</groupId>
           <artifactId>delta-storage</artifactId>
-          <version>3.3.2</version>
+          <version>4.5.0</version>
           <scope>test</scope>
           <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
         </dependency>

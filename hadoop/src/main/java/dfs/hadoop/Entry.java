@@ -107,16 +107,21 @@ final class Entry {
     UserPrincipalLookupService accounts = path.getFileSystem().getUserPrincipalLookupService();
     PosixFileAttributeView view =
         Files.getFileAttributeView(guarded(), PosixFileAttributeView.class, NOFOLLOW_LINKS);
+    GroupPrincipal newGroup;
     try {
-      GroupPrincipal newGroup = group == null ? null : accounts.lookupPrincipalByGroupName(group);
-      if (user != null) {
+      newGroup = group == null ? null : accounts.lookupPrincipalByGroupName(group);
+    } catch (UserPrincipalNotFoundException e) { // On Java 25, it does not have the name.
+      throw new IOException("this machine has no group " + group, e);
+    }
+    if (user != null) {
+      try {
         view.setOwner(accounts.lookupPrincipalByName(user));
+      } catch (UserPrincipalNotFoundException e) {
+        throw new IOException("this machine has no user " + user, e);
       }
-      if (newGroup != null) {
-        view.setGroup(newGroup);
-      }
-    } catch (UserPrincipalNotFoundException e) {
-      throw new IOException("this machine has no user or group " + e.getName(), e);
+    }
+    if (newGroup != null) {
+      view.setGroup(newGroup);
     }
   }
 

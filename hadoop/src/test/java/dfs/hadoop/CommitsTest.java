@@ -2,8 +2,8 @@ package dfs.hadoop;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.apache.hadoop.test.LambdaTestUtils.intercept;
-import static org.junit.Assert.assertEquals;
-import static org.junit.Assert.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.delta.storage.HDFSLogStore;
 import java.io.IOException;
@@ -21,7 +21,7 @@ import org.apache.hadoop.fs.FileAlreadyExistsException;
 import org.apache.hadoop.fs.FileContext;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
-import org.junit.Test;
+import org.junit.jupiter.api.Test;
 
 /** Of several writers, on one mount or two, exactly one wins. */
 public class CommitsTest extends Rig {

@@ -28,12 +28,10 @@ import org.apache.hadoop.fs.contract.AbstractContractSetTimesTest;
 import org.apache.hadoop.fs.contract.AbstractContractUnbufferTest;
 import org.apache.hadoop.fs.contract.AbstractContractVectoredReadTest;
 import org.apache.hadoop.fs.contract.AbstractFSContract;
-import org.junit.Before;
-import org.junit.experimental.runners.Enclosed;
-import org.junit.runner.RunWith;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Nested;
 
 /** Hadoop's own suites, except for those of features that the adapter refuses. */
-@RunWith(Enclosed.class)
 public class ContractTest {
   private static AbstractFSContract contract() {
     Configuration conf = Rig.conf("a");
@@ -64,112 +62,128 @@ public class ContractTest {
     };
   }
 
-  public static class Append extends AbstractContractAppendTest {
+  @Nested
+  class Append extends AbstractContractAppendTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class BulkDelete extends AbstractContractBulkDeleteTest {
+  @Nested
+  class BulkDelete extends AbstractContractBulkDeleteTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class ContentSummary extends AbstractContractContentSummaryTest {
+  @Nested
+  class ContentSummary extends AbstractContractContentSummaryTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class CopyFromLocal extends AbstractContractCopyFromLocalTest {
+  @Nested
+  class CopyFromLocal extends AbstractContractCopyFromLocalTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class Create extends AbstractContractCreateTest {
+  @Nested
+  class Create extends AbstractContractCreateTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class Delete extends AbstractContractDeleteTest {
+  @Nested
+  class Delete extends AbstractContractDeleteTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class GetEnclosingRoot extends AbstractContractGetEnclosingRoot {
+  @Nested
+  class GetEnclosingRoot extends AbstractContractGetEnclosingRoot {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class GetFileStatus extends AbstractContractGetFileStatusTest {
+  @Nested
+  class GetFileStatus extends AbstractContractGetFileStatusTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class Mkdir extends AbstractContractMkdirTest {
+  @Nested
+  class Mkdir extends AbstractContractMkdirTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class Open extends AbstractContractOpenTest {
+  @Nested
+  class Open extends AbstractContractOpenTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class Rename extends AbstractContractRenameTest {
+  @Nested
+  class Rename extends AbstractContractRenameTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class RootDirectory extends AbstractContractRootDirectoryTest {
+  @Nested
+  class RootDirectory extends AbstractContractRootDirectoryTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class Seek extends AbstractContractSeekTest {
+  @Nested
+  class Seek extends AbstractContractSeekTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class SetTimes extends AbstractContractSetTimesTest {
+  @Nested
+  class SetTimes extends AbstractContractSetTimesTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class Unbuffer extends AbstractContractUnbufferTest {
+  @Nested
+  class Unbuffer extends AbstractContractUnbufferTest {
     @Override
     protected AbstractFSContract createContract(Configuration conf) {
       return contract();
     }
   }
 
-  public static class VectoredRead extends AbstractContractVectoredReadTest {
+  @Nested
+  class VectoredRead extends AbstractContractVectoredReadTest {
     public VectoredRead(String bufferType) {
       super(bufferType);
     }
@@ -180,22 +194,25 @@ public class ContractTest {
     }
   }
 
-  public static class Base extends FileSystemContractBaseTest {
-    @Before
+  @Nested
+  class Base extends FileSystemContractBaseTest {
+    @BeforeEach
     public void connect() throws IOException {
       fs = Rig.on("a");
     }
   }
 
-  public static class ContextPermission extends FileContextPermissionBase {
+  @Nested
+  class ContextPermission extends FileContextPermissionBase {
     @Override
     protected FileContext getFileContext() throws IOException {
       return Rig.context();
     }
   }
 
-  public static class ContextCreateMkdir extends FileContextCreateMkdirBaseTest {
-    @Before
+  @Nested
+  class ContextCreateMkdir extends FileContextCreateMkdirBaseTest {
+    @BeforeEach
     @Override
     public void setUp() throws Exception {
       fc = Rig.context();
@@ -203,8 +220,9 @@ public class ContractTest {
     }
   }
 
-  public static class ContextOperations extends FileContextMainOperationsBaseTest {
-    @Before
+  @Nested
+  class ContextOperations extends FileContextMainOperationsBaseTest {
+    @BeforeEach
     @Override
     public void setUp() throws Exception {
       fc = Rig.context();
@@ -217,8 +235,9 @@ public class ContractTest {
     }
   }
 
-  public static class ContextUtil extends FileContextUtilBase {
-    @Before
+  @Nested
+  class ContextUtil extends FileContextUtilBase {
+    @BeforeEach
     @Override
     public void setUp() throws Exception {
       fc = Rig.context();
@@ -226,8 +245,9 @@ public class ContractTest {
     }
   }
 
-  public static class ContextUri extends FileContextURIBase {
-    @Before
+  @Nested
+  class ContextUri extends FileContextURIBase {
+    @BeforeEach
     @Override
     public void setUp() throws Exception {
       fc1 = Rig.context();

@@ -1,8 +1,8 @@
 package dfs.hadoop;
 
 import static org.apache.hadoop.test.LambdaTestUtils.intercept;
-import static org.junit.Assert.assertEquals;
-import static org.junit.Assert.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.net.URI;
@@ -11,7 +11,7 @@ import java.util.concurrent.TimeUnit;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.FsShell;
-import org.junit.Test;
+import org.junit.jupiter.api.Test;
 
 /** The adapter meets what only other clients can make: links, flags, snapshots and more mounts. */
 public class CrossingsTest extends Rig {
@@ -21,7 +21,7 @@ public class CrossingsTest extends Rig {
         + "$DFS snapshot create " + dir + "/3/z s");
     for (String tree : new String[] {"1", "2", "3", "3/z", "4/a"}) {
       intercept(IOException.class, () -> fs.delete(path(tree), true));
-      assertEquals(tree, "8", sh("find -type f | wc -l"));
+      assertEquals("8", sh("find -type f | wc -l"), tree);
     }
     sh("$DFS snapshot create " + dir + " s");
     assertTrue(fs.delete(path("1/a"), true));

@@ -1,14 +1,14 @@
 package dfs.hadoop;
 
 import static org.apache.hadoop.test.LambdaTestUtils.intercept;
-import static org.junit.Assert.assertEquals;
-import static org.junit.Assert.assertFalse;
-import static org.junit.Assert.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.hbase.regionserver.wal.LogWriter;
-import org.junit.Test;
+import org.junit.jupiter.api.Test;
 
 /** HBase gets no log, and other programs do. */
 public class HbaseTest extends Rig {

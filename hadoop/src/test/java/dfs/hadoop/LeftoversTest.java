@@ -1,9 +1,9 @@
 package dfs.hadoop;
 
-import static org.junit.Assert.assertEquals;
-import static org.junit.Assert.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import org.junit.Test;
+import org.junit.jupiter.api.Test;
 
 /** A recursive delete finishes those that were interrupted in the same directory. */
 public class LeftoversTest extends Rig {

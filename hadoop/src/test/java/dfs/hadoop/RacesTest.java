@@ -1,9 +1,9 @@
 package dfs.hadoop;
 
-import static org.junit.Assert.assertEquals;
-import static org.junit.Assert.assertFalse;
-import static org.junit.Assert.assertThrows;
-import static org.junit.Assert.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.FileNotFoundException;
 import java.io.IOException;
@@ -18,8 +18,8 @@ import org.apache.hadoop.fs.LocatedFileStatus;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.RemoteIterator;
 import org.apache.hadoop.fs.permission.FsPermission;
-import org.junit.Test;
-import org.junit.function.ThrowingRunnable;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
 
 /** A call takes several system calls, between which others change the files. */
 public class RacesTest extends Rig {
@@ -114,7 +114,7 @@ public class RacesTest extends Rig {
     Entry fresh = mount.resolve(dir + "/real/g", true);
     sh("rmdir real; mv link real");
     FsPermission mode = new FsPermission("777");
-    ThrowingRunnable[] calls = {
+    Executable[] calls = {
       () -> new Input(old.file(), null).close(),
       () -> Output.open(old.file()).close(),
       () -> old.setPermission(mode),
@@ -122,7 +122,7 @@ public class RacesTest extends Rig {
       () -> new Creation(mount, conf("a")).file(fresh, mode, true, false),
       () -> mount.rename(old.path, fresh.path, true),
     };
-    for (ThrowingRunnable call : calls) {
+    for (Executable call : calls) {
       assertThrows(IOException.class, call);
     }
     assertEquals("f 644 root", sh("cd $WORK/local; stat -c '%n %a %U' *"));

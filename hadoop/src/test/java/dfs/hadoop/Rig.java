@@ -1,7 +1,7 @@
 package dfs.hadoop;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
-import static org.junit.Assert.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.io.File;
 import java.io.IOException;
@@ -13,7 +13,7 @@ import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FileContext;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
-import org.junit.Before;
+import org.junit.jupiter.api.BeforeEach;
 
 /** Gives each test a directory in the cluster that hadoop/check has mounted as a and b. */
 public abstract class Rig {
@@ -29,7 +29,7 @@ public abstract class Rig {
   final String dir = "/" + UUID.randomUUID();
   FileSystem fs;
 
-  @Before
+  @BeforeEach
   public void makeDirectory() throws IOException {
     fs = on("a");
     fs.mkdirs(new Path(dir));
@@ -61,7 +61,7 @@ public abstract class Rig {
 
   static String get(FileSystem fs, Path path) throws IOException {
     try (InputStream in = fs.open(path)) {
-      return org.apache.commons.io.IOUtils.toString(in, UTF_8);
+      return new String(in.readAllBytes(), UTF_8);
     }
   }
 
@@ -69,8 +69,8 @@ public abstract class Rig {
   String sh(String script) throws Exception {
     Process process = new ProcessBuilder("bash", "-ec", "M=$WORK/mnt; " + script)
         .directory(new File(MOUNTS + "a" + dir)).redirectErrorStream(true).start();
-    String output = org.apache.commons.io.IOUtils.toString(process.getInputStream(), UTF_8).trim();
-    assertEquals(output, 0, process.waitFor());
+    String output = new String(process.getInputStream().readAllBytes(), UTF_8).trim();
+    assertEquals(0, process.waitFor(), output);
     return output;
   }
 }

@@ -1,8 +1,8 @@
 package dfs.hadoop;
 
 import static org.apache.hadoop.test.LambdaTestUtils.intercept;
-import static org.junit.Assert.assertEquals;
-import static org.junit.Assert.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import org.apache.hadoop.fs.FSMainOperationsBaseTest;
@@ -10,7 +10,7 @@ import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.security.AccessControlException;
-import org.junit.Test;
+import org.junit.jupiter.api.Test;
 
 /** The tests that root cannot pass. UsersTest prepares their files, and runs them as nobody. */
 public class Unprivileged extends FSMainOperationsBaseTest {

@@ -1,8 +1,8 @@
 package dfs.hadoop;
 
 import static org.apache.hadoop.test.LambdaTestUtils.intercept;
-import static org.junit.Assert.assertEquals;
-import static org.junit.Assert.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.security.PrivilegedExceptionAction;
@@ -12,7 +12,7 @@ import org.apache.hadoop.fs.Trash;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
 import org.apache.hadoop.security.UserGroupInformation;
-import org.junit.Test;
+import org.junit.jupiter.api.Test;
 
 /** Users, owners and modes. */
 public class UsersTest extends Rig {
@@ -24,7 +24,8 @@ public class UsersTest extends Rig {
         + "mkdir $WORK/jars; cd $WORK/jars; IFS=:; jars='" + System.getProperty("java.class.path")
         + "'; cp -r $jars .; chown -R nobody .; setpriv --reuid nobody --regid 65534 --clear-groups"
         + " java -XX:TieredStopAtLevel=1 -cp 'test-classes:classes:*' -Ddir=" + dir
-        + " org.junit.runner.JUnitCore dfs.hadoop.Unprivileged");
+        + " org.junit.platform.console.ConsoleLauncher execute --fail-if-no-tests"
+        + " --select-class dfs.hadoop.Unprivileged");
   }
 
   @Test
@@ -51,7 +52,10 @@ public class UsersTest extends Rig {
     assertEquals("2775 664 660 660", sh("echo $(stat -c %a d d/f acl/*)"));
     fs.setPermission(path("d"), new FsPermission((short) 01770));
     fs.setOwner(path("d"), "nobody", null);
-    intercept(IOException.class, "no-such", () -> fs.setOwner(path("d"), "root", "no-such"));
+    intercept(IOException.class, "no group no-such",
+        () -> fs.setOwner(path("d"), "root", "no-such"));
+    intercept(IOException.class, "no user no-such",
+        () -> fs.setOwner(path("d"), "no-such", "root"));
     assertEquals("3770 nobody 77", sh("stat -c '%a %U %g' d"));
   }
 
