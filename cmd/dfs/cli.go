@@ -229,6 +229,7 @@ File commands also accept the HDFS syntax: 'dfs -ls', 'dfs fs -ls' and 'dfs dfs 
 		root.AddCommand(c)
 	}
 	root.AddCommand(daemon.ConfigCommand(env))
+	cli.UsePlainSwitches(root)
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(c *cobra.Command, args []string) {
 		var text strings.Builder

@@ -111,7 +111,7 @@ func TestLosses(t *testing.T) {
 			typed{"admin health", 1, "4 files lost writes in a power failure or a revert ('dfs admin losses' lists the files)"},
 			typed{"admin losses", 0, "9000 9000 inside /overwritten"},
 			typed{"admin losses /d", 0, "5000 0 end /d/odd%0A%1B%FF"},
-			typed{"admin losses --json /d", 0, `"inside":false,"length":0,"old_length":5000,"path":"/d/odd\n\u001b\ufffd","path_base64":"L2Qvb2RkChv/","time":"2000-`},
+			typed{"admin losses --json /d", 0, `"inside":false,"length":0,"old_length":5000,"path":"/d/odd\n\u001b` + "\ufffd" + `","path_base64":"L2Qvb2RkChv/","time":"2000-`},
 			typed{"admin losses /new", 0, "end /new"},
 			typed{"admin losses /whole", 0, "No file is listed"},
 			typed{"admin losses --clear / /nope", 1, "No such file"},

@@ -164,7 +164,7 @@ func manOfCommand(d *document, c *cobra.Command) {
 		d.options(shell.OptionsText(slices.Concat(v.Flags, shell.GlobalFlags(v.PrintsJSON)[len(shell.GlobalFlags(false)):])))
 	} else {
 		options, section := ownOptions(c)
-		d.options(options.FlagUsages())
+		d.options(cli.FlagUsages(options))
 		if section != "" {
 			d.text(fmt.Sprintf("Every %s key in dfs.toml(5) is also an option of this command.", section))
 		}

@@ -1,0 +1,29 @@
+package cli
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// FlagUsages describes flags as pflag does, but prints a switch as people type it: "--force", and
+// not "--force[=true|false]".
+func FlagUsages(flags *pflag.FlagSet) string {
+	plain := pflag.NewFlagSet(flags.Name(), pflag.ContinueOnError)
+	plain.SortFlags = flags.SortFlags
+	flags.VisitAll(func(f *pflag.Flag) {
+		shown := *f
+		if f.Value.Type() == "bool" {
+			shown.Value = struct{ pflag.Value }{f.Value} // This hides the method IsBoolFlag.
+		}
+		plain.AddFlag(&shown)
+	})
+	return plain.FlagUsages()
+}
+
+// UsePlainSwitches makes the help of root and its subcommands use FlagUsages.
+func UsePlainSwitches(root *cobra.Command) {
+	cobra.AddTemplateFunc("flagUsages", FlagUsages)
+	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), "Flags.FlagUsages", "Flags | flagUsages"))
+}
