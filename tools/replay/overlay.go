@@ -22,9 +22,8 @@ var patches = []patch{
 	// keys. So give all pointers the same hash, which yields insertion order. That is slow for maps
 	// with hundreds of pointers, and a map with about 900 grows until memory runs out. The hardware
 	// hash functions allow no such special case, so turn them off.
-	{"runtime/alg.go", "\tif (GOARCH == \"386\" || GOARCH == \"amd64\") &&\n", "\tif false &&\n"},
-	{"runtime/alg.go", "\tif GOARCH == \"arm64\" && cpu.ARM64.HasAES {\n", "\tif false {\n"},
-	{"runtime/hash64.go", "func memhash64Fallback(p unsafe.Pointer, seed uintptr) uintptr {\n\ta := r8(p)\n", "func memhash64Fallback(p unsafe.Pointer, seed uintptr) uintptr {\n\ta := r8(p)\n\tif a>>36 == 0xc000000000>>36 {\n\t\ta = 0\n\t}\n"},
+	{"internal/runtime/maps/runtime_alg.go", "\t// Install AES hash algorithms", "\tif true {\n\t\treturn\n\t}\n\t// Install AES hash algorithms"},
+	{"internal/runtime/maps/runtime_hash64.go", "func memHash64Fallback(k uint64, seed uintptr) uintptr {\n", "func memHash64Fallback(k uint64, seed uintptr) uintptr {\n\tif k>>36 == 0xc000000000>>36 {\n\t\tk = 0\n\t}\n"},
 	// All other randomness, such as select's choice and map iteration order, comes from one
 	// sequence per bubble instead of one per thread.
 	{"runtime/synctest.go", "type synctestBubble struct {\n", replayRand + "type synctestBubble struct {\n\treplay uint64\n"},
