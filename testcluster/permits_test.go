@@ -314,3 +314,28 @@ func TestBytesStayOutOfLogs(t *testing.T) {
 		}
 	})
 }
+
+// A close that overtakes the announcement of its handle must not leave the file open.
+func TestCloseBeforeItsAnnouncement(t *testing.T) {
+	inMemory(t, Config{Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		root := asRoot(ctx, t, cl)
+		defer root.Close()
+		late, leave := newSingle(ctx, t, cl, "late")
+		defer leave()
+		late.must(root.WriteFile(ctx, "/f", nil, 0o666))
+		info, err := root.Stat(ctx, "/f")
+		late.must(err)
+		inodes := []uint64{uint64(info.Attr.Inode)}
+		stream, err := late.master.KeepAlive(ctx)
+		late.must(err)
+		for i, r := range []*dfsv1.KeepAliveRequest{{OpenInodes: inodes}, {ClosedInodes: inodes}} {
+			r.Session = late.session
+			late.must(stream.Send(r))
+			late.must(second(stream.Recv()))
+			if _, written, err := root.Inodes().GetAttrShared(ctx, info.Attr.Inode); err != nil || written != (i == 0) {
+				t.Errorf("after the message %v, another session writes the file: %v, %v", r, written, err)
+			}
+		}
+		late.must(stream.CloseSend())
+	})
+}

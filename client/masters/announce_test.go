@@ -40,6 +40,31 @@ func TestAllHandlesAreAnnounced(t *testing.T) {
 	})
 }
 
+// The master never hears of these closes, as if they had overtaken the announcement.
+func TestAnnouncedInodesAreReportedClosed(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := fake.Start(t, 0)
+		m := connTo(b)
+		m.Attach(&listener{}, nil)
+		defer m.Close()
+		defer m.End(t.Context())
+		defer m.Stop()
+		m.Handles.Opened(largeInode)
+		m.Handles.Opened(largeInode)
+		if _, err := m.OpenSession(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		for closed, want := range []int{2, 0} {
+			m.Handles.Closed(largeInode)
+			time.Sleep(time.Second)
+			if got := b.Opens(); got != want {
+				t.Errorf("after %d closes, the master counts %d handles, want %d", closed+1, got, want)
+			}
+		}
+	})
+}
+
 func TestSplitAnnouncement(t *testing.T) {
 	suite.Long(t)
 	for name, c := range map[string]struct{ inodes, permits, opened, parts, inodesInFirst int }{

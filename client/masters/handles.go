@@ -6,6 +6,7 @@ import (
 	"maps"
 	"sync"
 
+	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -30,6 +31,12 @@ type Handles struct {
 	stream     uint64                     // guarded by mu: number of the current stream
 	unreported map[uint64]*unreportedOpen // guarded by mu: opens not acknowledged yet, by handle
 	closes     []*unreportedClose         // guarded by mu: closes not acknowledged yet, oldest first
+
+	// A close by RPC can overtake the stream's announcement, so the stream also reports when an
+	// announced inode has no handles left.
+	announced    map[dfs.InodeID]bool // guarded by mu: those that still have handles
+	closedInodes []uint64             // guarded by mu: the others, until they are reported
+	wake         chan struct{}        // guarded by mu: makes the stream send its updates
 
 	// Closes that background goroutines report by RPC.
 	queue   []*dfsv1.CloseRequest // guarded by mu
@@ -110,7 +117,21 @@ func (h *Handles) uncountLocked(inode dfs.InodeID) {
 	}
 	if h.open[inode]--; h.open[inode] <= 0 {
 		delete(h.open, inode)
+		if h.announced[inode] {
+			delete(h.announced, inode)
+			h.closedInodes = append(h.closedInodes, uint64(inode))
+			async.Wake(h.wake)
+		}
 	}
+}
+
+// takeClosedInodes returns the announced inodes that have lost their last handle since the last
+// call.
+func (h *Handles) takeClosedInodes() (list []uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	list, h.closedInodes = h.closedInodes, nil
+	return list
 }
 
 func (h *Handles) none() bool {
@@ -229,10 +250,11 @@ func (h *Handles) lost() {
 
 // announce switches to a new stream and returns the open inodes, once per handle. It omits the
 // handles that toReport is about to return.
-func (h *Handles) announce(stream uint64) (list []uint64) {
+func (h *Handles) announce(stream uint64, wake chan struct{}) (list []uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.stream = stream
+	h.stream, h.wake = stream, wake
+	h.announced, h.closedInodes = map[dfs.InodeID]bool{}, nil
 	counts := maps.Clone(h.open)
 	for _, u := range h.unreported {
 		u.number = 0 // the reply may have been lost, so opens and closes are sent again
@@ -248,6 +270,7 @@ func (h *Handles) announce(stream uint64) (list []uint64) {
 	for inode, n := range counts {
 		for range n {
 			list = append(list, uint64(inode))
+			h.announced[inode] = true
 		}
 	}
 	return list

@@ -128,7 +128,7 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error
 		st.id = m.begin(cancel)
 		defer m.end(st.id)
 	}
-	st.open = m.Handles.announce(st.id)
+	st.open = m.Handles.announce(st.id, st.wake)
 	done := make(chan error, 1)
 	m.wg.Go(func() { done <- st.receive(ctx) })
 	m.wg.Go(func() { st.processRecalls() })
@@ -318,13 +318,16 @@ func (st *stream) waitNext(ctx context.Context, every time.Duration) error {
 	}
 }
 
-// sendUpdates confirms processed recalls, returns delegations, and answers the leader's questions
-// about names, locks and flushes.
+// sendUpdates confirms processed recalls, returns delegations, reports closed inodes, and answers
+// the leader's questions about names, locks and flushes.
 func (st *stream) sendUpdates() error {
+	closed := st.m.Handles.takeClosedInodes()
 	st.mu.Lock()
-	req := &dfsv1.KeepAliveRequest{Session: st.s.ID, Recalled: st.recalled, EndedBehind: st.ended, SettledLocks: st.unlocked, Flushed: st.flushed}
+	req := &dfsv1.KeepAliveRequest{
+		Session: st.s.ID, Recalled: st.recalled, EndedBehind: st.ended, SettledLocks: st.unlocked, Flushed: st.flushed, ClosedInodes: closed,
+	}
 	st.names.moveTo(req)
-	changed := st.recalled > st.confirmed || st.flushed > 0 || len(st.ended)+len(st.unlocked)+len(req.GetUnnamed()) > 0
+	changed := st.recalled > st.confirmed || st.flushed > 0 || len(st.ended)+len(st.unlocked)+len(req.GetUnnamed())+len(closed) > 0
 	st.confirmed, st.ended, st.unlocked, st.flushed = st.recalled, nil, nil, 0
 	next := st.number + 1
 	st.mu.Unlock()

@@ -159,6 +159,7 @@ func (s *Service) renewSession(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRe
 			}
 			s.handleClosed(id, inode, r.GetWrite(), r.GetHandle())
 		}
+		s.sessions.CloseAnnounced(id, dfs.Recast[dfs.InodeID](req.GetClosedInodes()))
 		s.Coherence.Returned(id, delegationIDs(req.GetEndedBehind()), time.Now())
 		if out.cache != 0 {
 			answer, err := s.Coherence.KeepAlive(id, out.cache, req.GetRecalled(), req.GetNumber() != 0, time.Now())

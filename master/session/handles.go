@@ -148,7 +148,8 @@ func (t *Table) CloseHandle(id dfs.SessionID, ino dfs.InodeID, write bool, name 
 	switch {
 	case h == nil:
 		h = s.named.get(name)
-		if s.opens[ino] != nil {
+		if open := s.opens[ino]; open != nil && open.announced > 0 {
+			open.announced--
 			writersGone, gone = t.uncountLocked(s, ino, write)
 		}
 	case h.ended:

@@ -61,7 +61,7 @@ func (t *Table) HandlesBetween(first, last dfs.InodeID) map[dfs.InodeID][]*dfsv1
 			if first <= ino && ino <= last {
 				found[ino] = append(found[ino], &dfsv1.ListOpenFilesReply_Handles{
 					Session: uint64(id), Count: int64(h.readers + h.writers), Writes: h.writers > 0 || mayWrite[ino],
-					Unsure: h.announced && h.writers > 0,
+					Unsure: h.announced > 0 && h.writers > 0,
 				})
 			}
 		}

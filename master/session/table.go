@@ -78,7 +78,7 @@ type handles struct {
 	// allowed is the access that was checked when the session opened the inode. Handles that it
 	// merely announced add nothing.
 	allowed   namespace.Access
-	announced bool // some count as writers only because their modes are unknown
+	announced int // how many are known only from Announce; they have no numbers, and count as writers
 }
 
 func (h *handles) zero() bool { return h.readers == 0 && h.writers == 0 }
@@ -249,6 +249,8 @@ func (t *Table) KnowsACLs(id dfs.SessionID) bool {
 // listed are dropped, unless they are too recent to be in the list. opened lists further read
 // handles that the client has opened locally.
 func (t *Table) Announce(id dfs.SessionID, inodes []dfs.InodeID, opened []*dfsv1.OpenedHandle) error {
+	var closed []dfs.InodeID // since an earlier list
+	defer func() { t.CloseAnnounced(id, closed) }()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
@@ -271,7 +273,7 @@ func (t *Table) Announce(id dfs.SessionID, inodes []dfs.InodeID, opened []*dfsv1
 		}
 		for ; known < n; known++ {
 			t.countLocked(s, ino, true, now)
-			s.opens[ino].announced = true
+			s.opens[ino].announced++
 		}
 	}
 	t.openedLocallyLocked(s, opened)
@@ -281,10 +283,32 @@ func (t *Table) Announce(id dfs.SessionID, inodes []dfs.InodeID, opened []*dfsv1
 	for ino, h := range s.opens {
 		if counts[ino] == 0 && now.Sub(h.at) > staleOpenAfter {
 			t.dropLocked(s, ino)
+		} else if counts[ino] == 0 && h.announced > 0 {
+			closed = append(closed, ino)
 		}
 	}
 	delete(t.unannounced, id)
 	return nil
+}
+
+// CloseAnnounced uncounts those of a session's handles on the inodes that are known only from
+// Announce. Handles that the session has opened with this leader stay.
+func (t *Table) CloseAnnounced(id dfs.SessionID, inodes []dfs.InodeID) {
+	if len(inodes) == 0 {
+		return
+	}
+	var writersGone, gone []dfs.InodeID
+	t.mu.Lock()
+	s := t.sessions[id]
+	for _, ino := range inodes {
+		for s != nil && s.opens[ino] != nil && s.opens[ino].announced > 0 {
+			s.opens[ino].announced--
+			w, g := t.uncountLocked(s, ino, true)
+			writersGone, gone = append(writersGone, w...), append(gone, g...)
+		}
+	}
+	t.mu.Unlock()
+	t.notifyClosed(writersGone, gone)
 }
 
 // open counts a handle. ErrUnknownSession when the session has ended, ErrStaleInode when the inode
@@ -354,6 +378,7 @@ func (t *Table) close(id dfs.SessionID, ino dfs.InodeID, write bool) {
 		t.mu.Unlock()
 		return
 	}
+	s.opens[ino].announced = max(s.opens[ino].announced-1, 0)
 	writersGone, gone := t.uncountLocked(s, ino, write)
 	t.mu.Unlock()
 	t.notifyClosed(writersGone, gone)

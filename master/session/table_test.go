@@ -206,3 +206,40 @@ func wantErr(t *testing.T, what string, err, want error) {
 		t.Fatalf("%s: got %v, want %v", what, err, want)
 	}
 }
+
+// A close can arrive before, or long after, the announcement that lists its handle.
+func TestClosesAroundAnAnnouncement(t *testing.T) {
+	const session, inode, first, second = 1, 5, 8, 9
+	inodes := []dfs.InodeID{inode}
+	type step func(*Table)
+	announce := func(list ...dfs.InodeID) step {
+		return func(st *Table) { wantErr(t, "announce", st.Announce(session, list, nil), nil) }
+	}
+	closeFirst := func(st *Table) { st.CloseHandle(session, inode, true, first) }
+	report := func(st *Table) { st.CloseAnnounced(session, inodes) }
+	openSecond := func(st *Table) {
+		wantErr(t, "open", st.OpenHandle(session, inode, true, second), nil)
+		st.EndOpen(session, inode, true, second, true)
+	}
+	for name, c := range map[string]struct {
+		steps         []step
+		writers, left int
+	}{
+		"in order":                   {[]step{announce(inode), closeFirst, report}, 0, 1},
+		"the close overtakes":        {[]step{closeFirst, announce(inode), report}, 0, 1},
+		"the report is lost":         {[]step{closeFirst, announce(inode), announce()}, 0, 1},
+		"the handle is still open":   {[]step{announce(inode), announce(inode)}, 1, 0},
+		"the report follows an open": {[]step{closeFirst, announce(inode), openSecond, report}, 1, 0},
+		"the close follows an open":  {[]step{announce(inode), report, openSecond, closeFirst}, 1, 1},
+	} {
+		left := 0
+		st := NewTable(time.Minute, func(_, gone []dfs.InodeID) { left += len(gone) })
+		st.Add(session, "")
+		for _, step := range c.steps {
+			step(st)
+		}
+		if writers := st.Writers(inode); writers != c.writers || left != c.left {
+			t.Errorf("%s: the file has %d writers and was left %d times, want %d and %d", name, writers, left, c.writers, c.left)
+		}
+	}
+}

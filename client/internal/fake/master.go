@@ -91,6 +91,9 @@ func (m *masterService) KeepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliv
 		for _, i := range r.GetOpenInodes() {
 			m.c.opens[i]++
 		}
+		for _, i := range r.GetClosedInodes() {
+			delete(m.c.opens, i)
+		}
 		m.c.mu.Unlock()
 		if !known {
 			return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", r.GetSession())

@@ -4,7 +4,7 @@
   <groupId>dfs</groupId>
   <artifactId>yarn</artifactId>
   <version>1</version>
-  <properties><hadoop>3.4.2</hadoop></properties>
+  <properties><hadoop>3.5.0</hadoop></properties>
   <dependencies>
     <dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-common</artifactId><version>${hadoop}</version></dependency>
     <dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-yarn-client</artifactId><version>${hadoop}</version></dependency>

@@ -4,7 +4,7 @@
   <groupId>dfs</groupId>
   <artifactId>s3a</artifactId>
   <version>1</version>
-  <properties><hadoop>3.4.2</hadoop><sdk>2.59.7</sdk></properties>
+  <properties><hadoop>3.5.0</hadoop><sdk>2.59.7</sdk></properties>
   <dependencies>
     <dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-client-api</artifactId><version>${hadoop}</version></dependency>
     <dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-client-runtime</artifactId><version>${hadoop}</version></dependency>
