@@ -28,7 +28,7 @@ install: build ## bin/dfs and its manual under PREFIX (/usr/local), and /sbin/mo
 	ln -sf $(PREFIX)/bin/dfs $(DESTDIR)/sbin/mount.fuse.dfs
 	ln -sf $(PREFIX)/bin/dfs $(DESTDIR)/sbin/umount.fuse.dfs
 
-hadoop: out/hadoop/dfs-hadoop.jar ## out/hadoop/dfs-hadoop.jar, the file system for Spark and Hadoop; it needs Maven and JDK 11 or later
+hadoop: out/hadoop/dfs-hadoop.jar ## out/hadoop/dfs-hadoop.jar, the file system for Spark and Hadoop; it needs Maven 3.10 and JDK 25
 
 packages: $(STATIC) ## debs and rpms, with systemd units and the jar if it was built, and container images, for amd64 and arm64, in out/packages
 	cd tools && $(GO) run ./packages -version '$(VERSION)' $(STATIC:%=../%)

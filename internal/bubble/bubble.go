@@ -7,9 +7,8 @@ import (
 	"testing/synctest"
 )
 
-// Test runs synctest.Test on one processor. With several, two goroutines that check expired timers
-// crash the race detector of Go 1.26: all timers of a bubble share one race context, which only one
-// thread may use at a time. Tests that call Test must not run in parallel with other tests.
+// Test runs synctest.Test on one processor, as the replay of a seed does. Tests that call Test must
+// not run in parallel with other tests.
 func Test(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))

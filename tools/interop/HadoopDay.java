@@ -20,10 +20,11 @@ import org.apache.hadoop.security.token.Token;
 import org.apache.hadoop.security.token.delegation.AbstractDelegationTokenIdentifier;
 import org.apache.hadoop.tools.DistCp;
 import org.apache.hadoop.util.ToolRunner;
-import org.junit.Before;
-import org.junit.runner.JUnitCore;
-import org.junit.runner.Result;
-import org.junit.runner.notification.Failure;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.platform.engine.discovery.DiscoverySelectors;
+import org.junit.platform.launcher.core.LauncherDiscoveryRequestBuilder;
+import org.junit.platform.launcher.core.LauncherFactory;
+import org.junit.platform.launcher.listeners.SummaryGeneratingListener;
 
 public class HadoopDay {
   static final int MIB = 1 << 20;
@@ -215,11 +216,14 @@ public class HadoopDay {
 
   // Hadoop's own tests of what a FileSystem owes its callers.
   static void contract() {
-    Result result = JUnitCore.runClasses(Contract.class, MainOperations.class);
-    List<Failure> failures = new ArrayList<>(result.getFailures());
-    if (System.getProperty("user.name").equals("root")) failures.removeIf(f -> f.getTestHeader().contains("UnreadableDir"));
-    failures.forEach(f -> System.err.println(f.getTestHeader() + ": " + f.getTrimmedTrace()));
-    check(failures.isEmpty() && result.getRunCount() > 80, "all " + result.getRunCount() + " tests pass");
+    var listener = new SummaryGeneratingListener();
+    var request = LauncherDiscoveryRequestBuilder.request().selectors(DiscoverySelectors.selectClasses(Contract.class, MainOperations.class));
+    LauncherFactory.create().execute(request.build(), listener);
+    var failures = new ArrayList<>(listener.getSummary().getFailures());
+    if (System.getProperty("user.name").equals("root")) failures.removeIf(f -> f.getTestIdentifier().getDisplayName().contains("UnreadableDir"));
+    failures.forEach(f -> System.err.println(f.getTestIdentifier().getUniqueId() + ": " + f.getException()));
+    long ran = listener.getSummary().getTestsStartedCount();
+    check(failures.isEmpty() && ran > 80, "all " + ran + " tests pass");
   }
 
   static FileSystem fresh() throws IOException {
@@ -227,7 +231,7 @@ public class HadoopDay {
   }
 
   public static class Contract extends FileSystemContractBaseTest {
-    @Before
+    @BeforeEach
     public void connect() throws IOException {
       fs = fresh();
     }
@@ -248,7 +252,7 @@ public class HadoopDay {
     Configuration kerberized = new Configuration(conf);
     kerberized.setBoolean("ipc.client.fallback-to-simple-auth-allowed", true);
     check(FileSystem.newInstance(URI.create(DIR), kerberized).getDelegationToken("yarn") == null, "OAuth 2 needs no token");
-    URLConnection asking = new URL(System.getenv("URL") + "/webhdfs/v1/?op=GETDELEGATIONTOKEN&renewer=yarn").openConnection();
+    URLConnection asking = URI.create(System.getenv("URL") + "/webhdfs/v1/?op=GETDELEGATIONTOKEN&renewer=yarn").toURL().openConnection();
     asking.setRequestProperty("Authorization", "Basic " + Base64.getEncoder().encodeToString((KEY + ":" + System.getenv("SECRET")).getBytes()));
     Token<?> token = new Token<>();
     token.decodeFromUrlString(new String(asking.getInputStream().readAllBytes()).split("\"")[5]);

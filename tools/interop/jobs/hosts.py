@@ -23,7 +23,8 @@ ENVIRONMENT = {
     "PATH": f"/usr/lib/jobs/bin:{JAVA_HOME}/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     "LC_ALL": "C.UTF-8",
     "JAVA_HOME": str(JAVA_HOME),
-    "JAVA_TOOL_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:ReservedCodeCacheSize=128m",
+    # Iceberg's reader needs the last option.
+    "JAVA_TOOL_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:ReservedCodeCacheSize=128m --sun-misc-unsafe-memory-access=allow",
     "HADOOP_CONF_DIR": "/etc/hadoop/conf",
     "SPARK_HOME": "/usr/lib/jobs/spark",
     "SPARK_DIST_CLASSPATH": "/usr/lib/jobs/tables/*:/usr/lib/jobs/s3a/*",

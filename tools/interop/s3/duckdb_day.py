@@ -25,7 +25,7 @@ db.execute(f"""
 
 
 def count(source):
-    return db.sql("SELECT count(*) FROM " + source).fetchone()[0]
+    return db.sql("SELECT count(*) FROM " + source).fetchall()[0][0]
 
 
 assert count("'s3://duckdb/t.parquet' WHERE text = md5(id::text)") == 400_000
