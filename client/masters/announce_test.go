@@ -17,9 +17,8 @@ import (
 // largeInode is an inode number as they are after restores. It takes nine bytes in a message.
 const largeInode = 1 << 60
 
-// All the handles that a session may have do not fit in one message.
-func TestAllHandlesAreAnnounced(t *testing.T) {
-	suite.Long(t)
+// afterAnnouncing runs f on virtual time, once a new session has announced n handles of largeInode.
+func afterAnnouncing(t *testing.T, n int, f func(*testing.T, *fake.Cluster, *Conn)) {
 	bubble.Test(t, func(t *testing.T) {
 		b := fake.Start(t, 0)
 		m := connTo(b)
@@ -27,13 +26,21 @@ func TestAllHandlesAreAnnounced(t *testing.T) {
 		defer m.Close()
 		defer m.End(t.Context())
 		defer m.Stop()
-		for range dfs.MaxOpen {
+		for range n {
 			m.Handles.Opened(largeInode)
 		}
 		if _, err := m.OpenSession(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
+		f(t, b, m)
+	})
+}
+
+// All the handles that a session may have do not fit in one message.
+func TestAllHandlesAreAnnounced(t *testing.T) {
+	suite.Long(t)
+	afterAnnouncing(t, dfs.MaxOpen, func(t *testing.T, b *fake.Cluster, _ *Conn) {
 		if got := b.Opens(); got != dfs.MaxOpen {
 			t.Errorf("the master knows %d of %d handles", got, dfs.MaxOpen)
 		}
@@ -42,19 +49,7 @@ func TestAllHandlesAreAnnounced(t *testing.T) {
 
 // The master never hears of these closes, as if they had overtaken the announcement.
 func TestAnnouncedInodesAreReportedClosed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		b := fake.Start(t, 0)
-		m := connTo(b)
-		m.Attach(&listener{}, nil)
-		defer m.Close()
-		defer m.End(t.Context())
-		defer m.Stop()
-		m.Handles.Opened(largeInode)
-		m.Handles.Opened(largeInode)
-		if _, err := m.OpenSession(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(time.Second)
+	afterAnnouncing(t, 2, func(t *testing.T, b *fake.Cluster, m *Conn) {
 		for closed, want := range []int{2, 0} {
 			m.Handles.Closed(largeInode)
 			time.Sleep(time.Second)

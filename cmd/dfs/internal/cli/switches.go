@@ -2,6 +2,7 @@ package cli
 
 import (
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -22,8 +23,11 @@ func FlagUsages(flags *pflag.FlagSet) string {
 	return plain.FlagUsages()
 }
 
+// addFlagUsages runs once, because cobra keeps its template functions in an unguarded global map.
+var addFlagUsages = sync.OnceFunc(func() { cobra.AddTemplateFunc("flagUsages", FlagUsages) })
+
 // UsePlainSwitches makes the help of root and its subcommands use FlagUsages.
 func UsePlainSwitches(root *cobra.Command) {
-	cobra.AddTemplateFunc("flagUsages", FlagUsages)
+	addFlagUsages()
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), "Flags.FlagUsages", "Flags | flagUsages"))
 }
