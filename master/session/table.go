@@ -1,11 +1,9 @@
 package session
 
 import (
-	"context"
 	"sync"
 	"time"
 
-	"dfs/internal/async"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -82,10 +80,6 @@ type handles struct {
 }
 
 func (h *handles) zero() bool { return h.readers == 0 && h.writers == 0 }
-
-// staleOpenAfter is how long a handle is kept that its session no longer announces. It is longer
-// than the reply to an open can be in flight.
-const staleOpenAfter = time.Minute
 
 // NewTable returns an empty table. It calls left, without its lock, with the inodes that have lost
 // their last writer or their last handle.
@@ -242,73 +236,6 @@ func (t *Table) KnowsACLs(id dfs.SessionID) bool {
 	defer t.mu.Unlock()
 	s := t.sessions[id]
 	return s != nil && s.acls
-}
-
-// Announce takes the full list of a session's handles; an inode that is listed n times has n
-// handles. New handles count as writers, because the list has no modes. Known handles that are not
-// listed are dropped, unless they are too recent to be in the list. opened lists further read
-// handles that the client has opened locally.
-func (t *Table) Announce(id dfs.SessionID, inodes []dfs.InodeID, opened []*dfsv1.OpenedHandle) error {
-	var closed []dfs.InodeID // since an earlier list
-	defer func() { t.CloseAnnounced(id, closed) }()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	s := t.sessions[id]
-	if s == nil || s.ending {
-		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", id)
-	}
-	now := time.Now()
-	counts := map[dfs.InodeID]int{}
-	for _, ino := range inodes {
-		counts[ino]++
-	}
-	for ino, n := range counts {
-		h := s.opens[ino]
-		known := 0
-		if h != nil {
-			known = h.readers + h.writers
-		}
-		if _, dying := t.reclaiming[ino]; dying {
-			continue
-		}
-		for ; known < n; known++ {
-			t.countLocked(s, ino, true, now)
-			s.opens[ino].announced++
-		}
-	}
-	t.openedLocallyLocked(s, opened)
-	for _, o := range opened {
-		counts[dfs.InodeID(o.GetInode())]++
-	}
-	for ino, h := range s.opens {
-		if counts[ino] == 0 && now.Sub(h.at) > staleOpenAfter {
-			t.dropLocked(s, ino)
-		} else if counts[ino] == 0 && h.announced > 0 {
-			closed = append(closed, ino)
-		}
-	}
-	delete(t.unannounced, id)
-	return nil
-}
-
-// CloseAnnounced uncounts those of a session's handles on the inodes that are known only from
-// Announce. Handles that the session has opened with this leader stay.
-func (t *Table) CloseAnnounced(id dfs.SessionID, inodes []dfs.InodeID) {
-	if len(inodes) == 0 {
-		return
-	}
-	var writersGone, gone []dfs.InodeID
-	t.mu.Lock()
-	s := t.sessions[id]
-	for _, ino := range inodes {
-		for s != nil && s.opens[ino] != nil && s.opens[ino].announced > 0 {
-			s.opens[ino].announced--
-			w, g := t.uncountLocked(s, ino, true)
-			writersGone, gone = append(writersGone, w...), append(gone, g...)
-		}
-	}
-	t.mu.Unlock()
-	t.notifyClosed(writersGone, gone)
 }
 
 // open counts a handle. ErrUnknownSession when the session has ended, ErrStaleInode when the inode
@@ -545,79 +472,6 @@ func (t *Table) InGrace(id dfs.SessionID) bool {
 	return silent && grace <= maxGrace && time.Since(t.loadedAt) < grace
 }
 
-// BeginCreate registers a create that will open its new inode. No inode that is orphaned meanwhile
-// is reclaimed before EndCreate.
-func (t *Table) BeginCreate() uint64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.ticket++
-	t.creates[t.ticket] = struct{}{}
-	return t.ticket
-}
-
-// EndCreate completes the create that got a ticket from BeginCreate.
-func (t *Table) EndCreate(ticket uint64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.creates, ticket)
-}
-
-// ClaimOrphans returns the orphans that no session has open or can be about to open, and marks them
-// so that open rejects them. An orphan is claimed only after all creates have finished that were in
-// progress when it was first seen. again reports that some orphans must wait for that.
-func (t *Table) ClaimOrphans(orphans []dfs.InodeID) (claimed []dfs.InodeID, again bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	oldest := t.ticket + 1
-	for ticket := range t.creates {
-		oldest = min(oldest, ticket)
-	}
-	for _, ino := range orphans {
-		if _, kept := t.kept[ino]; kept || t.inodes[ino] != nil {
-			delete(t.orphans, ino)
-			continue
-		}
-		seen, ok := t.orphans[ino]
-		if !ok {
-			seen = t.ticket
-			t.orphans[ino] = seen
-		}
-		if oldest <= seen {
-			again = true
-			continue
-		}
-		delete(t.orphans, ino)
-		t.reclaiming[ino] = struct{}{}
-		claimed = append(claimed, ino)
-	}
-	return claimed, again
-}
-
-// ForgetOrphan forgets that an inode was seen as an orphan, because it has been linked or freed.
-func (t *Table) ForgetOrphan(ino dfs.InodeID) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.orphans, ino)
-	delete(t.kept, ino)
-}
-
-// IsReclaiming reports whether an inode is being reclaimed.
-func (t *Table) IsReclaiming(ino dfs.InodeID) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	_, dying := t.reclaiming[ino]
-	return dying
-}
-
-// ReleaseOrphans removes the marks of ClaimOrphans, after the inodes were freed or could not be.
-func (t *Table) ReleaseOrphans(inodes []dfs.InodeID) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, ino := range inodes {
-		delete(t.reclaiming, ino)
-	}
-}
-
 // IsOpen reports whether any session has a handle of an inode.
 func (t *Table) IsOpen(ino dfs.InodeID) bool {
 	t.mu.Lock()
@@ -716,84 +570,6 @@ func (t *Table) otherHandles(id dfs.SessionID, ino dfs.InodeID) (others handles,
 		others.writers -= s.opens[ino].writers
 	}
 	return others, true
-}
-
-// BeginFinalize reserves the finalizing of the tail of an inode that no session has open for
-// writing. Until the caller calls done, once, BeginUse blocks.
-func (t *Table) BeginFinalize(ino dfs.InodeID) (done func(), ok bool) {
-	return t.claimFinalize(ino, func(total *handles) bool { return total == nil || total.writers == 0 })
-}
-
-// BeginFinalizeBy is BeginFinalize for a session that is about to close the only write handle. No
-// other session may have written since the tail was last finalized: a session that has ended may
-// still have writes in flight, and only finalizeTail fences them.
-func (t *Table) BeginFinalizeBy(id dfs.SessionID, ino dfs.InodeID) (done func(), ok bool) {
-	return t.claimFinalize(ino, func(total *handles) bool {
-		s := t.sessions[id]
-		return s != nil && s.opens[ino] != nil && s.opens[ino].writers == 1 && total.writers == 1 && t.soleWriterLocked(ino) == id
-	})
-}
-
-// claimFinalize calls alone with mu held.
-func (t *Table) claimFinalize(ino dfs.InodeID, alone func(total *handles) bool) (done func(), ok bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.unannounced) > 0 || !alone(t.inodes[ino]) {
-		return nil, false
-	}
-	return t.stopUseLocked(ino)
-}
-
-// BeginTrimming is BeginFinalize for a caller that removes a chunk, regardless of open handles.
-func (t *Table) BeginTrimming(ino dfs.InodeID) (done func(), ok bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.stopUseLocked(ino)
-}
-
-// stopUseLocked blocks BeginUse until done is called. It fails if the tail is in use or already
-// blocked.
-func (t *Table) stopUseLocked(ino dfs.InodeID) (done func(), ok bool) {
-	if t.finalizing[ino] != nil || t.using[ino] > 0 {
-		return nil, false
-	}
-	ch := make(chan struct{})
-	t.finalizing[ino] = ch
-	return func() {
-		t.mu.Lock()
-		delete(t.finalizing, ino)
-		t.mu.Unlock()
-		close(ch)
-	}, true
-}
-
-// BeginUse waits until the inode's tail is not being finalized, and prevents that until done is
-// called. So the write locations in a reply are still valid when it is sent.
-func (t *Table) BeginUse(ctx context.Context, ino dfs.InodeID) (done func(), err error) {
-	for {
-		t.mu.Lock()
-		ch := t.finalizing[ino]
-		if ch == nil {
-			t.using[ino]++
-			t.mu.Unlock()
-			return func() { t.endUse(ino) }, nil
-		}
-		t.mu.Unlock()
-		async.BeforeWait(ctx)
-		select {
-		case <-ch:
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
-}
-
-func (t *Table) endUse(ino dfs.InodeID) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.using[ino]--; t.using[ino] == 0 {
-		delete(t.using, ino)
-	}
 }
 
 // Counts returns how many sessions and open inodes there are.
