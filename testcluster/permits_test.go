@@ -326,6 +326,7 @@ func TestCloseBeforeItsAnnouncement(t *testing.T) {
 		info, err := root.Stat(ctx, "/f")
 		late.must(err)
 		inodes := []uint64{uint64(info.Attr.Inode)}
+		late.must(second(late.master.Close(ctx, &dfsv1.CloseRequest{Session: late.session, Inode: inodes[0], Write: true})))
 		stream, err := late.master.KeepAlive(ctx)
 		late.must(err)
 		for i, r := range []*dfsv1.KeepAliveRequest{{OpenInodes: inodes}, {ClosedInodes: inodes}} {
