@@ -88,3 +88,45 @@ func TestRollbackToHistoryChecksFirst(t *testing.T) {
 	r.login, r.env.IDs.UID = user, 1001
 	r.expectAll(typed{"undelete -f /d", 1, "only a file's owner and root"}, typed{rollback, 1, "Permission denied"}, typed{"test -e /d/new", 0, ""})
 }
+
+// History can end at any moment. Each remaining file then got an error that did not name the cause.
+func TestSnapshotEndsDuringUndelete(t *testing.T) {
+	suite.Long(t)
+	r := newRig(t)
+	files := map[string]string{"/d/big": bytesOf(100_000), "/d/small": "small", "/d/sub/a": "a", "/d/sub/b": "b"}
+	root := r.root()
+	for step := 1; ; step++ {
+		r.ok("mkdir", "-p", "/d/sub")
+		for name, text := range files {
+			r.place(name, text, recordedAt)
+		}
+		r.okAll("snapshot create / s", "rm -r /d")
+		calls := 0 // Since the restore has begun. The relay passes on one at a time.
+		r.hook = func(op, _ string) error {
+			if op == "data" || calls == 0 && op != "Create" {
+				return nil
+			}
+			if calls++; calls == step {
+				return root.DeleteSnapshot(t.Context(), "/", "s")
+			}
+			return nil
+		}
+		code, _, errOut := r.run("undelete", "/d")
+		r.hook = nil
+		if code != 0 && (strings.Count(errOut, "\n") != 1 || !strings.Contains(errOut, "The snapshot was deleted during the restore")) {
+			t.Errorf("step %d: exit %d\n%s", step, code, errOut)
+		}
+		for name, want := range files {
+			if got, exists := r.content(name); got != want && (exists || code == 0) {
+				t.Errorf("step %d: exit %d, and %s has %d bytes", step, code, name, len(got))
+			}
+		}
+		if calls < step {
+			if code != 0 || step < 5 {
+				t.Fatalf("with the snapshot: exit %d after %d calls", code, calls)
+			}
+			return
+		}
+		r.ok("rm", "-rf", "/d")
+	}
+}

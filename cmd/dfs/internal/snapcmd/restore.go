@@ -82,7 +82,7 @@ func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 		Skip:     func(p string) bool { return r.rollback && !trash.Contains(r.dst) && trash.Contains(p) },
 		Progress: func(t client.RestoreTotals) { update(t.Files, t.Adopted+t.Copied) },
 		Failed: func(err error) error {
-			if transfer.Fatal(err) {
+			if transfer.Fatal(err) || lostSnapshot(ctx, sh, src, err) {
 				return err
 			}
 			failed++
@@ -93,6 +93,9 @@ func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 	stop()
 	sh.Stored = func() string {
 		return "restored " + wording.Count(totals.Files, "file") + "; run the command again to continue"
+	}
+	if lostSnapshot(ctx, sh, src, err) {
+		return cli.Failuref(src, "The snapshot was deleted during the restore, after %s", wording.Count(totals.Files, "file"))
 	}
 	if err != nil {
 		return restoreError(src, err)
@@ -119,6 +122,16 @@ func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 	}
 	sh.Printf("Restored %s from %s: %s\n", shown, src, text)
 	return nil
+}
+
+// lostSnapshot reports whether a restore has failed because its snapshot was deleted. History can
+// end at any moment.
+func lostSnapshot(ctx context.Context, sh *shell.Shell, src string, err error) bool {
+	if !errors.Is(err, client.ErrStaleInode) {
+		return false
+	}
+	_, err = sh.FS.Lstat(ctx, src) // A removed destination is stale too.
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 func summaryOf(t client.RestoreTotals, failed int) string {
