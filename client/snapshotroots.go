@@ -35,6 +35,9 @@ func (c *Client) keepSnapshotRoot(asked boottime.Instant, who Caller, name metac
 	if !c.cfg.CacheNames || !isList && !c.masters.Snapshots.IsList(name.Dir) {
 		return
 	}
+	if !isList && c.masters.Snapshots.NoteName(a.ID, name.Name) {
+		c.tree.DropFunc(InSnapshot) // If it was history, its files now have their real permissions.
+	}
 	roots := &c.snapshotRoots
 	roots.mu.Lock()
 	defer roots.mu.Unlock()

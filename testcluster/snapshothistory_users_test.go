@@ -10,6 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/auth"
+	"dfs/internal/dfs"
 )
 
 // What users get back from history.
@@ -139,5 +140,33 @@ func TestOnlyAdministratorsDeleteHistory(t *testing.T) {
 		wantErr(t, "rename one", owner.RenameSnapshot(ctx, "/d", name, "public"), client.ErrNotPermitted)
 		wantErr(t, "delete all", second(owner.Admin().DeleteHistory(ctx)), client.ErrNotPermitted)
 		wantErr(t, "remove the rule", owner.Admin().ScheduleHistory(ctx, "/d", 24*time.Hour, 0), client.ErrNoAccess)
+	})
+}
+
+// A mount kept the owner's permissions for the files that it had cached.
+func TestMountShowsRealModesOfRenamedHistory(t *testing.T) {
+	cfg := Config{Chunkservers: 3, Client: cachesNames}
+	withDirD(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster, mount *client.Client) {
+		admin := cl.dial(ctx, t).As(client.Caller{})
+		check(t, errors.Join(admin.WriteFile(ctx, "/d/f", before, 0o644), admin.Admin().ScheduleHistory(ctx, "/", 24*time.Hour, 2)))
+		time.Sleep(5 * time.Second)
+		wantMode := func(snapshot string, want fs.FileMode) {
+			t.Helper()
+			time.Sleep(time.Second) // The mount does not trust replies from the instant of a change.
+			found := client.Attr{Inode: dfs.RootInode}
+			for _, name := range []string{"d", client.SnapshotDirName, snapshot, "f"} {
+				var err error
+				found, err = mount.Inodes().Lookup(ctx, client.Caller{}, found.Inode, []byte(name))
+				check(t, err)
+			}
+			if found.Mode != want {
+				t.Errorf("the file has the mode %v in %s, want %v", found.Mode, snapshot, want)
+			}
+		}
+		name := historyOf(ctx, t, admin, "/")[0].Name
+		wantMode(name, 0o600)
+		wantMode(name, 0o600) // The first lookups have only made the mount start caching.
+		check(t, admin.RenameSnapshot(ctx, "/", name, "kept"))
+		wantMode("kept", 0o644)
 	})
 }

@@ -48,6 +48,7 @@ type slot struct {
 	number    uint32
 	usedAt    uint32            // the value of made at its latest use
 	confirmed *boottime.Instant // the snapshot existed after this time; nil if that is unknown
+	name      string            // of the snapshot at the latest lookup; empty before the first
 	record    statefile.Record
 }
 
@@ -167,6 +168,20 @@ func (s *Snapshots) Live(inode dfs.InodeID) dfs.InodeID {
 func (s *Snapshots) IsList(inode dfs.InodeID) bool {
 	_, v, _ := s.origin(inode)
 	return v.snapshot == dfs.SnapshotList
+}
+
+// NoteName records the name under which a lookup has found the root of a snapshot. It reports
+// whether the previous lookup had another one.
+func (s *Snapshots) NoteName(root dfs.InodeID, name string) (renamed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	k := s.slotLocked(root)
+	if k == nil {
+		return false
+	}
+	renamed = k.name != "" && k.name != name
+	k.name = name
+	return renamed
 }
 
 type entryKey struct{}

@@ -1,6 +1,7 @@
 package metacache
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -433,6 +434,19 @@ func (t *Tree[A]) Drop(inodes ...dfs.InodeID) {
 		t.touchLocked(inode)
 		t.resizedLocked(inode)
 	}
+}
+
+// DropFunc invalidates the inodes for which drop returns true, and all replies in flight. drop runs
+// with the Tree locked.
+func (t *Tree[A]) DropFunc(drop func(dfs.InodeID) bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, n := range slices.Collect(t.nodes.Values()) {
+		if drop(n.inode) {
+			t.forgetLocked(n)
+		}
+	}
+	t.ageLocked()
 }
 
 // touchLocked invalidates the replies in flight about an inode.
