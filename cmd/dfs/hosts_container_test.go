@@ -168,13 +168,21 @@ func (c *container) cutPower() {
 func (c *container) shutDown(limit time.Duration) {
 	c.t.Helper()
 	const powerOff = syscall.Signal(38) // SIGRTMIN+4, see systemd(1)
-	begun, init := time.Now(), c.init
-	c.check(syscall.Kill(init, powerOff))
-	overdue := time.AfterFunc(limit, func() { _ = syscall.Kill(init, syscall.SIGKILL) })
-	err := c.nspawn.cmd.Wait()
+	begun, ended := time.Now(), make(chan error, 1)
+	c.check(syscall.Kill(c.init, powerOff))
+	go func() { ended <- c.nspawn.cmd.Wait() }()
+	var err error
+	select {
+	case err = <-ended:
+	case <-time.After(limit):
+		state, _ := c.try("systemctl list-jobs; systemctl status --no-pager; journalctl --no-pager --no-hostname -n 150")
+		_ = syscall.Kill(c.init, syscall.SIGKILL) // It may have ended just now.
+		<-ended
+		err = fmt.Errorf("it was still running:\n%s", state)
+	}
 	c.nspawn.cmd, c.init = nil, 0
-	if !overdue.Stop() || err != nil {
-		c.t.Fatalf("%s has not shut down within %v (%v)", c.addr, limit, err)
+	if err != nil {
+		c.t.Fatalf("%s has not shut down within %v: %v", c.addr, limit, err)
 	}
 	c.t.Logf("%s has shut down in %v", c.addr, time.Since(begun).Round(time.Second))
 }
