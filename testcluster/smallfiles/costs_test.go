@@ -82,7 +82,10 @@ func TestCostOfHistory(t *testing.T) {
 	copying, removing := measure(false)
 	copyingWith, removingWith := measure(true)
 	t.Logf("cp -r waits %v without history and %v with it, and rm -r %v and %v", copying, copyingWith, removing, removingWith)
-	if copyingWith > copying*115/100 || removingWith > removing*115/100 {
+	// rm -r waits only twice, for about seven syncs in all. With or without history, each wait may
+	// by chance begin behind another sync of the log.
+	const queueing = 2 * syncTime
+	if copyingWith > copying*115/100 || removingWith > removing*115/100+queueing {
 		t.Error("history costs more than 15%")
 	}
 }
