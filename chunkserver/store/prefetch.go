@@ -77,6 +77,9 @@ func (r *Replica) Prefetch(asOf dfs.Index, want dfs.Range, declineAt int) (accep
 	if r.isCached(asOf, want) {
 		p.requested = want.End()
 	}
+	if r.isInterleaved(asOf, want) {
+		declineAt = 0 // Another replica would have to read the bytes of the other ranges again.
+	}
 	q, otherLoad := &d.budget.prefetches, d.budget.loadOfDemand()
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -183,11 +186,16 @@ func (q *prefetchQueue) nextStep() (*prefetch, dfs.Range) {
 	if q.running = i >= 0; !q.running {
 		return nil, dfs.Range{}
 	}
-	p, step := q.all[i], int64(prefetchStep)
-	if o := p.r.logIfOpen(); o != nil && o.scans.scattered.Load() { // Each step would seek to all those places.
-		step = p.Len
-	}
-	return p, p.advanceLocked(p.Off, step)
+	p := q.all[i]
+	return p, p.advanceLocked(p.Off, prefetchStep)
+}
+
+// widen extends a step to the end of its prefetch.
+func (q *prefetchQueue) widen(p *prefetch, step dfs.Range) dfs.Range {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	p.requested = p.End()
+	return dfs.Range{Off: step.Off, Len: p.End() - step.Off}
 }
 
 // runPrefetches reads steps while the device is idle, until no prefetch needs it.
@@ -199,10 +207,41 @@ func (d *disk) runPrefetches() {
 			return
 		}
 		b.noteClient()
+		if len(p.r.places(p.asOf, step)) >= scatteredWindow { // Each step would seek to all those places.
+			step = b.prefetches.widen(p, step)
+		}
 		if err := p.r.fetch(p.asOf, step); err != nil { // The read reports any damage.
 			b.prefetches.remove(p)
 		}
 	}
+}
+
+// places returns the ranges of the log that a fetch would read, or nil if the log is not open.
+func (r *Replica) places(asOf dfs.Index, want dfs.Range) []dfs.Range {
+	if _, err := r.use(); err != nil {
+		return nil
+	}
+	defer r.release()
+	o := r.logIfOpen()
+	if o == nil {
+		return nil
+	}
+	at, err := o.locate(asOf, want.Off, want.Len, nil)
+	if err != nil { // The read reports it.
+		return nil
+	}
+	defer o.releaseLog(at.log)
+	return placesOf(at.extents, want, aheadGap)
+}
+
+// isInterleaved reports whether random writes have mixed a range with others in the log, so that
+// most of what a fetch reads belongs to those.
+func (r *Replica) isInterleaved(asOf dfs.Index, want dfs.Range) bool {
+	var n int64
+	for _, place := range r.places(asOf, want) {
+		n += place.Len
+	}
+	return n > 2*want.Len
 }
 
 // fetch brings a range into the page cache, and waits for the disk.

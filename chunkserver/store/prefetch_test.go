@@ -1,6 +1,7 @@
 package store
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -90,6 +91,28 @@ func TestBusyDiskDeclinesPrefetches(t *testing.T) {
 		wantPrefetch(t, r, 1, 1, true, 0) // It has accepted this one,
 		wantPrefetch(t, r, 0, 1, true, 0) // and has cached this one.
 		wantPrefetch(t, r, 2, 2, true, 0)
+	})
+}
+
+func TestPrefetchAfterRandomWrites(t *testing.T) {
+	withChunk(t, 0, func(t *testing.T, d *vfstest.HardDisk, r *Replica) {
+		const page = 8 * dfs.KiB
+		rng, data := rand.New(rand.NewPCG(1, 1)), fill(2, page)
+		for range 3000 {
+			must(t, r.SetCommitted(next(t, r, write(rng.Int64N(3*dfs.PrefetchSize/page)*page, data))))
+		}
+		must(t, r.Sync())
+		time.Sleep(time.Second)
+		cost := d.Cold(func() {
+			wantPrefetch(t, r, 1, 1, true, 0)
+			time.Sleep(time.Second)
+		})
+		withinBudget(t, "disk time", cost.DiskTime(dfs.PrefetchSize), 3)
+
+		// The disk has just read the overwrites of the next range too, so it keeps that when busy.
+		r.disk.budget.demand.enter()
+		defer r.disk.budget.demand.leave()
+		wantPrefetch(t, r, 2, 1, true, 0)
 	})
 }
 

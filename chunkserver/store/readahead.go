@@ -139,21 +139,30 @@ func (o *openLog) requestWindow(asOf dfs.Index, next dfs.Range) {
 // request starts to read a range of the chunk from its extents, in the order of the log, and across
 // gaps of up to maxGap bytes. It reports whether the range is scattered over the log.
 func (l *logFile) request(extents []extent, want dfs.Range, maxGap int64) (scattered bool) {
+	places := placesOf(extents, want, maxGap)
+	for _, p := range places {
+		vfs.ReadAhead(l.f, p.Off, p.Len)
+	}
+	return len(places) >= scatteredWindow
+}
+
+// placesOf returns the ranges of the log that request reads. Each costs a hard disk a seek.
+func placesOf(extents []extent, want dfs.Range, maxGap int64) []dfs.Range {
 	parts := make([]dfs.Range, len(extents))
 	for i, e := range extents {
 		parts[i] = e.logRange(want)
 	}
 	slices.SortFunc(parts, func(a, b dfs.Range) int { return cmp.Compare(a.Off, b.Off) })
-	places := 0
-	for spare := gapsPerByte * want.Len; len(parts) > 0; places++ {
+	var places []dfs.Range
+	for spare := gapsPerByte * want.Len; len(parts) > 0; {
 		from, to := parts[0].Off, parts[0].Off
 		for ; len(parts) > 0 && parts[0].Off-to <= min(maxGap, spare); parts = parts[1:] {
 			spare -= max(0, parts[0].Off-to)
 			to = max(to, parts[0].End())
 		}
-		vfs.ReadAhead(l.f, from, to-from)
+		places = append(places, dfs.Range{Off: from, Len: to - from})
 	}
-	return places >= scatteredWindow
+	return places
 }
 
 // logRange returns where the log has the extent's pieces that a range of the chunk touches.
