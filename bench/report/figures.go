@@ -18,14 +18,19 @@ type figures struct {
 	missing    []string
 }
 
-// origin says what was measured, and where.
+// origin says what was measured, and where. A part that was repeated has a later commit.
 type origin struct {
-	Commit, CPU string
-	CPUs        int
+	commits []string
+	machine machine
+}
+
+type machine struct {
+	CPU  string
+	CPUs int
 }
 
 func (o origin) String() string {
-	return fmt.Sprintf("commit %s, on %d cores (%s)", o.Commit, o.CPUs, o.CPU)
+	return fmt.Sprintf("commit %s, on %d cores (%s)", strings.Join(o.commits, " or "), o.machine.CPUs, o.machine.CPU)
 }
 
 type rowKey struct{ part, row, system string }
@@ -45,16 +50,20 @@ func newFigures() *figures {
 
 func (f *figures) addRows(part string, text []byte) error {
 	var file struct {
-		origin
+		machine
+		Commit  string
 		Results []row
 	}
 	if err := json.Unmarshal(text, &file); err != nil {
 		return err
 	}
-	if len(f.rows) > 0 && file.origin != f.origin {
-		return fmt.Errorf("these results are from %+v, but others are from %+v", file.origin, f.origin)
+	if len(f.rows) > 0 && file.machine != f.origin.machine {
+		return fmt.Errorf("these results are from %+v, but others are from %+v", file.machine, f.origin.machine)
 	}
-	f.origin = file.origin
+	f.origin.machine = file.machine
+	if !slices.Contains(f.origin.commits, file.Commit) {
+		f.origin.commits = append(f.origin.commits, file.Commit)
+	}
 	for _, r := range file.Results {
 		f.rows[rowKey{part, r.Row, r.System}] = r
 	}

@@ -49,8 +49,13 @@ func TestFigures(t *testing.T) {
 	if f.row("q", "r", ""); len(f.missing) != 2 {
 		t.Errorf("missing: %q, want two", f.missing)
 	}
-	if f.addRows("q", []byte(`{"commit": "b"}`)) == nil {
-		t.Error("the results of two commits were mixed")
+	check(t, f.addRows("q", []byte(`{"commit": "b"}`)))
+	check(t, f.addRows("r", []byte(`{"commit": "a"}`)))
+	if got, want := f.origin.String(), "commit a or b, on 0 cores ()"; got != want {
+		t.Errorf("the origin is %q, want %q", got, want)
+	}
+	if f.addRows("s", []byte(`{"commit": "a", "cpus": 4}`)) == nil {
+		t.Error("the results of two machines were mixed")
 	}
 }
 
