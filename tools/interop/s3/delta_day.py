@@ -15,8 +15,13 @@ def rows(first, count, text="new"):
     return pa.table({"id": ids, "part": [f"p {i % 2}" for i in ids], "text": [text] * count})
 
 
+def read(table, columns):
+    # With the default engine, one of pyarrow's threads can hang Python while it exits.
+    return table.to_pyarrow_table(columns=columns, engine="datafusion")
+
+
 def content(**args):
-    return dict(zip(*DeltaTable(URI, **args).to_pyarrow_table(columns=["id", "text"]).to_pydict().values()))
+    return dict(zip(*read(DeltaTable(URI, **args), ["id", "text"]).to_pydict().values()))
 
 
 for i in range(5):
@@ -34,4 +39,4 @@ assert content() == {i: "new" if i < 450 else "merged" for i in range(50, 550)}
 wide = pa.table({f"c{i}": pa.Array.from_buffers(pa.int64(), 400_000, [None, pa.py_buffer(os.urandom(3_200_000))]) for i in range(20)})
 write_deltalake("s3://delta/wide", wide)
 three = ["c2", "c9", "c16"]
-assert DeltaTable("s3://delta/wide").to_pyarrow_table(columns=three).sort_by("c2").equals(wide.select(three).sort_by("c2"))
+assert read(DeltaTable("s3://delta/wide"), three).sort_by("c2").equals(wide.select(three).sort_by("c2"))

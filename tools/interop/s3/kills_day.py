@@ -109,7 +109,8 @@ finally:
     dfs("local", "up", "--dir", CLUSTER)
 
 table = DeltaTable(URI)
-found = collections.Counter(table.to_pyarrow_table()["number"].to_pylist())
+# With the default engine, one of pyarrow's threads can hang Python while it exits.
+found = collections.Counter(table.to_pyarrow_table(engine="datafusion")["number"].to_pylist())
 print(f"{len(acknowledged)} appends were acknowledged, {len(unknown)} failed, and the table has version {table.version()}")
 assert not [n for n in acknowledged if n not in found], "a commit is lost"
 assert max(found.values()) == 1, f"a commit is duplicated: {found.most_common(3)}"
