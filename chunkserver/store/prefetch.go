@@ -76,8 +76,7 @@ func (r *Replica) Prefetch(asOf dfs.Index, want dfs.Range, declineAt int) (accep
 	p := &prefetch{r: r, asOf: asOf, Range: want, requested: want.Off, unread: want.Len}
 	if r.isCached(asOf, want) {
 		p.requested = want.End()
-	}
-	if r.isInterleaved(asOf, want) {
+	} else if declineAt > 0 && r.isInterleaved(asOf, want) {
 		declineAt = 0 // Another replica would have to read the bytes of the other ranges again.
 	}
 	q, otherLoad := &d.budget.prefetches, d.budget.loadOfDemand()
