@@ -27,7 +27,8 @@ func (f *figures) fileBlocks() map[string]string {
 func (f *figures) otherBlocks() map[string]string {
 	streams, losses := f.compare(streamRows(), bothOurs(), bothPeers())
 	hardDisks, hardDiskLosses := f.compare(hardDiskRows(), bothOurs(), bothPeers()[:1])
-	extract, _ := f.compare(sample(streamRows(), "stream: write until sync", "stream: read, cold"), bothOurs()[:1], bothPeers())
+	extract, _ := f.compare(sample(streamRows(), "stream: write until sync", "stream: read, cold", "stream: read, warm"),
+		bothOurs()[:1], bothPeers())
 	return map[string]string{
 		"origin": fmt.Sprintf("Most figures are for %s.\n", f.origin),
 		"extract": extract + fmt.Sprintf("\ndfs loses %d of all %d rows of streams. Against MooseFS, it loses %d of %d on simulated hard disks.\n"+
