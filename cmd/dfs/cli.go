@@ -384,13 +384,14 @@ func usageCommand(env *cli.Env) *cobra.Command {
 // build describes the binary.
 type build struct {
 	Version string `json:"version"`
+	Release string `json:"release"`
 	Commit  string `json:"commit"`
 	Date    string `json:"date"`
 	Go      string `json:"go"`
 }
 
 func thisBuild() build {
-	b := build{Version: version, Commit: commit, Date: date}
+	b := build{Version: version, Release: dfs.Release, Commit: commit, Date: date}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return b
@@ -426,7 +427,7 @@ func printVersion(w io.Writer, asJSON bool) {
 		cli.EncodeJSON(w, b, "")
 		return
 	}
-	fmt.Fprintf(w, "dfs %s (commit %s, %s, %s)\n", b.Version, b.Commit, b.Date, b.Go)
+	fmt.Fprintf(w, "dfs %s (release %s, commit %s, %s, %s)\n", b.Version, b.Release, b.Commit, b.Date, b.Go)
 }
 
 // buildDay returns the day of the binary's commit, or "" if it is unknown.

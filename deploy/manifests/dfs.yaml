@@ -143,7 +143,7 @@ spec:
       serviceAccountName: dfs-mount
       containers:
         - name: mount
-          image: "localhost/dfs:0.8.0"
+          image: "localhost/dfs:0.9.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           env:
@@ -220,7 +220,7 @@ spec:
       containers:
         # This container serves the mount while the node has no mount pod that does.
         - name: spare
-          image: "localhost/dfs:0.8.0"
+          image: "localhost/dfs:0.9.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           env:
@@ -238,7 +238,7 @@ spec:
           resources:
             requests: {cpu: 5m, memory: 20Mi}
         - name: plugin
-          image: "localhost/dfs:0.8.0"
+          image: "localhost/dfs:0.9.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           args:
@@ -298,7 +298,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: controller
-          image: "localhost/dfs:0.8.0"
+          image: "localhost/dfs:0.9.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           args:

@@ -33,24 +33,16 @@ func TestAPI(t *testing.T) {
 // load returns a package as the compiler sees it.
 func load(t *testing.T, path string) *types.Package {
 	t.Helper()
-	return loadAll(t, path)[0]
-}
-
-func loadAll(t *testing.T, paths ...string) (all []*types.Package) {
-	t.Helper()
-	exports, err := parseFacts(goList(t, append([]string{"-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}"}, paths...)...))
+	exports, err := parseFacts(goList(t, "-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}", path))
 	if err != nil {
 		t.Fatal(err)
 	}
 	compiled := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
-	for _, path := range paths {
-		pkg, err := compiled.Import(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		all = append(all, pkg)
+	pkg, err := compiled.Import(path)
+	if err != nil {
+		t.Fatal(err)
 	}
-	return all
+	return pkg
 }
 
 func goList(t *testing.T, args ...string) string {

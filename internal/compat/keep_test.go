@@ -136,7 +136,6 @@ func TestKeep(t *testing.T) {
 	k.must(os.WriteFile(base+".txt", []byte(kept.String()), 0o644))
 	k.must(os.WriteFile(base+".api", []byte(apiOf(load(t, sdk)).String()), 0o644))
 	k.must(os.WriteFile(base+".exports", []byte(exports(t).String()), 0o644))
-	k.must(os.WriteFile(base+".subpackages", []byte(subpackages(t).String()), 0o644))
 	k.must(os.WriteFile(base+".protocol", []byte(protocol().String()), 0o644))
 	k.must(os.WriteFile(base+".commands", []byte(newProgram(t).offered(base+".tar.gz").String()), 0o644))
 	t.Logf("kept %d names, %d records, %d names of which the last moment knew", len(kept), records, names)

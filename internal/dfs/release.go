@@ -6,7 +6,7 @@ import (
 )
 
 // Release is the number of the next release, which this code is going to be.
-const Release = "0.8.0"
+const Release = "0.9.0"
 
 // ClientVersion returns the version that a client tells the leader: Release, and the commit if the
 // program was built in a checkout of dfs.

@@ -235,7 +235,7 @@ step_guide() {
 }
 
 step_upgrades() {
-  local n guard tags=(0.8.0 next)
+  local n guard tags=(0.9.0 next)
   with_volume writer "$writer"
   for ((n = 1; n <= rounds; n++)); do
     guard=$(mount_pid guard)
@@ -452,12 +452,12 @@ step_old_release() {
   settled
   with_volume writer "$writer"
   grep 'has kept the image' <<<"$(helm upgrade dfs "$chart" -n dfs --reuse-values 2>&1)"
-  upgrade --set image=localhost/dfs:0.8.0
+  upgrade --set image=localhost/dfs:0.9.0
   helm rollback dfs -n dfs
   settled
   upgrade --set image=localhost/dfs:next
   surges 1
-  upgrade --set image=localhost/dfs:0.8.0
+  upgrade --set image=localhost/dfs:0.9.0
   surges 0
   finish writer "upgrades from release 0.5.0, and a rollback to it"
 }

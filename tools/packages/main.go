@@ -71,7 +71,7 @@ func build(binaries []string, jar, described, out string, onlyImage bool) error 
 }
 
 // nextRelease repeats dfs.Release, because this module does not depend on the main one.
-const nextRelease = "0.8.0"
+const nextRelease = "0.9.0"
 
 // release converts the output of git describe (a tag, a tag with a suffix, or a bare commit) to a
 // package version, which must begin with a number and contain no hyphen. A later commit gets a

@@ -9,7 +9,7 @@ token: ""
 tokenSecret: ""
 
 # The image that 'make packages' builds, under the name by which the nodes find it.
-image: localhost/dfs:0.8.0
+image: localhost/dfs:0.9.0
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []
 
