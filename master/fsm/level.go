@@ -98,7 +98,7 @@ const (
 	// contains.
 	LevelHistory = dfs.LevelHistory
 	// Level is the highest apply level that this version supports.
-	Level = 29
+	Level = 30
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
