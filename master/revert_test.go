@@ -9,6 +9,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
+	"dfs/master/replicas"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -75,7 +76,7 @@ func TestRevertGoesOn(t *testing.T) {
 					if l, err = w.m.lead(); err != nil {
 						t.Fatal(err)
 					}
-					if again, refusal, err := l.replicas.Revert(w.ctx(), dfs.ChunkID(c.GetChunk()), false); again != nil || refusal != "" || err != nil {
+					if again, refusal, err := l.replicas.Revert(w.ctx(), dfs.ChunkID(c.GetChunk()), replicas.RevertOptions{}); again != nil || refusal != "" || err != nil {
 						t.Errorf("once more: %v %s %v", again, refusal, err)
 					}
 				})

@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
+	"dfs/master/replicas"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -58,7 +59,7 @@ func (a *Service) Revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.Re
 			reply.Next = p.index
 			break
 		}
-		c, err := a.revertChunk(ctx, p.chunk, p.index, r.GetPlan())
+		c, err := a.revertChunk(ctx, p.chunk, p.index, replicas.RevertOptions{Plan: r.GetPlan(), Named: true})
 		if err != nil && len(reply.GetChunks()) > 0 { // report the finished chunks first
 			reply.Next = p.index
 			break
@@ -74,7 +75,7 @@ func (a *Service) Revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.Re
 }
 
 // revertChunk returns nil if a chunk needs no revert.
-func (a *Service) revertChunk(ctx context.Context, id dfs.ChunkID, index int64, plan bool) (*dfsv1.RevertReply_Chunk, error) {
+func (a *Service) revertChunk(ctx context.Context, id dfs.ChunkID, index int64, o replicas.RevertOptions) (*dfsv1.RevertReply_Chunk, error) {
 	v, err := a.View()
 	if err != nil {
 		return nil, err
@@ -83,7 +84,8 @@ func (a *Service) revertChunk(ctx context.Context, id dfs.ChunkID, index int64, 
 	if v.Close(); err != nil {
 		return nil, err
 	}
-	taken, refusal, err := a.cfg.Replicas.Revert(ctx, id, plan || inCopy)
+	o.Plan = o.Plan || inCopy
+	taken, refusal, err := a.cfg.Replicas.Revert(ctx, id, o)
 	if err != nil || taken == nil && refusal == "" {
 		return nil, err
 	}

@@ -110,7 +110,7 @@ func (a *Service) revertFiles(ctx context.Context, files [][]suspect, plan bool)
 
 // revertSuspect turns the failure of one chunk into a refusal, so that the others continue.
 func (a *Service) revertSuspect(ctx context.Context, c *checkedChunk, plan bool) (*dfsv1.RevertReply_Chunk, error) {
-	outcome, err := a.revertChunk(ctx, c.id, c.index, plan)
+	outcome, err := a.revertChunk(ctx, c.id, c.index, replicas.RevertOptions{Plan: plan})
 	if err == nil || ctx.Err() != nil || errors.Is(err, dfserr.ErrNotLeader) {
 		return outcome, err
 	}

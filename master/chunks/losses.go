@@ -8,6 +8,15 @@ import "dfs/internal/dfs"
 // RequireNothing makes any log of the chunk count as whole.
 func (r *Record) RequireNothing() { r.RequiredSeq, r.RequiredLength = 0, 0 }
 
+// LogsSince returns the index before which the chunk had no log that still counts. That is its
+// birth, unless it is starting again after the loss of all its logs was accepted.
+func (r *Record) LogsSince() dfs.Index {
+	if r.Born {
+		return r.Birth
+	}
+	return max(r.Birth, dfs.Index(r.Counted.Version))
+}
+
 // RequiresData reports whether an empty log of the chunk has lost recorded writes.
 func (r *Record) RequiresData() bool { return r.RequiredSeq != 0 || r.RequiredLength != 0 }
 

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -126,6 +127,7 @@ func (o op) server(r *dfsv1.ServerCommand) (*dfsv1.Result, error) {
 		if r.GetAddr() != "" {
 			record.Noted = known.GetNoted()
 			record.PowerFailedAt, record.DisksChangedAt, record.WorkingDisks = known.GetPowerFailedAt(), known.GetDisksChangedAt(), known.GetWorkingDisks()
+			record.AbsentDisks, record.AbsentSince = known.GetAbsentDisks(), known.GetAbsentSince()
 		}
 	}
 	o.t.dirty.set(schema.AppendServerKey(nil, id), record)
@@ -176,6 +178,9 @@ func (o op) serverEvent(r *dfsv1.ServerEventCommand) error {
 	}
 	if r.GetDisksChanged() || r.GetWorkingDisks() < known.GetWorkingDisks() {
 		record.DisksChangedAt = uint64(o.t.index)
+	}
+	if !slices.Equal(r.GetAbsentDisks(), known.GetAbsentDisks()) {
+		record.AbsentDisks, record.AbsentSince = r.GetAbsentDisks(), uint64(o.t.index)
 	}
 	record.WorkingDisks = r.GetWorkingDisks()
 	o.t.dirty.set(schema.AppendServerKey(nil, id), record)

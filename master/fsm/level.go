@@ -97,6 +97,8 @@ const (
 	// LevelHistory added Schedule.history and TakeSnapshotCommand.history, which no older log
 	// contains.
 	LevelHistory = dfs.LevelHistory
+	// LevelAbsentDisks added ServerEventCommand.absent_disks, which no older log contains.
+	LevelAbsentDisks = 30
 	// Level is the highest apply level that this version supports.
 	Level = 30
 )

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
+	"dfs/master/internal/configs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -61,7 +62,7 @@ func (s *Service) LockEnd(ctx context.Context, id dfs.InodeID) (done func(), err
 	return s.ends.move(ctx, id)
 }
 
-// holdTail returns the exact length of a file, or 0 if its tail is not open. It ensures that the
+// holdTail returns the exact length of a file, or 0 if its tail is not open or lost. It ensures that the
 // primary accepts no append before it has asked the master again.
 func (s *Service) holdTail(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (int64, error) {
 	for range 16 {
@@ -70,6 +71,9 @@ func (s *Service) holdTail(ctx context.Context, id dfs.InodeID, n *namespace.Ino
 			length, err = s.exactLength(ctx, id, n, true)
 		} else {
 			err = s.holdClosedTail(ctx, id, n)
+		}
+		if errors.Is(err, configs.ErrLost) { // it takes no append, and the file must be replaceable
+			return 0, nil
 		}
 		if !errors.Is(err, dfserr.ErrStaleVersion) {
 			return length, err

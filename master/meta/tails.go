@@ -14,6 +14,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/fsm"
+	"dfs/master/internal/configs"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -207,6 +208,9 @@ func (s *Service) attr(ctx context.Context, id dfs.InodeID, n *namespace.Inode) 
 	term.DepsOf(ctx).AddInode(id)
 	for range 16 {
 		length, err := s.exactLength(ctx, id, n, false)
+		if errors.Is(err, configs.ErrLost) && n.Length > (n.Chunks-1)*n.ChunkSize() {
+			length, err = n.Length, nil // the rest stays readable, and a reader gets an error before the end
+		}
 		if err == nil {
 			a := fsm.AttrOf(id, n)
 			// AttrOf omits the flag, because stored results must be equal on masters of all
@@ -327,6 +331,10 @@ func (s *Service) finalizeTail(ctx context.Context, id dfs.InodeID) error {
 		s.sessions.ForgetSole(id)
 		s.fates.forget(id)
 		return nil
+	}
+	// A fence is a commit, which each attempt would repeat while the length is unknown.
+	if _, err := s.exactLength(limited, id, &n, false); err != nil && !errors.Is(err, dfserr.ErrStaleVersion) {
+		return err
 	}
 	end, err := s.fenceFile(limited, id)
 	if err != nil {

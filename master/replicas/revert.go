@@ -31,12 +31,19 @@ import (
 // JustStarted is the refusal of a leader that is in safe mode.
 const JustStarted = "the master has just started and does not know yet which replicas the chunkservers have. Try again in a minute"
 
+// RevertOptions are those of a revert.
+type RevertOptions struct {
+	Plan bool // change no configuration
+	// Named means that the administrator has named the chunk's file, and not a directory above it.
+	Named bool
+}
+
 // Revert makes a chunk continue with its best available replica and drops all others, including
-// those on dead chunkservers. With plan it changes no configuration. It returns the chosen replica,
+// those on dead chunkservers. It returns the chosen replica,
 // or nil if the chunk needs no revert or refusal explains why not and what to do. Another call
 // continues after a failure. A server that returns before the last step has its replica compared
 // and considered.
-func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (taken *Remnant, refusal string, err error) {
+func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, o RevertOptions) (taken *Remnant, refusal string, err error) {
 	if rs.Fleet.SafeMode().On {
 		return nil, JustStarted, nil
 	}
@@ -46,20 +53,20 @@ func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if r, err := rs.Records.Chunk(id); err == nil {
 		all := rs.remnants(id, &r)
 		if damaged := damagedFragment(&r, all); damaged != nil {
-			return rs.giveUpBlocks(ctx, id, all, damaged, plan)
+			return rs.giveUpBlocks(ctx, id, all, damaged, o.Plan)
 		}
 		if r.Coded != nil && !mayBeRead(&r, all) {
-			return rs.revertToStray(ctx, id, &r, plan)
+			return rs.revertToStray(ctx, id, &r, o.Plan)
 		}
 		if rs.needsRevert(id, &r, all) && !slices.ContainsFunc(all, func(m Remnant) bool { return !m.available() }) {
 			_, _, _ = rs.Configs.Activate(ctx, id) // all servers are available, so compare the replicas first; revert sees the result
 		}
 	}
-	return rs.revert(ctx, id, plan)
+	return rs.revert(ctx, id, o)
 }
 
 // revert is the part of Revert that runs under the chunk's lock, after any comparison.
-func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (taken *Remnant, refusal string, err error) {
+func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, o RevertOptions) (taken *Remnant, refusal string, err error) {
 	unlock, err := rs.Locks.Lock(ctx, id)
 	if err != nil {
 		return nil, "", err
@@ -84,9 +91,9 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	}
 	best, end, refusal := rs.bestOf(ctx, id, all)
 	if best == nil && refusal == "" {
-		return rs.revertToEmpty(ctx, id, r, all, plan)
+		return rs.revertToEmpty(ctx, id, r, all, o)
 	}
-	if refusal != "" || plan {
+	if refusal != "" || o.Plan {
 		return best, refusal, nil
 	}
 	revertedTo, err := rs.revertedTo(id, best, end, &r)
@@ -108,14 +115,29 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 }
 
 // mayEmpty reports whether a revert may make a chunk without a readable log continue as an empty
-// one. Every member must confirm that its log is gone, unless none was ever synced or the masters
-// have its bytes. Otherwise the revert of a directory would destroy the data on disks that are
-// merely switched off or unmounted.
+// one. Every member must confirm that its log is gone, unless none was ever synced the masters
+// have its bytes, or its whole file waits for it. Otherwise a revert would destroy the data on
+// disks that are merely switched off or unmounted.
 func (rs *Replicas) mayEmpty(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
 	c := rs.Unsynced.MarkOf(r.Inode).Chunk(id)
 	confirmed := len(rs.withoutLog(r, all)) == len(r.Replicas)
 	seeded := !r.Born && len(r.Seed) > 0
-	return r.Inode != 0 && r.Replicated() && (c != nil && !c.GetLogSynced() || confirmed || seeded)
+	return r.Inode != 0 && r.Replicated() && (c != nil && !c.GetLogSynced() || confirmed || seeded || rs.hidesEnd(r, all))
+}
+
+// hidesEnd reports whether only absent disks of available servers may know the length of a chunk's
+// file.
+func (rs *Replicas) hidesEnd(r *chunks.Record, all []Remnant) bool {
+	if !rs.Fleet.AwaitsDisk(r) || slices.ContainsFunc(all, func(m Remnant) bool { return !m.available() }) {
+		return false
+	}
+	v, err := rs.Meta.View()
+	if err != nil {
+		return false
+	}
+	defer v.Close()
+	n, _, err := v.Inode(r.Inode)
+	return err == nil && n.TailOpen && n.Length < r.Start()+n.ChunkSize()
 }
 
 // withoutLog returns the available members that have all their disks, but no log.
@@ -130,9 +152,12 @@ func (rs *Replicas) withoutLog(r *chunks.Record, all []Remnant) (servers []dfs.S
 
 // revertToEmpty is the end of revert for a chunk of which no log can be read. The replica that it
 // returns is a missing one.
-func (rs *Replicas) revertToEmpty(ctx context.Context, id dfs.ChunkID, r chunks.Record, all []Remnant, plan bool) (*Remnant, string, error) {
+func (rs *Replicas) revertToEmpty(ctx context.Context, id dfs.ChunkID, r chunks.Record, all []Remnant, o RevertOptions) (*Remnant, string, error) {
 	if !rs.mayEmpty(id, &r, all) {
 		return nil, nothingLeft(id, &r, all), nil
+	}
+	if !o.Named && rs.Fleet.AwaitsDisk(&r) {
+		return nil, "its data may be on a disk that is not mounted or has failed. Bring that disk back. If it will not return, revert the file by its name", nil
 	}
 	if rs.Level < fsm.LevelPowerFailures {
 		return nil, "no chunkserver has a replica of it. To accept that, finish the upgrade as 'dfs admin health' says, and try again", nil
@@ -151,7 +176,7 @@ func (rs *Replicas) revertToEmpty(ctx context.Context, id dfs.ChunkID, r chunks.
 		return nil, refusal, nil
 	}
 	revertedTo, err := rs.revertedTo(id, taken, nil, &r)
-	if err == nil && !plan {
+	if err == nil && !o.Plan {
 		err = rs.Unsynced.Accept(ctx, id, r, unsynced.Acceptance{Replicas: servers, RevertedTo: revertedTo, Why: revertReason})
 	}
 	return taken, "", err

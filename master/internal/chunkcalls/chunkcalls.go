@@ -242,8 +242,8 @@ func IsShort(log *dfsv1.ReplicaState, r *chunks.Record) bool {
 }
 
 // LostByAll reports whether an error from a chunk's primary means that all replicas are missing or
-// short, as after a power failure before the first sync. The chunk's length is then unknown, and
-// the recorded file length stands.
+// short, as after a power failure before the first sync. They may be on absent disks
+// (Fleet.AwaitsDisk), so that alone is no reason to give up any data.
 func (ca *Caller) LostByAll(ctx context.Context, id dfs.ChunkID, r *chunks.Record, err error) bool {
 	mayHaveIt := func(s dfs.ServerID) bool {
 		log, err := ca.Stat(ctx, s, id)

@@ -64,6 +64,11 @@ func (co *Coordinator) AcquireLease(
 		if co.recovery.Stranded(id, &rec) { // the primary would try in vain to drop that server
 			return nil, rec, dfserr.Errorf(dfserr.ErrNoReplica, "only a dead server may have the last writes to chunk %s", id)
 		}
+		if changed, err := co.checkAbsentDisks(ctx, id, &rec); err != nil {
+			return nil, rec, err
+		} else if changed {
+			continue
+		}
 		lease, first, err := co.Fleet.Leases.Grant(id, rec.Inode, rec.Version, server)
 		if err != nil {
 			return nil, rec, err
@@ -176,6 +181,9 @@ func (co *Coordinator) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace
 		}
 		if config == nil {
 			co.Fleet.Leases.Forget(c)
+			continue
+		}
+		if fsm.OnlySeed(n, []*dfsv1.ChunkConfig{config}) { // the Raft log has all its bytes
 			continue
 		}
 		if config.GetIndex() >= first && config.GetInode() == uint64(id) {

@@ -3,6 +3,7 @@ package configs
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"dfs/internal/async"
@@ -22,27 +23,35 @@ const (
 	lengthRetryMax = 500 * time.Millisecond
 )
 
+// The errors about a chunk whose logs are all missing or short. Only the logs knew its length, so
+// the recorded one proves nothing.
+var (
+	// ErrLost says that every member confirms the loss.
+	ErrLost = dfserr.Errorf(dfserr.ErrNoReplica, "%s", dfserr.LostChunkAdvice)
+	// errDiskAbsent says that a log may return with its disk.
+	errDiskAbsent = dfserr.Errorf(dfserr.ErrLengthUnknown, "%s", absentDiskAdvice)
+)
+
 // Length asks a chunk's primary for the committed length in bytes, and treats a primary that does
 // not answer as the subject of a complaint. With hold, the primary accepts no further append until
-// it has asked the leader where the file ends. A chunk whose replicas are all missing has length 0.
-// Length returns ErrNotExist if the chunk was deleted.
+// it has asked the leader where the file ends. Length returns ErrLost, or
+// ErrNotExist if the chunk was deleted.
 func (co *Coordinator) Length(ctx context.Context, id dfs.ChunkID, hold bool) (int64, error) {
-	length, _, err := co.exactLength(ctx, id, hold, 0)
-	return length, err
+	return co.exactLength(ctx, id, hold, 0)
 }
 
 // LengthAsOf is Length for the state of a chunk in a snapshot. That state was synced, so it returns
 // ErrStateLost if all replicas are missing.
 func (co *Coordinator) LengthAsOf(ctx context.Context, id dfs.ChunkID, snapshot dfs.Index) (int64, error) {
-	length, answered, err := co.exactLength(ctx, id, false, snapshot)
-	if err == nil && !answered {
+	length, err := co.exactLength(ctx, id, false, snapshot)
+	if errors.Is(err, ErrLost) {
 		err = dfserr.Errorf(dfserr.ErrStateLost, "no chunkserver has a replica of chunk %s", id)
 	}
 	return length, err
 }
 
 // exactLength implements Length and LengthAsOf.
-func (co *Coordinator) exactLength(ctx context.Context, id dfs.ChunkID, hold bool, asOf dfs.Index) (length int64, answered bool, err error) {
+func (co *Coordinator) exactLength(ctx context.Context, id dfs.ChunkID, hold bool, asOf dfs.Index) (length int64, err error) {
 	read := co.Records.Owned
 	if asOf != 0 {
 		read = co.Records.Chunk
@@ -61,24 +70,24 @@ func (co *Coordinator) exactLength(ctx context.Context, id dfs.ChunkID, hold boo
 		if n < 0 || n > dfs.MaxChunkSize {
 			return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: its primary says it is %d bytes long", id, n)
 		}
-		length, answered = n, err == nil
+		length = n
 		return err
 	})
 	switch {
 	case !errors.Is(err, errCoded):
-		return length, answered, err
+		return length, err
 	case asOf != 0 && !coded.HasState(asOf):
-		return 0, false, dfserr.Errorf(dfserr.ErrStateLost, "chunk %s in snapshot %d", id, asOf)
+		return 0, dfserr.Errorf(dfserr.ErrStateLost, "chunk %s in snapshot %d", id, asOf)
 	}
-	return coded.Length, true, nil
+	return coded.Length, nil
 }
 
 // primaryCall is a call that fails unless the server is the primary of that version or a newer one.
 type primaryCall func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error
 
 // askPrimary repeats a call to a chunk's primary until it succeeds, and treats a primary that does
-// not answer as the subject of a complaint. It returns nil if all replicas are missing, errCoded if
-// the chunk has none, and any error from record, with which it reads the chunk's record. what
+// not answer as the subject of a complaint. It returns ErrLost, errDiskAbsent, errCoded if
+// the chunk has no replicas, and any error from record, with which it reads the chunk's record. what
 // describes the call in an error.
 func (co *Coordinator) askPrimary(
 	ctx context.Context, id dfs.ChunkID, record func(dfs.ChunkID) (chunks.Record, error), what string, call primaryCall,
@@ -94,8 +103,14 @@ func (co *Coordinator) askPrimary(
 		if r.Coded != nil {
 			return errCoded
 		}
-		if err = co.callPrimary(ctx, id, &r, call); err == nil || co.Calls.LostByAll(ctx, id, &r, err) {
+		if err = co.callPrimary(ctx, id, &r, call); err == nil {
 			return nil
+		}
+		if co.Calls.LostByAll(ctx, id, &r, err) {
+			if co.Fleet.AwaitsDisk(&r) {
+				return fmt.Errorf("chunk %s: %w", id, errDiskAbsent)
+			}
+			return fmt.Errorf("chunk %s: %w", id, ErrLost)
 		}
 		if errors.Is(err, dfserr.ErrStateLost) {
 			return err

@@ -10,7 +10,7 @@ import (
 
 // CheckTruncation returns ErrUnsyncedLost if a chunk is lost, and a truncation to length bytes
 // would not make it usable. For that the primary needs a log, some log needs those bytes, and no
-// snapshot may need the rest. It returns nil while a server is away.
+// snapshot may need the rest. It returns nil while a server or a disk is away.
 func (co *Coordinator) CheckTruncation(ctx context.Context, id dfs.ChunkID, length int64) error {
 	v, err := co.Meta.View()
 	if err != nil {
@@ -26,7 +26,7 @@ func (co *Coordinator) CheckTruncation(ctx context.Context, id dfs.ChunkID, leng
 	}
 	away := func(s dfs.ServerID) bool { return !co.Fleet.Alive(s) }
 	witness := func(s dfs.ServerID) bool { return co.Fleet.RegisteredBefore(s, r.Birth) }
-	if slices.ContainsFunc(r.Replicas, away) || slices.ContainsFunc(r.Replicas, witness) && len(co.defects.Suspects(id, &r)) == 0 {
+	if slices.ContainsFunc(r.Replicas, away) || co.Fleet.AwaitsDisk(&r) || slices.ContainsFunc(r.Replicas, witness) && len(co.defects.Suspects(id, &r)) == 0 {
 		return nil
 	}
 	r.TruncateVersion = 0

@@ -147,10 +147,12 @@ func (co *Coordinator) forEachPrimary(ctx context.Context, files map[dfs.ChunkID
 	}
 	for _, id := range slices.Sorted(maps.Keys(files)) {
 		g.Go(func() error {
-			if err := co.askPrimary(ctx, id, record, "sync it at", unlessDamaged); err != nil && !records.IsGone(err) && !errors.Is(err, errOutOfReach) {
+			switch err := co.askPrimary(ctx, id, record, "sync it at", unlessDamaged); {
+			case err == nil, records.IsGone(err), errors.Is(err, errOutOfReach), errors.Is(err, ErrLost), errors.Is(err, errDiskAbsent):
+				return nil
+			default:
 				return &ChunkError{Inode: files[id], Err: err}
 			}
-			return nil
 		})
 	}
 	return g.Wait()

@@ -31,7 +31,7 @@ func (co *Coordinator) Sync(ctx context.Context, id dfs.ChunkID, count *dfsv1.Ho
 	switch {
 	case errors.Is(err, errCoded), records.IsGone(err):
 		return nil
-	case err == nil && !synced:
+	case errors.Is(err, ErrLost), err == nil && !synced:
 		return dfserr.Errorf(dfserr.ErrUnsyncedLost, "sync chunk %s", id)
 	}
 	return err

@@ -1,10 +1,12 @@
 package fleet
 
 import (
+	"slices"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/master/chunks"
 	"dfs/master/cluster"
 )
 
@@ -88,6 +90,21 @@ func (f *Fleet) DisksPresent(id dfs.ServerID) bool {
 	defer f.mu.Unlock()
 	reg := f.registrations[id]
 	return reg != nil && reg.DisksPresent.Load()
+}
+
+// MayHideLogs reports whether a registered server may have logs on an absent disk, of chunks that
+// were created at an index. It cannot testify then that it lacks such a log. Until KnowsStaleDisks
+// holds, the result can be true although all disks are present.
+func (f *Fleet) MayHideLogs(id dfs.ServerID, birth dfs.Index) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	reg := f.registrations[id]
+	return reg != nil && reg.MayLackWrites && !reg.DisksPresent.Load() && birth <= reg.AbsentSince
+}
+
+// AwaitsDisk reports whether MayHideLogs holds for a member of a chunk.
+func (f *Fleet) AwaitsDisk(r *chunks.Record) bool {
+	return slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return f.MayHideLogs(s, r.LogsSince()) })
 }
 
 // KnowsStaleDisks reports whether a chunkserver process knows which of its disks have missed

@@ -37,7 +37,11 @@ func (r *Repairer) rejoinsForSalvage(ctx context.Context, c repair.Command) (boo
 	if ok, err := r.hasUsableLog(ctx, c.Chunk, c.Source, false); !ok {
 		return false, errors.Join(err, dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s on server %s", c.Chunk, c.Source))
 	}
-	return r.hasUsableLog(ctx, c.Chunk, c.Target, true)
+	rejoins, err := r.hasUsableLog(ctx, c.Chunk, c.Target, true)
+	if rec, _ := r.Records.Chunk(c.Chunk); err == nil && !rejoins && r.Fleet.MayHideLogs(c.Target, rec.Birth) {
+		err = dfserr.Errorf(dfserr.ErrUnavailable, "server %s may have a former replica of chunk %s on an absent disk", c.Target, c.Chunk)
+	}
+	return rejoins, err
 }
 
 // salvageStripe decodes a stripe whose rebuild has met a lost block. The next rebuild follows if

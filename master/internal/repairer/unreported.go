@@ -96,7 +96,7 @@ func (ds *Defects) Judge(from Reporter, id dfs.ChunkID, r *chunks.Record, facts 
 		return 0
 	case r.Born || unsynced && !from.Complete:
 		return DefectMissing
-	case onlyReplica:
+	case onlyReplica && !ds.Fleet.MayHideLogs(from.Server, r.LogsSince()):
 		return 0
 	case from.Complete && from.Since != 0 && r.Birth > from.Since:
 		// The server never had the replica. An acknowledgement needs every replica, so it lacks no

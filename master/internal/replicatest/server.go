@@ -158,7 +158,7 @@ func (s *Server) Register() {
 	p := s.profile
 	s.reg = &fleet.Registration{
 		KeepsDeleted: !p.RemovesDeleted, Host: s.host, Rebooted: p.Rebooted, HadMaster: s.hadMaster,
-		MayLackWrites: p.MayLackWrites || p.Rebooted || p.Disk.Failed, Since: c.fsm.Applied(),
+		MayLackWrites: p.MayLackWrites || p.Rebooted || p.Disk.Failed, Since: c.fsm.Applied(), AbsentSince: c.fsm.Applied(),
 	}
 	s.hadMaster = true
 	err := c.Fleet.Register(h, s.beatLocked(), s.reg)

@@ -3,6 +3,7 @@ package reports
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -15,12 +16,15 @@ import (
 
 // recordReturn commits what has happened to a server since its last registration.
 func (rc *Receiver) recordReturn(ctx context.Context, known *dfsv1.ServerRecord, first *dfsv1.HeartbeatRequest) error {
-	event := &dfsv1.ServerEventCommand{Server: first.GetServer(), WorkingDisks: workingDisks(first)}
+	event := rc.diskEvent(dfs.ServerID(first.GetServer()), first)
 	if known.GetAddr() != "" {
 		isNew := len(first.GetMembers()) == 0 // otherwise a leader has recorded this process's start, and answered it
-		event.PowerFailed, event.DisksChanged = isNew && !first.GetSameRun(), isNew && first.GetNewDisks() || first.GetNoted() < known.GetNoted()
+		returned := func(dir string) bool { return !slices.Contains(event.GetAbsentDisks(), dir) }
+		// A disk that was absent has missed the indexes, but is the same disk.
+		reset := first.GetNoted() < known.GetNoted() && !slices.ContainsFunc(known.GetAbsentDisks(), returned)
+		event.PowerFailed, event.DisksChanged = isNew && !first.GetSameRun(), isNew && first.GetNewDisks() || reset
 	}
-	if !event.GetPowerFailed() && !event.GetDisksChanged() && event.GetWorkingDisks() == known.GetWorkingDisks() {
+	if !event.GetPowerFailed() && !event.GetDisksChanged() && sameDisks(event, known) {
 		return nil
 	}
 	err := rc.commitEvent(ctx, event)
@@ -33,14 +37,14 @@ func (rc *Receiver) recordReturn(ctx context.Context, known *dfsv1.ServerRecord,
 	return err
 }
 
-// followDisks returns the number of a server's working disks, and commits it in the background if
-// it has changed. If that fails, the next registration commits it.
-func (rc *Receiver) followDisks(id dfs.ServerID, req *dfsv1.HeartbeatRequest, before uint32) uint32 {
-	now := workingDisks(req)
-	if now != before {
+// followDisks returns the state of a server's disks, and commits it in the background if it has
+// changed. If that fails, the next registration commits it.
+func (rc *Receiver) followDisks(id dfs.ServerID, req *dfsv1.HeartbeatRequest, before *dfsv1.ServerEventCommand) *dfsv1.ServerEventCommand {
+	now := rc.diskEvent(id, req)
+	if !sameDisks(now, before) {
 		rc.Go(func(ctx context.Context) {
-			if err := rc.commitEvent(ctx, &dfsv1.ServerEventCommand{Server: uint64(id), WorkingDisks: now}); err != nil {
-				rc.Log.Debug("cannot commit the number of a chunkserver's working disks", "server", id.String(), "error", err)
+			if err := rc.commitEvent(ctx, now); err != nil {
+				rc.Log.Debug("cannot commit the state of a chunkserver's disks", "server", id.String(), "error", err)
 			}
 		})
 	}
@@ -55,11 +59,45 @@ func (rc *Receiver) commitEvent(ctx context.Context, event *dfsv1.ServerEventCom
 	return err
 }
 
-func workingDisks(req *dfsv1.HeartbeatRequest) (n uint32) {
+// diskEvent returns the command that records the disks of a heartbeat.
+func (rc *Receiver) diskEvent(id dfs.ServerID, req *dfsv1.HeartbeatRequest) *dfsv1.ServerEventCommand {
+	event := &dfsv1.ServerEventCommand{Server: uint64(id)}
 	for _, d := range req.GetDisks() {
-		if !d.GetFailed() {
-			n++
+		if !d.GetFailed() || dfs.DiskFault(d.GetFault()) == dfs.DiskMissing {
+			event.WorkingDisks++
 		}
 	}
-	return n
+	if rc.Level >= fsm.LevelAbsentDisks {
+		event.AbsentDisks = absentDisks(req)
+	}
+	return event
+}
+
+// absentDisks returns the directories of the disks that have failed or may not be mounted.
+func absentDisks(req *dfsv1.HeartbeatRequest) (dirs []string) {
+	for _, d := range req.GetDisks() {
+		if d.GetFailed() || d.GetUnmounted() {
+			dirs = append(dirs, d.GetDir())
+		}
+	}
+	return dirs
+}
+
+// absentSince returns an index from which the absent disks of a registering server have taken no
+// data. now is the applied index.
+func absentSince(known *dfsv1.ServerRecord, first *dfsv1.HeartbeatRequest, now dfs.Index) dfs.Index {
+	if absent := absentDisks(first); len(absent) > 0 && slices.Equal(absent, known.GetAbsentDisks()) {
+		return dfs.Index(known.GetAbsentSince())
+	}
+	return now
+}
+
+// diskState is a server's record, or a command that changes it.
+type diskState interface {
+	GetWorkingDisks() uint32
+	GetAbsentDisks() []string
+}
+
+func sameDisks(a, b diskState) bool {
+	return a.GetWorkingDisks() == b.GetWorkingDisks() && slices.Equal(a.GetAbsentDisks(), b.GetAbsentDisks())
 }

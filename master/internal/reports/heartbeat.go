@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -81,10 +80,11 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	reg.CannotRenew = !first.GetRenewsReplicas()
 	reg.HadMaster = len(first.GetMembers()) > 0 // a process learns the member list only from a master
 	reg.Rejoined = known.GetAddr() != "" && !reg.HadMaster
-	reg.MayLackWrites = reg.Rebooted || first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
+	reg.MayLackWrites = reg.Rebooted || first.GetNoted() < known.GetNoted() || len(absentDisks(first)) > 0
 	if reg.Since, err = rc.Records.Index(); err != nil {
 		return err
 	}
+	reg.AbsentSince = absentSince(known, first, reg.Since)
 	if err := rc.Fleet.Register(hello, beatOf(first), reg); err != nil {
 		return err
 	}
@@ -328,7 +328,7 @@ func (rc *Receiver) heartbeats(
 	})
 	sent := fleet.SentLists{TakesChanges: first.GetTakesChanges()}
 	number, evidence := first.GetNumber(), ""
-	disks := workingDisks(first)
+	disks := rc.diskEvent(id, first)
 	hearTime := func(int64) {}
 	if rc.ClockOf != nil {
 		hearTime = rc.ClockOf(id, h.Addr)

@@ -21,7 +21,7 @@ type outcome int
 const (
 	intact      outcome = iota // a log has them
 	awaited                    // a server that is away or does not answer may have them
-	absent                     // a dead server may have them
+	absent                     // a dead server or an absent disk may have them
 	lostToPower                // a power failure has taken them
 	damaged                    // something else may have taken them
 )
@@ -35,11 +35,15 @@ type member struct {
 	returnedAt                uint64 // the index of its latest return from a power failure
 
 	answered bool
+	hidden   bool                // it has no log, except perhaps on an absent disk
 	log      *dfsv1.ReplicaState // nil if it has none
 }
 
 // keptPower reports whether the member shows that no power failure has taken the writes.
 func (m member) keptPower() bool { return m.alive && !m.joining && !m.powerFailed }
+
+// away reports whether the member's log, if any, is out of reach.
+func (m member) away() bool { return !m.alive || m.hidden }
 
 // explained reports whether a power failure explains all that the member lacks.
 func (m member) explained(c *dfsv1.UnsyncedChunk) bool {
@@ -48,10 +52,10 @@ func (m member) explained(c *dfsv1.UnsyncedChunk) bool {
 		return true
 	case !m.powerFailed || c.GetDamaged():
 		return false
-	case m.log == nil:
-		return !m.disksChanged
+	case m.disksChanged && (m.log == nil || flaw.Any(m.log, flaw.Stale)): // a disk that was only late is stale too
+		return false
 	}
-	return !flaw.Any(m.log, flaw.Stale|flaw.Unusable|flaw.ReadOnly)
+	return !flaw.Any(m.log, flaw.Unusable|flaw.ReadOnly)
 }
 
 // membersOf returns the members of a marked chunk, without their logs.
@@ -84,7 +88,13 @@ func (t *Tracker) askLogs(ctx context.Context, c *dfsv1.UnsyncedChunk, r *chunks
 		if !m.alive {
 			continue
 		}
+		server, _ := t.Fleet.Lookup(m.server)
+		knowsDisks := t.Fleet.KnowsStaleDisks(m.server, server.Incarnation)
 		log, err := t.Calls.Stat(ctx, m.server, dfs.ChunkID(c.GetChunk()))
+		if records.IsGone(err) && !m.joining && t.Fleet.MayHideLogs(m.server, r.LogsSince()) {
+			m.hidden = knowsDisks
+			continue
+		}
 		if s := dfserr.Sentinel(err); s == dfserr.ErrCorrupt || s == dfserr.ErrDiskFailed {
 			log, err = &dfsv1.ReplicaState{Unusable: true}, nil
 		}
@@ -114,7 +124,7 @@ func judge(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) outcome {
 	switch {
 	case some(func(m member) bool { return m.has(r, dueLength(c, members)) }):
 		return intact
-	case some(func(m member) bool { return !m.answered && !m.dead }):
+	case some(func(m member) bool { return !m.answered && !m.dead && !m.hidden }):
 		return awaited
 	case some(func(m member) bool { return !m.answered }):
 		return absent
@@ -130,8 +140,8 @@ func judge(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) outcome {
 // others. Two power failures end the guarantee for unsynced writes, and a machine that does not
 // boot again must not lock a database out of its synced bytes.
 func withoutAbsent(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) []member {
-	back := slices.DeleteFunc(slices.Clone(members), func(m member) bool { return !m.alive || m.joining })
-	away := slices.ContainsFunc(members, func(m member) bool { return !m.alive })
+	back := slices.DeleteFunc(slices.Clone(members), func(m member) bool { return m.away() || m.joining })
+	away := slices.ContainsFunc(members, member.away)
 	mayBeSynced := !slices.ContainsFunc(back, func(m member) bool { return m.log.GetSeq() == 0 }) // the masters do not see every sync
 	if !away || !mayBeSynced && !c.GetLogSynced() || len(back) < 2 || judge(c, r, back) != lostToPower {
 		return nil

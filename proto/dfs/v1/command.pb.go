@@ -2201,6 +2201,7 @@ type ServerEventCommand struct {
 	PowerFailed   bool                   `protobuf:"varint,2,opt,name=power_failed,json=powerFailed,proto3" json:"power_failed,omitempty"`
 	DisksChanged  bool                   `protobuf:"varint,3,opt,name=disks_changed,json=disksChanged,proto3" json:"disks_changed,omitempty"` // fewer working disks than before imply it
 	WorkingDisks  uint32                 `protobuf:"varint,4,opt,name=working_disks,json=workingDisks,proto3" json:"working_disks,omitempty"`
+	AbsentDisks   []string               `protobuf:"bytes,5,rep,name=absent_disks,json=absentDisks,proto3" json:"absent_disks,omitempty"` // from apply level 30
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2261,6 +2262,13 @@ func (x *ServerEventCommand) GetWorkingDisks() uint32 {
 		return x.WorkingDisks
 	}
 	return 0
+}
+
+func (x *ServerEventCommand) GetAbsentDisks() []string {
+	if x != nil {
+		return x.AbsentDisks
+	}
+	return nil
 }
 
 // SyncedCommand updates the marks of unsynced files, and removes those that are no longer needed.
@@ -5072,12 +5080,13 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x0eCutFileCommand\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12%\n" +
 	"\x0eexpect_version\x18\x02 \x01(\x04R\rexpectVersion\x12\x16\n" +
-	"\x06length\x18\x03 \x01(\x03R\x06length\"\x99\x01\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\"\xbc\x01\n" +
 	"\x12ServerEventCommand\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12!\n" +
 	"\fpower_failed\x18\x02 \x01(\bR\vpowerFailed\x12#\n" +
 	"\rdisks_changed\x18\x03 \x01(\bR\fdisksChanged\x12#\n" +
-	"\rworking_disks\x18\x04 \x01(\rR\fworkingDisks\"\xb4\x02\n" +
+	"\rworking_disks\x18\x04 \x01(\rR\fworkingDisks\x12!\n" +
+	"\fabsent_disks\x18\x05 \x03(\tR\vabsentDisks\"\xb4\x02\n" +
 	"\rSyncedCommand\x120\n" +
 	"\x05files\x18\x01 \x03(\v2\x1a.dfs.v1.SyncedCommand.FileR\x05files\x1a{\n" +
 	"\x05Chunk\x12\x14\n" +

@@ -3016,9 +3016,12 @@ type ServerRecord struct {
 	// The next three fields are from apply level 24.
 	PowerFailedAt  uint64 `protobuf:"varint,7,opt,name=power_failed_at,json=powerFailedAt,proto3" json:"power_failed_at,omitempty"`    // the index at which it last returned from a power failure
 	DisksChangedAt uint64 `protobuf:"varint,8,opt,name=disks_changed_at,json=disksChangedAt,proto3" json:"disks_changed_at,omitempty"` // the index at which a disk was last found failed, absent, new or stale
-	WorkingDisks   uint32 `protobuf:"varint,9,opt,name=working_disks,json=workingDisks,proto3" json:"working_disks,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	WorkingDisks   uint32 `protobuf:"varint,9,opt,name=working_disks,json=workingDisks,proto3" json:"working_disks,omitempty"`         // including those that are merely not mounted
+	// The remaining fields are from apply level 30.
+	AbsentDisks   []string `protobuf:"bytes,10,rep,name=absent_disks,json=absentDisks,proto3" json:"absent_disks,omitempty"`  // the directories of the disks that have failed or may not be mounted
+	AbsentSince   uint64   `protobuf:"varint,11,opt,name=absent_since,json=absentSince,proto3" json:"absent_since,omitempty"` // the index at which that list last changed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServerRecord) Reset() {
@@ -3110,6 +3113,20 @@ func (x *ServerRecord) GetDisksChangedAt() uint64 {
 func (x *ServerRecord) GetWorkingDisks() uint32 {
 	if x != nil {
 		return x.WorkingDisks
+	}
+	return 0
+}
+
+func (x *ServerRecord) GetAbsentDisks() []string {
+	if x != nil {
+		return x.AbsentDisks
+	}
+	return nil
+}
+
+func (x *ServerRecord) GetAbsentSince() uint64 {
+	if x != nil {
+		return x.AbsentSince
 	}
 	return 0
 }
@@ -4160,7 +4177,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\blinkable\x18\x05 \x01(\x04R\blinkable\x12\x19\n" +
 	"\bkept_for\x18\x06 \x01(\rR\akeptFor\x12\x1c\n" +
 	"\n" +
-	"kept_at_ns\x18\a \x01(\x03R\bkeptAtNs\"\x99\x02\n" +
+	"kept_at_ns\x18\a \x01(\x03R\bkeptAtNs\"\xdf\x02\n" +
 	"\fServerRecord\x12\x12\n" +
 	"\x04addr\x18\x01 \x01(\tR\x04addr\x12\x12\n" +
 	"\x04rack\x18\x02 \x01(\tR\x04rack\x12\"\n" +
@@ -4170,7 +4187,10 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x05class\x18\x06 \x01(\tR\x05class\x12&\n" +
 	"\x0fpower_failed_at\x18\a \x01(\x04R\rpowerFailedAt\x12(\n" +
 	"\x10disks_changed_at\x18\b \x01(\x04R\x0edisksChangedAt\x12#\n" +
-	"\rworking_disks\x18\t \x01(\rR\fworkingDisks\"\x88\x03\n" +
+	"\rworking_disks\x18\t \x01(\rR\fworkingDisks\x12!\n" +
+	"\fabsent_disks\x18\n" +
+	" \x03(\tR\vabsentDisks\x12!\n" +
+	"\fabsent_since\x18\v \x01(\x04R\vabsentSince\"\x88\x03\n" +
 	"\fMasterRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1b\n" +

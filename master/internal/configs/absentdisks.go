@@ -1,0 +1,64 @@
+package configs
+
+import (
+	"context"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/chunks"
+	"dfs/master/internal/flaw"
+	"dfs/master/internal/records"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// An activation makes all logs equal to the longest that it finds, and creates an empty one for a
+// chunk that is not born. If a member lacks a disk, that may replace the only logs with synced data
+// (docs/design/repair.md#absent-disks).
+
+// checkAbsentDisks refuses a lease while the logs that count may all be on absent disks. It marks
+// the chunk born if only a secondary has a log, and then returns true.
+func (co *Coordinator) checkAbsentDisks(ctx context.Context, id dfs.ChunkID, r *chunks.Record) (changed bool, err error) {
+	if !co.Fleet.AwaitsDisk(r) {
+		return false, nil
+	}
+	refusal := dfserr.ErrNoReplica
+	for _, s := range r.Replicas {
+		server, _ := co.Fleet.Lookup(s)
+		if !co.Fleet.Alive(s) || !records.UpToDate(s, r) {
+			continue
+		}
+		if !co.Fleet.KnowsStaleDisks(s, server.Incarnation) {
+			refusal = dfserr.ErrBusy
+			continue
+		}
+		known, err := co.serverRecord(s)
+		if err != nil {
+			return false, err
+		}
+		hasAllDisks := !co.Fleet.MayHideLogs(s, r.LogsSince())
+		wasOnlyLate := hasAllDisks && known.GetAbsentSince() > known.GetDisksChangedAt()
+		switch log, err := co.Calls.Stat(ctx, s, id); {
+		case err == nil && (!flaw.Any(log, flaw.Stale) || wasOnlyLate || len(r.Replicas) == 1):
+			if r.Born || s == r.Replicas[0] {
+				return false, nil
+			}
+			return true, co.Records.MarkBorn(ctx, id, r)
+		case records.IsGone(err) && !r.Born && hasAllDisks && dfs.Index(known.GetDisksChangedAt()) < r.LogsSince():
+			return false, nil // a sync needs every replica, so none has returned
+		case err != nil && !records.IsGone(err):
+			refusal = dfserr.ErrBusy
+		}
+	}
+	return false, dfserr.Errorf(refusal, "chunk %s: %s", id, absentDiskAdvice)
+}
+
+const absentDiskAdvice = "its data may be on disks that are not mounted or have failed; see 'dfs admin health'"
+
+func (co *Coordinator) serverRecord(id dfs.ServerID) (*dfsv1.ServerRecord, error) {
+	v, err := co.Meta.View()
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	return v.Server(id)
+}
