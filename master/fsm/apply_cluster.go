@@ -120,14 +120,14 @@ func (o op) server(r *dfsv1.ServerCommand) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	record := &dfsv1.ServerRecord{Addr: r.GetAddr(), Rack: r.GetRack(), Class: r.GetClass(), FirstSeenNs: o.env.Now}
+	record := &dfsv1.ServerRecord{Addr: r.GetAddr(), Rack: r.GetRack(), Class: r.GetClass(), Machine: r.GetMachine(), FirstSeenNs: o.env.Now}
 	if known != nil {
 		record.FirstSeenNs = known.GetFirstSeenNs()
 		record.Draining = known.GetDraining() && r.GetAddr() != ""
 		if r.GetAddr() != "" {
 			record.Noted = known.GetNoted()
 			record.PowerFailedAt, record.DisksChangedAt, record.WorkingDisks = known.GetPowerFailedAt(), known.GetDisksChangedAt(), known.GetWorkingDisks()
-			record.AbsentDisks, record.AbsentSince = known.GetAbsentDisks(), known.GetAbsentSince()
+			record.AbsentDisks, record.AbsentSince, record.AbsentNoted = known.GetAbsentDisks(), known.GetAbsentSince(), known.GetAbsentNoted()
 		}
 	}
 	o.t.dirty.set(schema.AppendServerKey(nil, id), record)
@@ -181,6 +181,9 @@ func (o op) serverEvent(r *dfsv1.ServerEventCommand) error {
 	}
 	if !slices.Equal(r.GetAbsentDisks(), known.GetAbsentDisks()) {
 		record.AbsentDisks, record.AbsentSince = r.GetAbsentDisks(), uint64(o.t.index)
+		if len(known.GetAbsentDisks()) == 0 {
+			record.AbsentNoted = known.GetNoted()
+		}
 	}
 	record.WorkingDisks = r.GetWorkingDisks()
 	o.t.dirty.set(schema.AppendServerKey(nil, id), record)

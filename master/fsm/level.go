@@ -99,6 +99,8 @@ const (
 	LevelHistory = dfs.LevelHistory
 	// LevelAbsentDisks added ServerEventCommand.absent_disks, which no older log contains.
 	LevelAbsentDisks = 30
+	// LevelMachines added ServerCommand.machine, which no older log contains.
+	LevelMachines = 30
 	// Level is the highest apply level that this version supports.
 	Level = 30
 )

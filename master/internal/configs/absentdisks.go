@@ -8,7 +8,6 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/internal/flaw"
 	"dfs/master/internal/records"
-	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // An activation makes all logs equal to the longest that it finds, and creates an empty one for a
@@ -31,7 +30,7 @@ func (co *Coordinator) checkAbsentDisks(ctx context.Context, id dfs.ChunkID, r *
 			refusal = dfserr.ErrBusy
 			continue
 		}
-		known, err := co.serverRecord(s)
+		known, err := co.Records.Server(s)
 		if err != nil {
 			return false, err
 		}
@@ -53,12 +52,3 @@ func (co *Coordinator) checkAbsentDisks(ctx context.Context, id dfs.ChunkID, r *
 }
 
 const absentDiskAdvice = "its data may be on disks that are not mounted or have failed; see 'dfs admin health'"
-
-func (co *Coordinator) serverRecord(id dfs.ServerID) (*dfsv1.ServerRecord, error) {
-	v, err := co.Meta.View()
-	if err != nil {
-		return nil, err
-	}
-	defer v.Close()
-	return v.Server(id)
-}

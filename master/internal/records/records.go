@@ -199,3 +199,13 @@ func (st *Store) Config(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig {
 	st.fleet.Fill(c)
 	return c
 }
+
+// Server returns a chunkserver's record, or nil.
+func (st *Store) Server(id dfs.ServerID) (*dfsv1.ServerRecord, error) {
+	v, err := st.meta.View()
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	return v.Server(id)
+}

@@ -20,9 +20,11 @@ func (rc *Receiver) recordReturn(ctx context.Context, known *dfsv1.ServerRecord,
 	if known.GetAddr() != "" {
 		isNew := len(first.GetMembers()) == 0 // otherwise a leader has recorded this process's start, and answered it
 		returned := func(dir string) bool { return !slices.Contains(event.GetAbsentDisks(), dir) }
-		// A disk that was absent has missed the indexes, but is the same disk.
-		reset := first.GetNoted() < known.GetNoted() && !slices.ContainsFunc(known.GetAbsentDisks(), returned)
-		event.PowerFailed, event.DisksChanged = isNew && !first.GetSameRun(), isNew && first.GetNewDisks() || reset
+		expected := known.GetNoted()
+		if slices.ContainsFunc(known.GetAbsentDisks(), returned) { // it is the same disk if it has missed only the indexes since
+			expected = known.GetAbsentNoted()
+		}
+		event.PowerFailed, event.DisksChanged = isNew && !first.GetSameRun(), isNew && first.GetNewDisks() || first.GetNoted() < expected
 	}
 	if !event.GetPowerFailed() && !event.GetDisksChanged() && sameDisks(event, known) {
 		return nil

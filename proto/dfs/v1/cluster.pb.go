@@ -1009,8 +1009,9 @@ type HeartbeatRequest struct {
 	DisksPresent   bool               `protobuf:"varint,38,opt,name=disks_present,json=disksPresent,proto3" json:"disks_present,omitempty"`       // no data directory can be the bare mount point of a disk that the server has used
 	Budgets        uint32             `protobuf:"varint,39,opt,name=budgets,proto3" json:"budgets,omitempty"`                                     // working devices, each with a budget of background work; 0 from release 0.5.0
 	Link           *LinkUsage         `protobuf:"bytes,40,opt,name=link,proto3" json:"link,omitempty"`
-	NewDisks       bool               `protobuf:"varint,45,opt,name=new_disks,json=newDisks,proto3" json:"new_disks,omitempty"` // in the first request: the process has formatted a disk
-	Directories    []*ServerDirectory `protobuf:"bytes,46,rep,name=directories,proto3" json:"directories,omitempty"`            // from release 0.8.0
+	NewDisks       bool               `protobuf:"varint,45,opt,name=new_disks,json=newDisks,proto3" json:"new_disks,omitempty"`   // in the first request: the process has formatted a disk
+	Directories    []*ServerDirectory `protobuf:"bytes,46,rep,name=directories,proto3" json:"directories,omitempty"`              // from release 0.8.0
+	MachineId      string             `protobuf:"bytes,47,opt,name=machine_id,json=machineId,proto3" json:"machine_id,omitempty"` // in the first request: equal for running servers on one machine; empty if unknown
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1288,6 +1289,13 @@ func (x *HeartbeatRequest) GetDirectories() []*ServerDirectory {
 		return x.Directories
 	}
 	return nil
+}
+
+func (x *HeartbeatRequest) GetMachineId() string {
+	if x != nil {
+		return x.MachineId
+	}
+	return ""
 }
 
 // Admission gives the lowest admission number for which the certificates of a member name are valid.
@@ -2182,7 +2190,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\tLinkUsage\x12\x19\n" +
 	"\btakes_us\x18\x01 \x01(\x03R\atakesUs\x12\x1a\n" +
 	"\bdegraded\x18\x02 \x01(\bR\bdegraded\x12#\n" +
-	"\ractive_chunks\x18\x03 \x03(\x04R\factiveChunks\"\x81\t\n" +
+	"\ractive_chunks\x18\x03 \x03(\x04R\factiveChunks\"\xa0\t\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -2220,7 +2228,9 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\abudgets\x18' \x01(\rR\abudgets\x12%\n" +
 	"\x04link\x18( \x01(\v2\x11.dfs.v1.LinkUsageR\x04link\x12\x1b\n" +
 	"\tnew_disks\x18- \x01(\bR\bnewDisks\x129\n" +
-	"\vdirectories\x18. \x03(\v2\x17.dfs.v1.ServerDirectoryR\vdirectories\"I\n" +
+	"\vdirectories\x18. \x03(\v2\x17.dfs.v1.ServerDirectoryR\vdirectories\x12\x1d\n" +
+	"\n" +
+	"machine_id\x18/ \x01(\tR\tmachineId\"I\n" +
 	"\tAdmission\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

@@ -2665,7 +2665,8 @@ type ServerCommand struct {
 	Server        uint64                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
 	Addr          string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"` // if empty, the command removes the server's record
 	Rack          string                 `protobuf:"bytes,3,opt,name=rack,proto3" json:"rack,omitempty"`
-	Class         string                 `protobuf:"bytes,4,opt,name=class,proto3" json:"class,omitempty"` // from apply level 20
+	Class         string                 `protobuf:"bytes,4,opt,name=class,proto3" json:"class,omitempty"`     // from apply level 20
+	Machine       string                 `protobuf:"bytes,5,opt,name=machine,proto3" json:"machine,omitempty"` // from apply level 30
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2724,6 +2725,13 @@ func (x *ServerCommand) GetRack() string {
 func (x *ServerCommand) GetClass() string {
 	if x != nil {
 		return x.Class
+	}
+	return ""
+}
+
+func (x *ServerCommand) GetMachine() string {
+	if x != nil {
+		return x.Machine
 	}
 	return ""
 }
@@ -5124,12 +5132,13 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x05items\x18\x01 \x03(\v2\x1f.dfs.v1.GarbageDoneCommand.ItemR\x05items\x1a2\n" +
 	"\x04Item\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\"e\n" +
+	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\"\x7f\n" +
 	"\rServerCommand\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x12\n" +
 	"\x04rack\x18\x03 \x01(\tR\x04rack\x12\x14\n" +
-	"\x05class\x18\x04 \x01(\tR\x05class\"B\n" +
+	"\x05class\x18\x04 \x01(\tR\x05class\x12\x18\n" +
+	"\amachine\x18\x05 \x01(\tR\amachine\"B\n" +
 	"\fDrainCommand\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1a\n" +
 	"\bdraining\x18\x02 \x01(\bR\bdraining\",\n" +

@@ -1042,6 +1042,7 @@ type ReplicaState struct {
 	HasAllIntact bool            `protobuf:"varint,33,opt,name=has_all_intact,json=hasAllIntact,proto3" json:"has_all_intact,omitempty"` // with irreparable: this replica has each block that is intact in any other
 	// Recovery has cut a torn tail off the log, and the replica has not caught up since.
 	Torn          bool `protobuf:"varint,34,opt,name=torn,proto3" json:"torn,omitempty"`
+	Uncompared    bool `protobuf:"varint,42,opt,name=uncompared,proto3" json:"uncompared,omitempty"` // the replica has been part of no activation since its server started
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1230,6 +1231,13 @@ func (x *ReplicaState) GetTorn() bool {
 	return false
 }
 
+func (x *ReplicaState) GetUncompared() bool {
+	if x != nil {
+		return x.Uncompared
+	}
+	return false
+}
+
 // Margin says how many more chunkservers, machines or racks may fail before some chunk is unreadable.
 type Margin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1403,7 +1411,7 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x06newest\x18\f \x01(\x04R\x06newest\"N\n" +
 	"\x0eFragmentHeader\x12&\n" +
 	"\x06stripe\x18\x01 \x01(\v2\x0e.dfs.v1.StripeR\x06stripe\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\rR\x05index\"\x90\x05\n" +
+	"\x05index\x18\x02 \x01(\rR\x05index\"\xb0\x05\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x16\n" +
 	"\x06server\x18\x02 \x01(\x04R\x06server\x12\x18\n" +
@@ -1431,7 +1439,10 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\bfragment\x18\x1f \x01(\v2\x16.dfs.v1.FragmentHeaderR\bfragment\x12 \n" +
 	"\virreparable\x18  \x01(\bR\virreparable\x12$\n" +
 	"\x0ehas_all_intact\x18! \x01(\bR\fhasAllIntact\x12\x12\n" +
-	"\x04torn\x18\" \x01(\bR\x04torn\"o\n" +
+	"\x04torn\x18\" \x01(\bR\x04torn\x12\x1e\n" +
+	"\n" +
+	"uncompared\x18* \x01(\bR\n" +
+	"uncompared\"o\n" +
 	"\x06Margin\x12\x18\n" +
 	"\aservers\x18\x01 \x01(\rR\aservers\x12\x1a\n" +
 	"\bmachines\x18\x02 \x01(\rR\bmachines\x12\x14\n" +

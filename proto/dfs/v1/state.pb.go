@@ -3020,6 +3020,8 @@ type ServerRecord struct {
 	// The remaining fields are from apply level 30.
 	AbsentDisks   []string `protobuf:"bytes,10,rep,name=absent_disks,json=absentDisks,proto3" json:"absent_disks,omitempty"`  // the directories of the disks that have failed or may not be mounted
 	AbsentSince   uint64   `protobuf:"varint,11,opt,name=absent_since,json=absentSince,proto3" json:"absent_since,omitempty"` // the index at which that list last changed
+	Machine       string   `protobuf:"bytes,12,opt,name=machine,proto3" json:"machine,omitempty"`                             // the name of its machine; empty if that is the host of addr
+	AbsentNoted   uint64   `protobuf:"varint,13,opt,name=absent_noted,json=absentNoted,proto3" json:"absent_noted,omitempty"` // what noted was when the first of absent_disks went absent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3127,6 +3129,20 @@ func (x *ServerRecord) GetAbsentDisks() []string {
 func (x *ServerRecord) GetAbsentSince() uint64 {
 	if x != nil {
 		return x.AbsentSince
+	}
+	return 0
+}
+
+func (x *ServerRecord) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *ServerRecord) GetAbsentNoted() uint64 {
+	if x != nil {
+		return x.AbsentNoted
 	}
 	return 0
 }
@@ -4177,7 +4193,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\blinkable\x18\x05 \x01(\x04R\blinkable\x12\x19\n" +
 	"\bkept_for\x18\x06 \x01(\rR\akeptFor\x12\x1c\n" +
 	"\n" +
-	"kept_at_ns\x18\a \x01(\x03R\bkeptAtNs\"\xdf\x02\n" +
+	"kept_at_ns\x18\a \x01(\x03R\bkeptAtNs\"\x9c\x03\n" +
 	"\fServerRecord\x12\x12\n" +
 	"\x04addr\x18\x01 \x01(\tR\x04addr\x12\x12\n" +
 	"\x04rack\x18\x02 \x01(\tR\x04rack\x12\"\n" +
@@ -4190,7 +4206,9 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\rworking_disks\x18\t \x01(\rR\fworkingDisks\x12!\n" +
 	"\fabsent_disks\x18\n" +
 	" \x03(\tR\vabsentDisks\x12!\n" +
-	"\fabsent_since\x18\v \x01(\x04R\vabsentSince\"\x88\x03\n" +
+	"\fabsent_since\x18\v \x01(\x04R\vabsentSince\x12\x18\n" +
+	"\amachine\x18\f \x01(\tR\amachine\x12!\n" +
+	"\fabsent_noted\x18\r \x01(\x04R\vabsentNoted\"\x88\x03\n" +
 	"\fMasterRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1b\n" +
