@@ -49,6 +49,9 @@ type Config struct {
 	LocalSocket string
 	// Rack names the failure domain; empty: the default rack.
 	Rack string
+	// Machine is equal for the running servers of one machine, such as its boot id; empty: only the
+	// advertised host tells machines apart.
+	Machine string
 	// Class is the name by which storage policies select this server, such as "ssd"; empty: the
 	// default class.
 	Class string

@@ -263,7 +263,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 		req.Software, req.Incarnation, req.KeepsDeleted = s.cfg.Software, s.incarnation, true
 		req.Obeyed, req.Members = uint64(s.masterIndex.get()), s.members.list()
 		req.TakesChanges, req.KeepsSnapshots, req.KeepsStripes = true, true, true
-		req.RenewsReplicas = true
+		req.RenewsReplicas, req.MachineId = true, s.cfg.Machine
 	}
 	if st := s.storeIfOpen(); st != nil {
 		req.Noted = uint64(st.MinMasterIndex())

@@ -222,6 +222,7 @@ type fakeServer struct {
 	rack        string
 	incarnation uint64
 	grpc        *rpc.Server
+	machineID   string // set while it is killed
 	pool        *rpc.Pool
 	cancel      context.CancelFunc
 	wg          sync.WaitGroup
@@ -421,6 +422,7 @@ func (s *fakeServer) stream(ctx context.Context) error {
 	sent := map[uint64]time.Time{1: time.Now()}
 	first := s.beat(1)
 	first.Server, first.Addr, first.Rack, first.Incarnation, first.Software = s.id, s.addr(), s.rack, s.incarnation, "fake"
+	first.MachineId = s.machineID
 	first.ClusterId = s.member
 	if err := stream.Send(first); err != nil {
 		_, err = stream.Recv()

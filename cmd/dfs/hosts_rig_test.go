@@ -74,6 +74,7 @@ func newHosts(t *testing.T, n int, network string) []*host {
 		addr = addr.Next()
 		h := &host{world: newWorld(t), ns: add(fmt.Sprint(name, i+1)), addr: addr.String(), bridge: bridge, port: fmt.Sprint("port", i+1)}
 		h.env = append(h.env, "DFS_CHUNKSERVER_LOCAL_READS=off") // the hosts share a disk: they would read one another's replicas there
+		h.env = append(h.env, "DFS_CHUNKSERVER_MACHINE="+h.ns)   // and a kernel
 		ip(t, "-n", bridge, "link", "add", h.port, "type", "veth", "peer", "name", "eth0", "netns", h.ns)
 		ip(t, "-n", bridge, "link", "set", h.port, "master", "br0", "up")
 		h.addAddress(netip.PrefixFrom(addr, addresses.Bits()))

@@ -116,6 +116,9 @@ func consequences(s *snapshot) string {
 	if v.Survives != "" {
 		more += " " + wording.Capital(v.Survives) + "."
 	}
+	if v.Assumes != "" {
+		more += " " + wording.Capital(v.Assumes) + "."
+	}
 	switch {
 	case v.Status > health.Warning || r.SafeMode || !r.RepairsCounted:
 	case r.RepairsScanned || v.Live == v.All && !slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return s.FailedDisks > 0 }):

@@ -12,7 +12,7 @@ import (
 // tell whether they share it; "" when that is not known.
 func Device(dir string) string {
 	var st unix.Stat_t
-	boot := (*Disk)(nil).Boot()
+	boot := BootID()
 	if err := unix.Stat(dir, &st); err != nil || boot == "" {
 		return ""
 	}
@@ -20,7 +20,10 @@ func Device(dir string) string {
 }
 
 // Boot implements FS.
-func (*Disk) Boot() string {
+func (*Disk) Boot() string { return BootID() }
+
+// BootID returns the id of the running kernel, or "" if it is unknown.
+func BootID() string {
 	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
 		return ""

@@ -127,6 +127,7 @@ type Hello struct {
 	Rack        string
 	Class       string // empty for the default class
 	Software    string
+	MachineID   string // equal for running servers on one machine; empty if unknown
 }
 
 // Beat is the content of every heartbeat, including the one that registers.
@@ -167,6 +168,7 @@ type server struct {
 	id          dfs.ServerID
 	addr        string
 	machine     string
+	machineID   string // as in Hello
 	local       bool
 	rack        string
 	class       string
@@ -285,8 +287,8 @@ func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
 	sv.moved = sv.moved || sv.counted && sv.addr != h.Addr
 	s.lastStream++
 	sv.reported = sv.reported && sv.incarnation == h.Incarnation
+	sv.machine, sv.machineID = s.machineFor(sv, h), h.MachineID
 	sv.addr, sv.local, sv.rack, sv.class, sv.software, sv.incarnation = h.Addr, h.Local, h.Rack, h.Class, h.Software, h.Incarnation
-	sv.machine = MachineOf(h.Addr)
 	sv.registered, sv.goneAt, sv.dead, sv.refusal = true, time.Time{}, false, ""
 	sv.listingSince, sv.listingUntil = time.Time{}, time.Time{}
 	sv.stream = s.lastStream

@@ -7,7 +7,7 @@ start() { setsid -f "${@:2}" </dev/null >>"$CLUSTER/logs/$1" 2>&1; }
 on() { nsenter --net="/run/netns/$1" "${@:2}"; }
 
 # start_server starts the master or the chunkserver ($2) of the dfs machine $1.
-start_server() { start "$1-$2" nsenter --net="/run/netns/$1" dfs "$2" --config "$CLUSTER/data/$1/etc/$2.toml"; }
+start_server() { start "$1-$2" env DFS_CHUNKSERVER_MACHINE="$1" nsenter --net="/run/netns/$1" dfs "$2" --config "$CLUSTER/data/$1/etc/$2.toml"; }
 
 start_kubelet() { start kubelet kubelet --config /run/kube/kubelet.yaml --kubeconfig "$HOME/.kube/config" --node-ip 10.0.0.10; }
 

@@ -5,6 +5,10 @@ import (
 	"dfs/internal/wording"
 )
 
+// SeparateHostsHint qualifies a promise about machines in a cluster without racks. Virtual machines
+// give no evidence of their host.
+const SeparateHostsHint = "virtual machines on one host need the same 'rack'"
+
 // listMisplaced is the advice for chunks with too many copies in one failure domain.
 func listMisplaced() Step {
 	return Step{"List the files. If 'dfs policy status /' says that their code does not fit the cluster, choose another.", "dfs admin fsck /"}
@@ -19,6 +23,9 @@ func (v *Verdict) domains(r *client.ClusterReport) {
 		}
 		if !r.RepairsScanned {
 			v.Survives += " (at the last count)"
+		}
+		if r.Margin.Machines > 0 && r.Margin.OneRack {
+			v.Assumes = SeparateHostsHint
 		}
 	}
 	if n := r.SharedMachine; n > 0 {

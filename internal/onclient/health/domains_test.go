@@ -29,3 +29,17 @@ func TestWhatChunksSurvive(t *testing.T) {
 		}
 	}
 }
+
+func TestPromiseWithoutRacksAssumesSeparateHosts(t *testing.T) {
+	for margin, want := range map[client.Margin]bool{
+		{Chunkservers: 2, Machines: 2, OneRack: true}: true,
+		{Chunkservers: 2, OneRack: true}:              false,
+		{Chunkservers: 2, Machines: 2, Racks: 1}:      false,
+	} {
+		c := healthy()
+		c.RepairsScanned, c.Margin = true, &margin
+		if line := c.judge().String(); strings.Contains(line, SeparateHostsHint) != want {
+			t.Errorf("with the margin %v, health says %s", margin, line)
+		}
+	}
+}

@@ -74,6 +74,7 @@ type Verdict struct {
 	// Survives puts Margin into words. Both are empty if it is unknown, or chunks are unreadable.
 	Margin   *client.Margin
 	Survives string
+	Assumes  string // what that promise takes for granted, if anything
 }
 
 // add records a problem, after the others of the same status. extent must be positive. The one-line
@@ -307,6 +308,9 @@ func (v Verdict) String() string {
 	b.WriteString(v.Summary())
 	if v.Survives != "" {
 		b.WriteString("; " + v.Survives)
+	}
+	if v.Assumes != "" {
+		b.WriteString(" (" + v.Assumes + ")")
 	}
 	fmt.Fprintf(&b, " | chunkservers=%d %s full=%d%%;%d;%d", v.Live, counts, v.Full, FullWarning, FullCritical)
 	return b.String()

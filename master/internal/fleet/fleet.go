@@ -144,6 +144,7 @@ func (f *Fleet) Known(id dfs.ServerID, s *dfsv1.ServerRecord) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.Known(id, s.GetAddr(), s.GetRack(), s.GetClass())
+	f.state.KnownMachine(id, s.GetMachine())
 	f.state.SetDraining(id, s.GetDraining())
 	f.Inherited.unreported[id] = struct{}{}
 }

@@ -89,6 +89,7 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		return err
 	}
 	rc.Log.Info("chunkserver registered", "server", hello.Server.String(), "addr", hello.Addr, "rack", hello.Rack, "class", dfs.ClassName(hello.Class))
+	rc.recordMachine(ctx, hello)
 	rc.repairs.Wake()
 	err = rc.heartbeats(stream, hello, reg, first)
 	if rc.Fleet.Unregister(hello.Server, reg) {
@@ -208,7 +209,7 @@ func (rc *Receiver) recordServer(ctx context.Context, h cluster.Hello, first *df
 		return nil, err
 	}
 	_, err = rc.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Server{Server: &dfsv1.ServerCommand{
-		Server: uint64(h.Server), Addr: h.Addr, Rack: h.Rack, Class: h.Class,
+		Server: uint64(h.Server), Addr: h.Addr, Rack: h.Rack, Class: h.Class, Machine: known.GetMachine(),
 	}}})
 	return known, err
 }
@@ -242,7 +243,7 @@ func (rc *Receiver) checkClone(h cluster.Hello, known *dfsv1.ServerRecord, highe
 func (rc *Receiver) checkHello(req *dfsv1.HeartbeatRequest) (cluster.Hello, error) {
 	h := cluster.Hello{
 		Server: dfs.ServerID(req.GetServer()), Incarnation: req.GetIncarnation(),
-		Addr: req.GetAddr(), Rack: req.GetRack(), Software: req.GetSoftware(),
+		Addr: req.GetAddr(), Rack: req.GetRack(), Software: req.GetSoftware(), MachineID: req.GetMachineId(),
 		Local: rpc.IsLoopback(rc.Addr) && rpc.IsLoopback(req.GetAddr()), // a server that reaches the master over loopback is on its host
 	}
 	if id := dfs.ClusterID(req.GetClusterId()); id != 0 && id != rc.ClusterID {
@@ -255,8 +256,8 @@ func (rc *Receiver) checkHello(req *dfsv1.HeartbeatRequest) (cluster.Hello, erro
 	if h.Incarnation == 0 {
 		return h, dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s sent no incarnation number", h.Server)
 	}
-	if len(h.Addr) > maxAddrBytes || len(h.Rack) > maxTextBytes || len(h.Software) > maxTextBytes {
-		return h, dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s: address, rack or version is too long", h.Server)
+	if len(h.Addr) > maxAddrBytes || len(h.Rack) > maxTextBytes || len(h.Software) > maxTextBytes || len(h.MachineID) > maxTextBytes {
+		return h, dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s: address, rack, machine or version is too long", h.Server)
 	}
 	var err error
 	if h.Class, err = dfs.ParseClass(req.GetClass()); err != nil {

@@ -57,6 +57,7 @@ type Chunkserver struct {
 	Masters       []string      `toml:"masters" address:"others" usage:"host:port of every master"`
 	Deployment    string        `toml:"deployment" empty:"allowed" usage:"deployment id that 'dfs relocate' assigned, which must be the same on all servers; empty if the cluster was never relocated"`
 	Rack          string        `toml:"rack" empty:"allowed" usage:"name of this server's rack (failure domain); the replicas of a chunk are spread across racks"`
+	Machine       string        `toml:"machine" empty:"allowed" usage:"name of the physical machine, if several virtual machines share it; by default, servers with one kernel or one advertised host are on one machine"`
 	Class         string        `toml:"class" usage:"name of this server's class, such as ssd, by which storage policies select it; data without a policy belongs to the class default"`
 	LocalReads    string        `toml:"local_reads" choice:"on or off" usage:"on or off: let clients on this machine read replicas directly from disk, if they run as root or as the chunkserver's user"`
 	Reserve       conf.Size     `toml:"reserve" range:"0 to 1PiB" usage:"space to keep free on each disk; 0 means 5% of the disk, up to 1GiB; a disk keeps more if it needs that to rewrite its longest log"`

@@ -326,7 +326,7 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, witho
 	c, err := chunkserver.New(chunkserver.Config{
 		Spare: spare, DataConns: rpc.DefaultLanes(), MaxOpen: maxOpenLogs(), Memory: int64(Memory()),
 		OpenDisk: dirs.open, DisksReturned: dirs.announceTo(disksReturned),
-		LateDisks: dirs.lateDisks, Directories: keyDirs(s.TLSDir, s.EncryptionSettings, log),
+		Machine: cmp.Or(s.Machine, vfs.BootID()), LateDisks: dirs.lateDisks, Directories: keyDirs(s.TLSDir, s.EncryptionSettings, log),
 		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity,
 		Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Class: s.Class, Reserve: int64(s.Reserve),
 		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: env.Version, Logger: log,

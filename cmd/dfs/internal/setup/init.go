@@ -218,7 +218,8 @@ func (m *InitResult) Print(env *cli.Env) {
 			"To add two masters, each with a chunkserver, run this on two other machines within an hour:\n\n  %s\n\n"+
 			"To add only a chunkserver, run this on its machine within a day:\n\n  %s\n\n"+
 			"To keep a token out of 'ps' and the shell's history, pass - in its place and paste it at the prompt.\n"+
-			"To add a client machine, run 'dfs admin token client NAME' here; it prints the command to run there.\n", m.Masters, m.Join)
+			"To add a client machine, run 'dfs admin token client NAME' here; it prints the command to run there.\n"+
+			"If virtual machines share a host, set the same 'rack' in their chunkserver.toml, or that host can get all replicas.\n", m.Masters, m.Join)
 	}
 	if m.ExistingDir == "" {
 		cli.PrintWrapped(env.Out, "\nRemoving a file is final until you run 'dfs snapshot history on', which keeps removed files for a day.\n")
