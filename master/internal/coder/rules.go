@@ -91,6 +91,7 @@ type Survey struct {
 	racks    map[string]int // the servers of the class in each rack, unless they are dead or draining
 	// otherRack means that another class has a server in a further rack, which replicas may use.
 	otherRack bool
+	reduced   bool // some server is dead or draining
 
 	sites    placement.Topology // the same servers as in racks
 	machines map[string]bool    // those that replicas may use, of any class
@@ -124,6 +125,8 @@ func (c *Coder) Survey(goal Goal) Survey {
 		s.otherRack = s.otherRack || Usable(&server) && s.racks[server.Rack] == 0
 		if Usable(&server) {
 			s.machines[server.Machine] = true
+		} else {
+			s.reduced = true
 		}
 	}
 	c.mu.Lock()
@@ -162,6 +165,12 @@ func (s *Survey) Check(r *chunks.Record, length int64) Obstacle {
 	}
 	_, o := s.perRack(r.Copies())
 	return o
+}
+
+// Unfit reports whether one machine or rack could destroy any stripe with the goal's code, although
+// replicas would survive. It is false while a server is dead or draining, which may end.
+func (s *Survey) Unfit(replicas int) bool {
+	return !s.reduced && s.layout(replicas).fatal != 0
 }
 
 // layout returns the best layout for a chunk with a number of replicas. It is empty if the class

@@ -29,6 +29,9 @@ type checker func(r *chunks.Record, length int64) coder.Obstacle
 type storage interface {
 	// Survey examines the chunkservers for a goal. Its cost grows with their number.
 	Survey(coder.Goal) checker
+	// Unfit reports whether no placement lets a code survive one machine or rack. It costs as much as
+	// Survey.
+	Unfit(coding) bool
 	// Fill returns how full the servers are that would get replicas of a class, from 0 to 1.
 	Fill(class string) float64
 	Standing(id dfs.ChunkID, r *chunks.Record, length int64) repair.Standing
@@ -54,6 +57,11 @@ type replicaStorage struct{ rs *replicas.Replicas }
 func (s replicaStorage) Survey(goal coder.Goal) checker {
 	survey := s.rs.Coder.Survey(goal)
 	return survey.Check
+}
+
+func (s replicaStorage) Unfit(c coding) bool {
+	survey := s.rs.Coder.Survey(coder.Goal{Code: c.code, Class: c.class})
+	return survey.Unfit(c.replicas)
 }
 
 func (s replicaStorage) Fill(class string) float64 {

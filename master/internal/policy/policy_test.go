@@ -26,6 +26,7 @@ type fakeStorage struct {
 func (f *fakeStorage) Survey(coder.Goal) checker {
 	return func(*chunks.Record, int64) coder.Obstacle { return f.verdict }
 }
+func (f *fakeStorage) Unfit(coding) bool                                           { return false }
 func (f *fakeStorage) HasClass(string) bool                                        { return true }
 func (f *fakeStorage) Fill(string) float64                                         { return f.fill }
 func (f *fakeStorage) Standing(dfs.ChunkID, *chunks.Record, int64) repair.Standing { return f.standing }

@@ -15,8 +15,8 @@ const serversPoll = 10 * time.Second
 
 // place is what a policy's status depends on of one chunkserver.
 type place struct {
-	addr, rack, class string
-	displaced         bool // some data of its class lies outside that class
+	machine, rack, class string
+	displaced            bool // some data of its class lies outside that class
 }
 
 // watchServers has all trees counted again after the chunkservers have changed. The walker would
@@ -28,7 +28,7 @@ func (s *Service) watchServers(ctx context.Context) {
 		now, outside := map[dfs.ServerID]place{}, s.replicas.Repairer.Status().Outside
 		for id, server := range s.replicas.Fleet.States() {
 			if _, displaced := outside[server.Class]; coder.Usable(&server) {
-				now[id] = place{server.Addr, server.Rack, server.Class, displaced}
+				now[id] = place{server.Machine, server.Rack, server.Class, displaced}
 			}
 		}
 		if !maps.Equal(now, before) {

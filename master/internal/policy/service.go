@@ -44,6 +44,7 @@ func (s *Service) Start() {
 	if s.Level >= fsm.LevelPolicies {
 		s.Go(s.walker.run)
 		s.Go(s.watchServers)
+		s.Go(s.findUnfit)
 		s.walker.work.start(s.Go)
 	}
 }

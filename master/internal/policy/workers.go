@@ -85,6 +85,9 @@ func (w *workers) decide(id dfs.ChunkID) (*judge, *subject, action) {
 	}
 	defer v.Close()
 	r, ok, err := v.Chunk(id)
+	if ok && r.Coded != nil && w.storage.Unfit(codingOf(&r)) {
+		return w.decideUnfit(id, &r)
+	}
 	if ok && r.Inode == 0 {
 		return w.decideKept(v, id, &r)
 	}
