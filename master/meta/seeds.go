@@ -3,6 +3,7 @@ package meta
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -209,4 +210,20 @@ func (s *Service) storeSeed(ctx context.Context, id dfs.InodeID) error {
 		return dfserr.Errorf(dfserr.ErrTooFewReplicas, "the chunk has %d replicas", len(r.Replicas))
 	}
 	return err
+}
+
+// checkSeedFits has the primary store a chunk's seed, if only the masters are known to have it. It
+// returns ErrNoSpace if no server has a usable disk with space for that.
+func (s *Service) checkSeedFits(ctx context.Context, chunk dfs.ChunkID) error {
+	if r, err := s.replicas.Records.Chunk(chunk); err != nil || r.Born || len(r.Seed) == 0 {
+		return nil // the truncation meets any error itself
+	}
+	_, _, err := s.replicas.Configs.Activate(ctx, chunk)
+	switch {
+	case err == nil || isGone(err):
+		return nil
+	case errors.Is(err, dfserr.ErrNoReplica):
+		return dfserr.Errorf(dfserr.ErrNoSpace, "no chunkserver can store chunk %s (%v)", chunk, err)
+	}
+	return dfserr.Errorf(dfserr.BusyAfter(err), "chunk %s cannot be stored at the moment (%v)", chunk, err)
 }

@@ -502,13 +502,17 @@ func (s *Service) resolve(ctx context.Context, h *dfsv1.MutationHeader, ref *dfs
 	return v.Resolve(fsm.CallerOf(h.GetCaller()), fsm.RefOf(ref))
 }
 
-// checkNewEnd refuses to shorten a file into lost bytes, because no primary could apply that.
+// checkNewEnd refuses to shorten a file into lost bytes, or into a seed that no chunkserver can
+// store, because no primary could apply that.
 func (s *Service) checkNewEnd(ctx context.Context, id dfs.InodeID, n *namespace.Inode, length int64) error {
 	if n.Chunks == 0 || length%n.ChunkSize() == 0 {
 		return nil
 	}
 	chunk, ok, err := s.fileChunk(id, length/n.ChunkSize())
 	if err != nil || !ok {
+		return err
+	}
+	if err := s.checkSeedFits(ctx, chunk); err != nil {
 		return err
 	}
 	return s.replicas.Configs.CheckTruncation(ctx, chunk, length%n.ChunkSize())
