@@ -320,3 +320,21 @@ func TestRevertFindsAnUnnoticedLoss(t *testing.T) {
 		wantContent(ctx, t, c, "/f", f.data[:logHalf])
 	})
 }
+
+// A log that had lost whole records looked complete, and replaced the intact ones.
+func TestLoneLogWithoutItsTail(t *testing.T) {
+	for _, master := range []bool{false, true} {
+		t.Run(fmt.Sprint("the master restarts: ", master), func(t *testing.T) {
+			withUnsyncedFile(t, 3, nil, func(ctx context.Context, t *testing.T, f *unsyncedFile) {
+				alone := member(ctx, t, f.cl, "/f", 0)
+				f.cl.kills(ctx, t, 0, 1, 2)
+				if f.cutLog(t, alone, f.half); master {
+					check(t, errors.Join(f.cl.KillMaster(ctx), f.cl.StartMaster(ctx)))
+				}
+				f.cl.starts(ctx, t, alone)
+				time.Sleep(5 * time.Minute)
+				keeps(ctx, t, f.cl, alone, "/f", f.data)
+			})
+		})
+	}
+}

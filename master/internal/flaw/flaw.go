@@ -9,13 +9,14 @@ import dfsv1 "dfs/proto/dfs/v1"
 type Set uint8
 
 const (
-	NotValid  Set = 1 << iota // it is corrupt, is still catching up, or has an unknown state
-	Corrupt                   // some of its bytes are bad; implies NotValid
-	Unusable                  // even its contents and its end are unknown; implies Corrupt
-	ReadOnly                  // its disk has failed
-	Stale                     // its disk has missed writes, and it has not been compared since
-	Torn                      // recovery has cut off a torn tail, and it has not caught up since
-	Discarded                 // it is garbage, and stays only until its space is needed
+	NotValid   Set = 1 << iota // it is corrupt, is still catching up, or has an unknown state
+	Corrupt                    // some of its bytes are bad; implies NotValid
+	Unusable                   // even its contents and its end are unknown; implies Corrupt
+	ReadOnly                   // its disk has failed
+	Stale                      // its disk has missed writes, and it has not been compared since
+	Torn                       // recovery has cut off a torn tail, and it has not caught up since
+	Discarded                  // it is garbage, and stays only until its space is needed
+	Uncompared                 // its server has not compared it with the other replicas since it started
 )
 
 // Of returns the flaws of a log. A nil log has only NotValid.
@@ -32,6 +33,7 @@ func Of(log *dfsv1.ReplicaState) (s Set) {
 	add(Stale, log.GetOld())
 	add(Torn, log.GetTorn())
 	add(Discarded, log.GetDiscarded())
+	add(Uncompared, log.GetUncompared())
 	return s
 }
 

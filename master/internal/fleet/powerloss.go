@@ -78,10 +78,21 @@ func (in *Inherited) MayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool
 		return false
 	}
 	return !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-		_, unreported := in.unreported[s]
-		arrived := in.arrivals[s]
-		return s != server && (arrived == afterPowerLoss || arrived == running && !unreported && !slices.Contains(r.Joining, s))
+		return s != server && (in.arrivals[s] == afterPowerLoss || in.isWitnessLocked(s, r))
 	})
+}
+
+// HasWitness reports whether a member of a chunk would have reported unsynced data from before this
+// term.
+func (in *Inherited) HasWitness(r *chunks.Record) bool {
+	in.fleet.mu.Lock()
+	defer in.fleet.mu.Unlock()
+	return slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return in.isWitnessLocked(s, r) })
+}
+
+func (in *Inherited) isWitnessLocked(server dfs.ServerID, r *chunks.Record) bool {
+	_, unreported := in.unreported[server]
+	return in.arrivals[server] == running && !unreported && !slices.Contains(r.Joining, server)
 }
 
 // BeginMarking returns the servers whose replicas the caller should now mark as unsynced, where

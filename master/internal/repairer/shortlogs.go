@@ -37,13 +37,31 @@ func (ds *Defects) examineLogs(ctx context.Context, id dfs.ChunkID, r *chunks.Re
 			ds.Update(id, s, DefectStale|DefectUnsynced, 0) // the second outlasts a chunk report
 		case flaw.Any(log, flaw.Torn) && staysAlone(s) && ds.Fleet.Complete(s): // no power failure explains it
 			ds.Update(id, s, DefectStale|DefectUnsynced, 0)
-		case flaw.Any(log, flaw.Torn) && stays(s):
+		case flaw.Any(log, flaw.Torn) && stays(s), flaw.Any(log, flaw.Uncompared) && staysAlone(s) && ds.mayLackTail(id, r, s):
 			ds.Update(id, s, DefectUnsynced, 0)
 		case ds.StateOf(id, s, r) == 0:
 			return false, unsure && !stays(s)
 		}
 	}
 	return short, unsure
+}
+
+// mayLackTail reports whether another member may have unsynced writes of a chunk that a restarted
+// server lacks. A log that has lost whole records looks complete.
+func (ds *Defects) mayLackTail(id dfs.ChunkID, r *chunks.Record, server dfs.ServerID) bool {
+	if !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return s != server && ds.StateOf(id, s, r) == 0 }) {
+		return false
+	}
+	if _, unsynced := ds.Fleet.Leases.Used(id); !unsynced && (r.Birth > ds.BeganAt || ds.Fleet.Inherited.HasWitness(r)) {
+		return false
+	}
+	v, err := ds.Meta.View()
+	if err != nil {
+		return true
+	}
+	defer v.Close()
+	mark, err := v.MarkOf(r.Inode)
+	return err != nil || mark.UnsyncedFile != nil
 }
 
 // FindShortLogs records the defects of a chunk's short logs, which nothing may have noticed yet.
