@@ -13,7 +13,7 @@ type Finding struct {
 	Inode      InodeID
 	Chunk      ChunkID
 	Index      int64    // of the chunk in the file
-	Problem    string   // "missing", "under-replicated", "corrupt", OpenForWrite, GivenUp, Storage or Misplaced
+	Problem    string   // "missing", "under-replicated", "corrupt", OpenForWrite, GivenUp, Storage, Misplaced or Cut
 	Live, Want int      // replicas; a coded chunk that can lose n more fragments counts as having n+1
 	Length     int64    // of the file, bytes
 	Left       *Remains // set for a chunk with no good replica, if the leader reports it
@@ -29,6 +29,8 @@ type Finding struct {
 	CodedChunks, OutsideClass int64
 
 	Margin *Margin // set for the problem Misplaced
+
+	StoredLength int64 // for the problem Cut: the size that the file has by its replicas
 }
 
 // Remains describes what is left of a chunk that has no good replica, or too few good fragments.
@@ -98,6 +100,8 @@ type FsckTotals struct {
 
 	Misplaced      int64 `json:"misplaced"`       // chunks with the problem Misplaced
 	MisplacedCoded int64 `json:"misplaced_coded"` // the coded ones among them
+
+	CutFiles int64 `json:"cut_files"` // files with the problem Cut
 }
 
 func findingOf(f *dfsv1.FsckReply_Finding) Finding {
@@ -107,7 +111,7 @@ func findingOf(f *dfsv1.FsckReply_Finding) Finding {
 		Snapshot: Index(f.GetSnapshot()), Ownerless: f.GetOwnerless(), StateLost: f.GetStateLost(),
 		Code: Code{Data: int(f.GetDataFragments()), Parity: int(f.GetParityFragments())}, Fragments: int(f.GetFragments()),
 		Class: dfs.ClassName(f.GetClass()), CodedChunks: f.GetCodedChunks(), OutsideClass: f.GetOutsideClass(),
-		Margin: marginOf(f.GetMargin()),
+		Margin: marginOf(f.GetMargin()), StoredLength: f.GetStoredLength(),
 	}
 	if len(f.GetLeft()) > 0 {
 		found.Left = &Remains{Revertible: f.GetRevertible()}
@@ -128,6 +132,6 @@ func totalsOf(t *dfsv1.FsckReply_Totals) *FsckTotals {
 		CodedChunks: t.GetCodedChunks(), CodedBytes: t.GetCodedBytes(), CodedFiles: t.GetCodedFiles(), Fragments: t.GetFragments(),
 		MissingFragments: t.GetMissingFragments(), DegradedChunks: t.GetDegradedChunks(), MissingCodedChunks: t.GetMissingCodedChunks(),
 		OutsideClass: t.GetOutsideClass(), OutsideClassBytes: t.GetOutsideClassBytes(),
-		Misplaced: t.GetMisplaced(), MisplacedCoded: t.GetMisplacedCoded(),
+		Misplaced: t.GetMisplaced(), MisplacedCoded: t.GetMisplacedCoded(), CutFiles: t.GetCutFiles(),
 	}
 }

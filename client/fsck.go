@@ -22,6 +22,9 @@ const GivenUp = "given-up"
 // one machine or in one rack.
 const Misplaced = "misplaced"
 
+// Cut is the Problem of the findings that FsckOptions.ListCut adds.
+const Cut = "cut"
+
 // Storage is the Problem of the findings that FsckOptions.ListStorage adds.
 const Storage = "storage"
 
@@ -47,6 +50,10 @@ type FsckOptions struct {
 	ListStorage bool
 	// ListMisplaced adds a Finding for each chunk with the problem Misplaced.
 	ListMisplaced bool
+	// ListCut adds a Finding with the problem Cut for each closed file whose replicas reach beyond
+	// its size. The leader asks the chunkservers about at most 1,024 files, or with AllLengths about
+	// all that may be affected.
+	ListCut, AllLengths bool
 	// Progress, if not nil, is called between two pages with the totals so far and the cursor of
 	// the next page. A leader of an earlier release checks the tree as one page.
 	Progress func(sofar *FsckTotals, cursor string)
@@ -67,7 +74,7 @@ func (a Admin) Fsck(ctx context.Context, path string, o FsckOptions, each func(F
 	}
 	req := &dfsv1.FsckRequest{
 		Caller: a.c.caller, Ref: r, PageSize: math.MaxInt32, ListOpen: o.ListOpen, IncludeSnapshots: o.IncludeSnapshots, ListGivenUp: o.ListGivenUp,
-		ListStorage: o.ListStorage, ListMisplaced: o.ListMisplaced,
+		ListStorage: o.ListStorage, ListMisplaced: o.ListMisplaced, ListCut: o.ListCut, AllLengths: o.AllLengths,
 	}
 	if o.PageSize > 0 {
 		req.PageSize = uint32(min(o.PageSize, math.MaxInt32))

@@ -74,6 +74,9 @@ func (a *Service) checkPage(ctx context.Context, r *dfsv1.FsckRequest, at *dfsv1
 	if n := r.GetPageSize(); n > 0 {
 		p.size = int(min(n, maxFsckPage))
 	}
+	if r.GetAllLengths() {
+		p.size = min(p.size, maxLengths)
+	}
 	proto.Merge(p.totals, at.GetTotals())
 	p.totals.DefaultReplication, p.totals.Racks, p.totals.LiveServers = dfs.DefaultReplication, int64(a.cfg.Replicas.Fleet.Totals().Racks), 0
 	for _, s := range a.cfg.Replicas.Fleet.Servers() {
@@ -88,5 +91,5 @@ func (a *Service) checkPage(ctx context.Context, r *dfsv1.FsckRequest, at *dfsv1
 	if at.GetSnapshot() != 0 {
 		return p, p.checkSnapshots(ctx, r)
 	}
-	return p, p.check(r)
+	return p, p.check(ctx, r)
 }

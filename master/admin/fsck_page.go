@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"context"
 	"slices"
 
 	"google.golang.org/grpc"
@@ -55,6 +56,8 @@ type checkedFile struct {
 	length, chunkSize, chunks int64
 	few                       [fewChunks]dfs.ChunkID // if it has no more than these; 0 is a hole
 	path                      []byte                 // absolute; set instead of the entry's if no walk has found the file
+	version                   dfs.Index              // of its inode
+	open                      bool                   // its tail is open
 	found                     bool                   // its inode exists
 	missing                   bool                   // one of its chunks has no good replica
 	hidden                    bool                   // the caller cannot find it, so it has no findings
@@ -72,6 +75,7 @@ type checkedChunk struct {
 	snapshot            dfs.Index // the one in which the file is, or 0
 	ownerless, givenUp  bool
 	mayBeShort          bool           // its logs may lack recorded writes although it has no mark
+	suspectEnd          bool           // see mayBeCut
 	lostBySome          *chunks.Record // its record, if some snapshots have lost their states
 
 	code      dfs.Code // zero unless it is coded
@@ -89,7 +93,7 @@ type finding struct {
 }
 
 // check fills in the totals, the findings and the next cursor.
-func (p *fsckPage) check(r *dfsv1.FsckRequest) error {
+func (p *fsckPage) check(ctx context.Context, r *dfsv1.FsckRequest) error {
 	view, caller, ref, snapshot, err := viewOf(p.view, r.GetCaller(), r.GetRef())
 	if err != nil {
 		return err
@@ -124,6 +128,9 @@ func (p *fsckPage) check(r *dfsv1.FsckRequest) error {
 				return err
 			}
 		}
+	}
+	if r.GetListCut() && snapshot == 0 {
+		p.compareLengths(ctx, r.GetAllLengths())
 	}
 	if p.next == nil && withSnapshots {
 		p.next = &dfsv1.FsckCursor{Snapshot: 1}
@@ -165,6 +172,7 @@ func (p *fsckPage) readFiles() error {
 	err := p.view.GatherInodes(ids, func(i int, n *namespace.Inode) {
 		f := &p.files[i]
 		f.found, f.length, f.chunkSize, f.chunks = true, n.Length, n.ChunkSize(), n.Chunks
+		f.version, f.open = n.Version, n.TailOpen
 	})
 	if i := slices.IndexFunc(p.files, func(f checkedFile) bool { return !f.found }); err == nil && i >= 0 {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "%q points to inode %d, which does not exist", p.files[i].Path(), ids[i])
@@ -251,6 +259,7 @@ func (p *fsckPage) countReplicas() error {
 	err := p.view.GatherChunks(ids, func(i int, r *chunks.Record) {
 		c := &p.chunks[i]
 		p.describe(c, r)
+		c.suspectEnd = c.mayBeCut(r)
 		if c.lost = r.Lost(p.snapshot); !c.lost {
 			p.countMembers(c, r)
 		}

@@ -21,6 +21,7 @@ import (
 type fsckOptions struct {
 	files, blocks, locations, listCorrupt   bool
 	racks, openForWrite, snapshots, storage bool
+	lengths                                 bool
 	resume                                  string // the cursor of an earlier run
 }
 
@@ -47,6 +48,8 @@ func parseFsck(o fsckOptions, args []string) (fsckOptions, string, error) {
 			o.snapshots = true
 		case "-storagepolicies":
 			o.storage = true
+		case "-lengths", "--lengths":
+			o.lengths = true
 		case "-showprogress": // a terminal always shows it
 		case "-list-corruptfileblocks":
 			o.listCorrupt = true
@@ -92,7 +95,7 @@ func runFsck(ctx context.Context, sh *shell.Shell, defaults fsckOptions, args []
 	if err != nil {
 		return cli.WithPath(o.Shown, err)
 	}
-	healthy := totals.MissingChunks == 0 && totals.CorruptChunks == 0
+	healthy := totals.MissingChunks == 0 && totals.CorruptChunks == 0 && totals.CutFiles == 0
 	verdict := "HEALTHY"
 	if !healthy {
 		verdict = "CORRUPT"
@@ -204,6 +207,9 @@ func fsckFindings(sh *shell.Shell, all []finding) {
 			sh.Printf("%s %d bytes, OPENFORWRITE:\n", f.Path, f.Length)
 		case client.Misplaced:
 			sh.Printf("\n%s:  Replica placement policy is violated for %s. It survives the loss of %v.\n", f.Path, f.Chunk, f.Survives)
+		case client.Cut:
+			sh.Printf("\n%s: CUT to %d bytes, but its replicas have %d\n", f.Path, f.Length, f.StoredLength)
+			sh.Printf("  To do: stop its writers. To get the bytes back, run this on a mount: truncate -s %d FILE\n", f.StoredLength)
 		case client.Storage:
 			sh.Printf("%s %d bytes, %d block(s) erasure-coded, %d outside their class\n", f.Path, f.Length, f.CodedChunks, f.OutsideClass)
 		default:
@@ -287,7 +293,7 @@ func fsckFiles(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 }
 
 // finding is one problem that fsck found. Problem is "missing", "under-replicated", "corrupt",
-// "given-up", "misplaced", with -openforwrite "open", or with -storagepolicies "storage".
+// "given-up", "misplaced", "cut", with -openforwrite "open", or with -storagepolicies "storage".
 type finding struct {
 	Path    string `json:"path"`
 	Chunk   string `json:"chunk"`
@@ -312,6 +318,8 @@ type finding struct {
 
 	Survives *client.Margin `json:"survives,omitempty"` // for "misplaced"
 
+	StoredLength int64 `json:"stored_length,omitempty"` // for "cut"
+
 	code client.Code
 }
 
@@ -326,7 +334,7 @@ func findingOf(f client.Finding) finding {
 	found := finding{Path: f.Path, Chunk: f.Chunk.String(), Index: f.Index, Problem: f.Problem, Live: f.Live, Want: f.Want, Length: f.Length}
 	found.Snapshot, found.Ownerless, found.StateLost = f.Snapshot, f.Ownerless, f.StateLost
 	found.CodedChunks, found.OutsideClass = f.CodedChunks, f.OutsideClass
-	found.Survives = f.Margin
+	found.Survives, found.StoredLength = f.Margin, f.StoredLength
 	if f.Class != dfs.DefaultClass {
 		found.Class = f.Class
 	}

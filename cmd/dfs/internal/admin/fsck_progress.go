@@ -24,6 +24,8 @@ func checkTree(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 		ListOpen:         opts.openForWrite,
 		ListGivenUp:      true,
 		ListMisplaced:    true,
+		ListCut:          true,
+		AllLengths:       opts.lengths,
 		ListStorage:      opts.storage,
 		IncludeSnapshots: opts.snapshots,
 		Progress: func(sofar *client.FsckTotals, next string) {
@@ -52,6 +54,9 @@ func checkTree(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 		operands := wording.Quote(o.Shown)
 		if opts.snapshots {
 			operands += " -includeSnapshots"
+		}
+		if opts.lengths {
+			operands += " -lengths"
 		}
 		sh.Notify("fsck: the check is incomplete; to continue it, run: dfs fsck %s -resume %s", operands, cursor)
 	}

@@ -145,11 +145,13 @@ func FsckVerb() *shell.Verb {
 
 func fsckVerb(defaults fsckOptions, aboutSnapshots string) *shell.Verb {
 	return &shell.Verb{
-		Name: "fsck", Usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations | -racks]]]] [-openforwrite] [-includeSnapshots] [-storagepolicies] [-resume <cursor>]",
+		Name: "fsck", Usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations | -racks]]]] [-openforwrite] [-includeSnapshots] [-storagepolicies] [-lengths] [-resume <cursor>]",
 		Short: "Check the files below a path for missing, corrupt and under-replicated chunks",
-		Long: `The exit status is 0 if the files are healthy or the path does not exist, and 1 if a chunk is missing or corrupt. Files that are open for writing are always checked; -openforwrite also lists them. ` + aboutSnapshots + `
+		Long: `The exit status is 0 if the files are healthy or the path does not exist, and 1 if a chunk is missing or corrupt, or a file was cut. Files that are open for writing are always checked; -openforwrite also lists them. ` + aboutSnapshots + `
 
 An erasure-coded chunk is under-replicated if it lacks a fragment, and missing if it has fewer than its code needs. -storagepolicies lists the files that have coded chunks, or chunks outside their class of chunkservers.
+
+A file was cut if its replicas reach beyond its size, which releases up to 0.8.0 could cause. The check asks the chunkservers about the first 1,024 files that may be affected, and with -lengths about all, which can take a disk seek for each.
 
 The check continues by itself after a change of leader. If it is interrupted or fails, it prints the problems found so far, and a cursor. Run it again with the same path and -resume to continue there; the totals and the exit status then cover both runs. A file that is renamed during the check may be skipped or counted twice.`,
 		Raw: true, ForAnyUser: true, PrintsJSON: true, Report: true,
