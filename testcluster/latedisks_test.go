@@ -276,19 +276,19 @@ func TestOldImageBesideLateDisks(t *testing.T) {
 		var image [2]*vfstest.Crashable
 		for n, d := range s.disks[primary] {
 			check(s.t, d.SyncAll())
-			image[n] = d.CrashKeepNothing()
+			image[n], s.disks[primary][n] = d.CrashKeepNothing(), d.CrashKeepNothing()
 		}
 		s.starts(s.ctx, s.t, primary)
 		time.Sleep(2 * time.Minute)
 		check(s.t, errors.Join(second(f.WriteAt(data, 0)), f.Sync(s.ctx)))
-		primary2 := member(s.ctx, s.t, s.Cluster, "/f", 0)
-		if primary2 != primary {
-			s.t.Fatalf("the primary has changed from %d to %d", primary, primary2)
+		if now := member(s.ctx, s.t, s.Cluster, "/f", 0); now != primary {
+			s.t.Fatalf("the primary has changed from %d to %d", primary, now)
 		}
 		s.startWithoutLogs(w, "/f")
 		s.disks[primary] = image
 		s.mount(primary)
 		time.Sleep(2 * time.Minute)
+		s.wantNoLength(s.dial(s.ctx, s.t))
 		s.mount(0, 1, 2)
 		time.Sleep(time.Minute)
 		wantContent(s.ctx, s.t, s.dial(s.ctx, s.t), "/f", data)
