@@ -51,8 +51,8 @@ type FsckOptions struct {
 	// ListMisplaced adds a Finding for each chunk with the problem Misplaced.
 	ListMisplaced bool
 	// ListCut adds a Finding with the problem Cut for each closed file whose replicas reach beyond
-	// its size. The leader asks the chunkservers about at most 1,024 files, or with AllLengths about
-	// all that may be affected.
+	// its size. The leader asks the chunkservers about at most 1,024 files, or with AllLengths
+	// about all that may be affected.
 	ListCut, AllLengths bool
 	// Progress, if not nil, is called between two pages with the totals so far and the cursor of
 	// the next page. A leader of an earlier release checks the tree as one page.

@@ -62,8 +62,8 @@ func (s *Service) LockEnd(ctx context.Context, id dfs.InodeID) (done func(), err
 	return s.ends.move(ctx, id)
 }
 
-// holdTail returns the exact length of a file, or 0 if its tail is not open or lost. It ensures that the
-// primary accepts no append before it has asked the master again.
+// holdTail returns the exact length of a file, or 0 if its tail is not open or lost. It ensures
+// that the primary accepts no append before it has asked the master again.
 func (s *Service) holdTail(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (int64, error) {
 	for range 16 {
 		length, err := int64(0), error(nil)

@@ -86,8 +86,8 @@ func (co *Coordinator) exactLength(ctx context.Context, id dfs.ChunkID, hold boo
 type primaryCall func(ctx context.Context, c dfsv1.ChunkClient, id dfs.ChunkID, version dfs.Version) error
 
 // askPrimary repeats a call to a chunk's primary until it succeeds, and treats a primary that does
-// not answer as the subject of a complaint. It returns ErrLost, errDiskAbsent, errCoded if
-// the chunk has no replicas, and any error from record, with which it reads the chunk's record. what
+// not answer as the subject of a complaint. It returns ErrLost, errDiskAbsent, errCoded if the
+// chunk has no replicas, and any error from record, with which it reads the chunk's record. what
 // describes the call in an error.
 func (co *Coordinator) askPrimary(
 	ctx context.Context, id dfs.ChunkID, record func(dfs.ChunkID) (chunks.Record, error), what string, call primaryCall,

@@ -29,8 +29,8 @@ type checker func(r *chunks.Record, length int64) coder.Obstacle
 type storage interface {
 	// Survey examines the chunkservers for a goal. Its cost grows with their number.
 	Survey(coder.Goal) checker
-	// Unfit reports whether no placement lets a code survive one machine or rack. It costs as much as
-	// Survey.
+	// Unfit reports whether no placement lets a code survive one machine or rack. It costs as much
+	// as Survey.
 	Unfit(coding) bool
 	// Fill returns how full the servers are that would get replicas of a class, from 0 to 1.
 	Fill(class string) float64
