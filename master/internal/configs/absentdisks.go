@@ -35,7 +35,7 @@ func (co *Coordinator) checkAbsentDisks(ctx context.Context, id dfs.ChunkID, r *
 			return false, err
 		}
 		hasAllDisks := !co.Fleet.MayHideLogs(s, r.LogsSince())
-		wasOnlyLate := hasAllDisks && known.GetAbsentSince() > known.GetDisksChangedAt()
+		wasOnlyLate := hasAllDisks && records.WasOnlyLate(known)
 		switch log, err := co.Calls.Stat(ctx, s, id); {
 		case err == nil && (!flaw.Any(log, flaw.Stale) || wasOnlyLate || len(r.Replicas) == 1):
 			if r.Born || s == r.Replicas[0] {

@@ -209,3 +209,7 @@ func (st *Store) Server(id dfs.ServerID) (*dfsv1.ServerRecord, error) {
 	defer v.Close()
 	return v.Server(id)
 }
+
+// WasOnlyLate reports whether the last thing that happened to a server's disks was an absence or a
+// return. That makes a disk stale, although it has lost nothing.
+func WasOnlyLate(s *dfsv1.ServerRecord) bool { return s.GetAbsentSince() > s.GetDisksChangedAt() }

@@ -32,6 +32,7 @@ type member struct {
 	joining                   bool // it may never have had the writes
 	alive, dead               bool
 	powerFailed, disksChanged bool   // since the file was marked and the chunk created
+	wasOnlyLate               bool   // see records.WasOnlyLate
 	returnedAt                uint64 // the index of its latest return from a power failure
 
 	answered bool
@@ -52,7 +53,9 @@ func (m member) explained(c *dfsv1.UnsyncedChunk) bool {
 		return true
 	case !m.powerFailed || c.GetDamaged():
 		return false
-	case m.disksChanged && (m.log == nil || flaw.Any(m.log, flaw.Stale)): // a disk that was only late is stale too
+	case m.log == nil:
+		return !m.disksChanged
+	case flaw.Any(m.log, flaw.Stale) && (m.disksChanged || !m.wasOnlyLate):
 		return false
 	}
 	return !flaw.Any(m.log, flaw.Unusable|flaw.ReadOnly)
@@ -75,7 +78,7 @@ func (t *Tracker) membersOf(mark fsm.Mark, r *chunks.Record) ([]member, error) {
 		if err != nil {
 			return nil, err
 		}
-		members[i].returnedAt = known.GetPowerFailedAt()
+		members[i].returnedAt, members[i].wasOnlyLate = known.GetPowerFailedAt(), records.WasOnlyLate(known)
 		members[i].powerFailed, members[i].disksChanged = known.GetPowerFailedAt() > since, known.GetDisksChangedAt() > since
 	}
 	return members, nil
