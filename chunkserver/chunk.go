@@ -54,6 +54,7 @@ type chunk struct {
 	role       role
 	cfg        *chunkConfig // the configuration of version promised; nil with roleNone
 	run                     // valid once the log has caught up; a primary is then active
+	compared   bool         // an activation has found the log equal to that of its primary
 
 	primary   primaryState
 	secondary secondaryState

@@ -157,7 +157,7 @@ func (c *chunk) describe() (*dfsv1.ReplicaState, error) {
 		CommittedSeq: uint64(state.Committed), Length: state.Length, DiskBytes: state.DiskBytes, State: "valid",
 		LastVersion: uint64(endOf(state).lastVersion()), CutVersion: uint64(state.TruncVersion), Discarded: rep.Discarded(),
 		Old: rep.Stale(), Unusable: err != nil || state.Structural, DiskFailed: rep.OnFailedDisk(), CopyBytes: state.CopyBytes,
-		Torn: rep.Torn(), DiskWritable: !rep.OnFailedDisk(), DiskHung: c.srv.store().Hung(c.id), Uncompared: rep.CaughtUpVersion() == 0,
+		Torn: rep.Torn(), DiskWritable: !rep.OnFailedDisk(), DiskHung: c.srv.store().Hung(c.id), Uncompared: !c.compared && rep.CaughtUpVersion() == 0,
 	}
 	for _, pin := range state.Pins {
 		out.Pins = append(out.Pins, uint64(pin))

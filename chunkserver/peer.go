@@ -136,6 +136,7 @@ func (c *chunk) prepare(cfg *chunkConfig, req *dfsv1.PrepareRequest) (*dfsv1.Pre
 
 // markCaughtUpLocked makes a secondary whose log equals the primary's ready for new mutations.
 func (c *chunk) markCaughtUpLocked(state store.State) {
+	c.compared = true
 	c.run = run{ready: true, localSeq: state.LastSeq, sentSeq: state.LastSeq, committed: min(state.Committed, state.LastSeq)}
 }
 
