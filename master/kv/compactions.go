@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/table"
 
+	"dfs/internal/async"
 	"dfs/internal/dfserr"
 )
 
@@ -42,6 +44,13 @@ type watcher struct {
 	needed  atomic.Int64 // bytes that the next compactions may write
 	written atomic.Int64 // the part of needed that a running compaction has written already
 
+	queued    chan struct{} // wakes followFlushes
+	stop      context.CancelFunc
+	following sync.WaitGroup
+
+	reserveMu sync.Mutex // orders the stores to needed
+	waiting   []string   // the files of full memtables. Guarded by reserveMu.
+
 	mu        sync.Mutex
 	running   map[int]*compaction // by compactor. Guarded by mu.
 	unchecked []*compaction       // finished while Badger opened. Guarded by mu.
@@ -59,10 +68,20 @@ type compaction struct {
 	level    int    // that it compacted; known when it has finished
 }
 
-// attach lets the watcher look at Badger, whose compactors start before it is open.
+// attach lets the watcher look at Badger, whose flushes and compactions start before it is open.
 func (w *watcher) attach(bdb *badger.DB) {
 	w.bdb.Store(bdb)
 	w.locked(w.checkLocked)
+	ctx, stop := context.WithCancel(context.Background())
+	w.stop = stop
+	async.Wake(w.queued)
+	w.following.Go(func() { w.followFlushes(ctx) })
+}
+
+// detach ends the watcher's own goroutine. It must return before Badger is closed.
+func (w *watcher) detach() {
+	w.stop()
+	w.following.Wait()
 }
 
 // locked runs fn under the mutex, and fails the DB with its error.
@@ -72,14 +91,6 @@ func (w *watcher) locked(fn func() error) {
 	w.mu.Unlock()
 	if err != nil {
 		w.opts.fail(err)
-	}
-}
-
-// flushing updates the reserve when a memtable is full. Badger blocks all reads meanwhile, so this
-// must not wait for the mutex, under which the disk is synced.
-func (w *watcher) flushing() {
-	if bdb := w.bdb.Load(); bdb != nil {
-		w.needed.Store(compactionBytes(tablesOf(bdb), w.opts))
 	}
 }
 
@@ -211,7 +222,7 @@ func (w *watcher) lookLocked() {
 			w.appeared++
 		}
 	}
-	w.needed.Store(compactionBytes(w.listed, w.opts))
+	w.updateReserve()
 }
 
 // unlistedBytesLocked returns the size of the tables above an id that are not in use yet. It may

@@ -82,6 +82,7 @@ func newGeneration(bdb *badger.DB, w *watcher) *generation {
 
 // close closes Badger, which flushes its memtables and finishes a running compaction.
 func (g *generation) close() error {
+	g.watcher.detach()
 	err := g.bdb.Close()
 	return errors.Join(err, g.status.close())
 }

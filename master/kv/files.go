@@ -163,10 +163,15 @@ func RemoveUnfinished(dir string) (reserve int64, err error) {
 	}
 	path := filepath.Join(dir, name)
 	tables, readErr := readManifest(path)
-	if readErr != nil || len(tables) == 0 {
+	if readErr != nil || !exists(path) {
 		return 0, nil
 	}
-	return compactionBytes(tables, Options{}.withDefaults()), removeLeftovers(path, tables)
+	if err := removeLeftovers(path, tables); err != nil {
+		return 0, err
+	}
+	memtables, err := memtableFiles(path)
+	opts, full := Options{}.withDefaults(), max(0, len(memtables)-1) // the floor allows for the one that was being filled
+	return compactionBytes(withMemtables(tables, full, opts), opts), err
 }
 
 // removeOtherGenerations removes the generations that an interrupted or earlier restore left

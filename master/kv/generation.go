@@ -10,7 +10,6 @@ import (
 	"github.com/dgraph-io/badger/v4"
 
 	"dfs/internal/dfserr"
-	"dfs/internal/vfs"
 )
 
 // openGeneration opens the Badger directory at path and checks that it has lost no synced data and
@@ -89,7 +88,14 @@ func openBadger(path string, opts Options) (_ *generation, err error) {
 	if err := removeLeftovers(path, tables); err != nil {
 		return nil, err
 	}
-	w := &watcher{path: path, opts: opts, status: status, listed: tables, running: make(map[int]*compaction)}
+	memtables, err := memtableFiles(path)
+	if err != nil {
+		return nil, err
+	}
+	w := &watcher{
+		path: path, opts: opts, status: status, listed: tables, running: make(map[int]*compaction),
+		waiting: memtables, queued: make(chan struct{}, 1),
+	}
 	var bdb *badger.DB
 	err = catchPanic(func() (err error) {
 		bdb, err = badger.OpenManaged(opts.badger(path).WithLogger(badgerLog{opts.Logger, w}))
@@ -152,10 +158,10 @@ func checkRecords(bdb *badger.DB, synced appliedRecord) (newestRec appliedRecord
 // has become a table, which Badger syncs before it removes the file. Badger's own Sync would cover
 // only the active memtable, and block reads and writes until the disk has finished.
 func syncGeneration(g *generation) error {
-	entries, err := vfs.Patiently(func() ([]fs.DirEntry, error) { return os.ReadDir(g.path) })
-	for _, e := range entries {
-		if err == nil && filepath.Ext(e.Name()) == ".mem" {
-			if err = syncPath(filepath.Join(g.path, e.Name())); errors.Is(err, fs.ErrNotExist) {
+	memtables, err := memtableFiles(g.path)
+	for _, name := range memtables {
+		if err == nil {
+			if err = syncPath(name); errors.Is(err, fs.ErrNotExist) {
 				err = nil
 			}
 		}

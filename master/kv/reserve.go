@@ -18,6 +18,11 @@ func (db *DB) Reserve() int64 {
 	return max(0, gen.watcher.needed.Load()-gen.watcher.written.Load())
 }
 
+// withMemtables adds the tables of level 0 that n full memtables will become.
+func withMemtables(tables []tableInfo, n int, opts Options) []tableInfo {
+	return slices.Concat(tables, slices.Repeat([]tableInfo{{bytes: opts.MemtableBytes}}, n))
+}
+
 // compactionBytes returns how much Badger's two compactors may write at the same time. Either can
 // merge one table of a level that is over its target with the tables below it. One can instead
 // merge all of level 0 with the base level.
