@@ -4,16 +4,19 @@ import (
 	"runtime/debug"
 
 	"github.com/dgraph-io/badger/v4"
+	"github.com/dgraph-io/badger/v4/pb"
 	"github.com/dgraph-io/badger/v4/y"
 	"github.com/klauspost/compress/s2"
+	"google.golang.org/protobuf/runtime/protoiface"
 
 	"dfs/internal/dfserr"
 )
 
 // Badger 4.9.6 takes a block that it cannot read for the end of its table, and drops the error.
 // Keys then vanish, or an older table shows through. Before that, it formats one of two exported
-// errors on the reading goroutine. This file replaces them with errors that mark that goroutine,
-// and every read looks for the mark. docs/design/metadata.md#damage says what this cannot detect.
+// errors on the reading goroutine, or the error of parsing the block's checksum. This file replaces
+// them with errors that mark that goroutine, and every read looks for the mark.
+// docs/design/metadata.md#damage says what this cannot detect.
 //
 // The mark is the flag of debug.SetPanicOnFault, because Go has no other variable that belongs to a
 // goroutine. A shared counter could not say which read or store has met the damage. The flag's own
@@ -22,6 +25,16 @@ import (
 func init() {
 	y.ErrChecksumMismatch = markingError{y.ErrChecksumMismatch}
 	s2.ErrCorrupt = markingError{s2.ErrCorrupt}
+
+	checksums := new(pb.Checksum).ProtoReflect().ProtoMethods() // shared by all messages of that type
+	parse := checksums.Unmarshal
+	checksums.Unmarshal = func(in protoiface.UnmarshalInput) (protoiface.UnmarshalOutput, error) {
+		out, err := parse(in)
+		if err != nil {
+			return out, markingError{err}
+		}
+		return out, nil
+	}
 }
 
 // markingError marks the goroutine that formats it.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	"dfs/internal/dfs"
@@ -115,7 +116,7 @@ func TestDamagedBlockFailsEveryKindOfRead(t *testing.T) {
 }
 
 // TestRandomDamageToBlocks pins what badblocks.go relies on: zeroed pages need the decoder's error,
-// and flipped bits the checksum's. Only damage to a block's trailer may go unnoticed.
+// and flipped bits the checksum's. Only damage to the checksum's length may go unnoticed.
 func TestRandomDamageToBlocks(t *testing.T) {
 	s, rng, trials := openTwoTables(t), suite.Rand(t), suite.Scale(t, 100, 1000)
 	for _, flips := range []bool{false, true} {
@@ -131,7 +132,7 @@ func TestRandomDamageToBlocks(t *testing.T) {
 			if s.scanIsWrong() {
 				missed++
 				err := new(tableVerifier).verify(s.newer.Name(), s.opts.badger("").Compression)
-				if text := []byte(fmt.Sprint(err)); !bytes.Contains(text, []byte("footer")) && !bytes.Contains(text, []byte("checksum: proto")) && !t.Failed() {
+				if !strings.Contains(fmt.Sprint(err), "footer") && !t.Failed() {
 					t.Errorf("a read has missed damage at byte %d: %v", at, err)
 				}
 			}

@@ -30,7 +30,8 @@ const (
 )
 
 // watcher follows the flushes and compactions of one generation. It fails the DB when they meet an
-// error or lose a table, and it keeps the figures for Reserve. Badger's goroutines call it.
+// error or lose a table, and it keeps the figures for Reserve. It also protects the indexes of new
+// tables (indexes.go). Badger's goroutines call it.
 //
 // It compares two totals: the tables that finished compactions have built, and the tables that have
 // ever appeared below level 0, where only compactions put them. A table of another compactor that
@@ -43,6 +44,8 @@ type watcher struct {
 
 	needed  atomic.Int64 // bytes that the next compactions may write
 	written atomic.Int64 // the part of needed that a running compaction has written already
+
+	indexes indexCopies
 
 	queued    chan struct{} // wakes followFlushes
 	stop      context.CancelFunc
@@ -71,6 +74,7 @@ type compaction struct {
 // attach lets the watcher look at Badger, whose flushes and compactions start before it is open.
 func (w *watcher) attach(bdb *badger.DB) {
 	w.bdb.Store(bdb)
+	w.copyIndexes()
 	w.locked(w.checkLocked)
 	ctx, stop := context.WithCancel(context.Background())
 	w.stop = stop
@@ -131,6 +135,7 @@ func (w *watcher) beginLocked(compactor int) (*compaction, error) {
 
 // finished checks the result of a compaction.
 func (w *watcher) finished(compactor, level int) {
+	w.copyIndexes()
 	w.locked(func() error {
 		if c := w.running[compactor]; c != nil {
 			delete(w.running, compactor)

@@ -22,9 +22,10 @@
 // Every value is stored in an envelope {format, CRC32C over key and value}, so a value that is
 // damaged or appears under another key reads as dfserr.ErrCorrupt. Open verifies the checksums of
 // all tables before Badger sees them (verifyTables explains why Badger cannot do that). Later, a
-// read fails at a damaged block (badblocks.go), and [DB.Scrub] finds the damage that reads miss.
-// The first ErrCorrupt or failed write poisons the DB: Options.OnFail is called once, every later
-// call returns that error, and the process is expected to stop.
+// read fails at a damaged block (badblocks.go), the tables' indexes are read from verified copies
+// (indexes.go), and [DB.Scrub] finds the damage that reads miss. The first ErrCorrupt or failed
+// write poisons the DB: Options.OnFail is called once, every later call returns that error, and the
+// process is expected to stop.
 //
 // Badger ignores the error when a compaction cannot write a table, and loses its keys. A watcher
 // notices that when the compaction ends, and poisons the DB (compactions.go). The file STATUS
@@ -68,9 +69,9 @@
 // # Concurrency
 //
 // Begin, Txn and Flush belong to one goroutine. Everything else is safe for concurrent use. The
-// lock order is DB.installMu, DB.batchMu, DB.mu; gapIndex.mu and checkRequests.mu are leaves, and
-// watcher.mu comes before status.mu and watcher.reserveMu. No disk I/O happens under mu, and no user
-// callback runs under it. The writer holds batchMu from Begin to Flush. The renewal, check and scrub
-// loops run on the caller's goroutines. Each generation has one that follows its flushes
-// (flushes.go). Close waits for those and for Badger's.
+// lock order is DB.installMu, DB.batchMu, DB.mu; gapIndex.mu, checkRequests.mu and indexCopies.mu
+// are leaves, and watcher.mu comes before status.mu and watcher.reserveMu. No disk I/O happens under
+// mu, and no user callback runs under it. The writer holds batchMu from Begin to Flush. The renewal,
+// check and scrub loops run on the caller's goroutines. Each generation has one that follows its
+// flushes (flushes.go). Close waits for those and for Badger's.
 package kv

@@ -89,6 +89,7 @@ func (w *watcher) followFlushes(ctx context.Context) {
 // lookAtFlushes handles the flushes that have ended, and reports whether memtables still wait.
 func (w *watcher) lookAtFlushes() (waiting bool) {
 	flushed, left := w.dropFlushed()
+	w.copyIndexes() // at each look, because a table can appear long before its memtable's file goes
 	if flushed > 0 {
 		w.updateReserve()
 	}

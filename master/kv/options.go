@@ -85,7 +85,7 @@ func (o Options) badger(dir string) badger.Options {
 		WithLevelSizeMultiplier(levelMultiplier).
 		WithBaseLevelSize(baseLevelBytes).
 		WithBlockCacheSize(o.CacheBytes * 3 / 4).
-		WithIndexCacheSize(0). // without encryption, indexes and bloom filters are read from the mapped files
+		WithIndexCacheSize(0). // without encryption, Badger does not use it; see indexes.go
 		WithCompression(badgeroptions.Snappy).
 		WithValueThreshold(1 << 20).
 		WithValueLogFileSize(2 << 20). // never used: see ValueThreshold

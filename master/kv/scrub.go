@@ -65,10 +65,7 @@ func (db *DB) verifyLiveTables(ctx context.Context) error {
 		// A table that cannot be opened for lack of a descriptor is not damaged, and neither is one
 		// that a compaction has just removed.
 		if err != nil && !dfserr.MentionsShortage(err) && holdsTable(gen.bdb, t.ID) {
-			err = dfserr.Errorf(dfserr.ErrCorrupt,
-				"metadata table %s was corrupted on disk while the master was running: %v (the next start rebuilds the metadata from the log)",
-				name, err)
-			return db.fail(errors.Join(err, gen.status.worsen(damaged)))
+			return db.fail(errors.Join(errDamagedTable(name, err), gen.status.worsen(damaged)))
 		}
 		rest := async.Rest(scrubSleepRatio, time.Since(began), async.MaxSlice)
 		if err := async.Sleep(ctx, max(rest, time.Duration(t.OnDiskSize)*time.Second/scrubBytesPerSecond)); err != nil {
@@ -76,6 +73,11 @@ func (db *DB) verifyLiveTables(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func errDamagedTable(name string, cause error) error {
+	return dfserr.Errorf(dfserr.ErrCorrupt,
+		"metadata table %s was corrupted on disk while the master was running: %v (the next start rebuilds the metadata from the log)", name, cause)
 }
 
 // holdsTable reports whether a table is part of the state.

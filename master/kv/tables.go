@@ -74,16 +74,9 @@ func (v *tableVerifier) verify(name string, compression badgeroptions.Compressio
 	if err != nil {
 		return fmt.Errorf("read: %w", err)
 	}
-	sum, rest, err := cutTail(data)
+	rawIndex, blocks, err := v.cutIndex(data)
 	if err != nil {
 		return err
-	}
-	rawIndex, blocks, err := cutTail(rest)
-	if err != nil {
-		return err
-	}
-	if err := v.check(rawIndex, sum); err != nil {
-		return fmt.Errorf("index: %w", err)
 	}
 	index := fb.GetRootAsTableIndex(rawIndex, 0)
 	var at fb.BlockOffset
@@ -98,6 +91,21 @@ func (v *tableVerifier) verify(name string, compression badgeroptions.Compressio
 		}
 	}
 	return nil
+}
+
+// cutIndex splits the verified index off the end of a table.
+func (v *tableVerifier) cutIndex(data []byte) (index, blocks []byte, err error) {
+	sum, rest, err := cutTail(data)
+	if err != nil {
+		return nil, nil, err
+	}
+	if index, blocks, err = cutTail(rest); err != nil {
+		return nil, nil, err
+	}
+	if err := v.check(index, sum); err != nil {
+		return nil, nil, fmt.Errorf("index: %w", err)
+	}
+	return index, blocks, nil
 }
 
 // read returns the content of a file, which is valid until the next call.
