@@ -305,7 +305,12 @@ func (n *Node) shut() error {
 	if n.snaps != nil {
 		n.snaps.stop() // a checkpoint in progress would delay the shutdown
 	}
-	// Stop the loops first: Raft answers their requests while it runs, but drops some when it shuts
+	// Raft would wait for each exchange with a silent master, and for a quorum for each proposal.
+	// Without connections, the exchanges fail and a leader steps down.
+	if n.layer != nil {
+		n.layer.hangUp()
+	}
+	// Stop the loops next: Raft answers their requests while it runs, but drops some when it shuts
 	// down.
 	n.stopIn()
 	n.pipeline.Wait()

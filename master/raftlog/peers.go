@@ -91,6 +91,9 @@ func (t *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 			}
 			return nil
 		}
+		if t.layer.ctx.Err() != nil { // this node has hung up
+			return err
+		}
 		if !failed && t.leads(id, args.Term) {
 			t.logger.Warn("cannot reach another master", "master", id, "addr", target, "error", err)
 		}

@@ -2,7 +2,6 @@ package raftlog
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"io"
 	"net"
@@ -47,8 +46,6 @@ func (t *peerTransport) InstallSnapshot(
 		_ = conn.Close() // the transport sees the error
 		return false
 	})
-	// Raft shuts down only when this call has returned.
-	defer context.AfterFunc(t.ctx, func() { _ = conn.Close() })()
 	own := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: &oneConn{conn, make(chan struct{})}, Logger: libraryLogger{t.logger}, MsgpackUseNewTimeFormat: true,
 	})

@@ -52,9 +52,9 @@ func (n *Node) TransferLeadership(ctx context.Context, id string) error {
 			t.to = raft.ServerID(m.ID)
 			h := n.trans.lastAck(t.to)
 			return h.term == t.term && h.message > requestSeq && h.matched >= last
-		})
+		}) || !n.IsLeader()
 	})
-	if !ready {
+	if !ready || !n.IsLeader() {
 		return n.transferFailed(ctx, t, "is unreachable or lags behind")
 	}
 	select {

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,7 +24,7 @@ type layer struct {
 	latch       *latch
 	minIndex    atomic.Uint64                 // the highest handshake.calleeMinIndex received
 	isSoleVoter func() (last uint64, is bool) // Node.isSoleVoter
-	ctx         context.Context               // for dials; cancelled by Close
+	ctx         context.Context               // for dials; cancelled by hangUp
 	stop        context.CancelFunc
 
 	mu     sync.Mutex
@@ -72,7 +73,7 @@ func (ly *layer) Accept() (net.Conn, error) {
 func (ly *layer) track(c net.Conn, accepted bool) (net.Conn, error) {
 	ly.mu.Lock()
 	defer ly.mu.Unlock()
-	if ly.closed {
+	if ly.closed || !accepted && ly.ctx.Err() != nil {
 		return nil, errors.Join(net.ErrClosed, c.Close())
 	}
 	l := &latchedConn{Conn: c, layer: ly, accepted: accepted, handshakeDone: !accepted}
@@ -89,7 +90,7 @@ func (ly *layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, e
 }
 
 func (ly *layer) dial(network Network, id raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	if err := ly.latch.err(); err != nil {
+	if err := cmp.Or(ly.latch.err(), ly.ctx.Err()); err != nil {
 		return nil, err
 	}
 	addr := ly.Listener.Addr().String()
@@ -105,12 +106,15 @@ func (ly *layer) dial(network Network, id raft.ServerAddress, timeout time.Durat
 	if err != nil {
 		return nil, err
 	}
+	if c, err = ly.track(c, false); err != nil { // first, so that hangUp can interrupt the handshake
+		return nil, err
+	}
 	last, _ := ly.isSoleVoter()
 	g := handshake{callerLastIndex: last, cluster: ly.cfg.Cluster, from: ly.cfg.ID, to: string(id), calleeMinIndex: uint64(ly.cfg.KnownIndex(string(id)))}
 	if err := g.write(c, timeout); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	return ly.track(c, false)
+	return c, nil
 }
 
 // closeInbound closes the connections that other masters have made.
@@ -124,17 +128,23 @@ func (ly *layer) closeInbound() {
 	}
 }
 
-// Close stops listening and dialling, closes all connections, and waits until Raft has released the
-// accepted ones.
-func (ly *layer) Close() error {
+// hangUp closes all connections, and dials no new ones.
+func (ly *layer) hangUp() {
 	ly.stop()
-	err := ly.Listener.Close()
 	ly.mu.Lock()
-	ly.closed = true
+	defer ly.mu.Unlock()
 	for c := range ly.conns {
 		_ = c.Conn.Close() // the connection's user sees the error
 	}
+}
+
+// Close stops listening, hangs up, and waits until Raft has released the accepted connections.
+func (ly *layer) Close() error {
+	err := ly.Listener.Close()
+	ly.mu.Lock()
+	ly.closed = true
 	ly.mu.Unlock()
+	ly.hangUp()
 	ly.served.Wait()
 	return err
 }
