@@ -99,6 +99,9 @@ type ClusterReport struct {
 	// ahead. TimeDoubt says why the leader does not delete by age; it is empty if the leader does.
 	WrongClocks map[string]time.Duration
 	TimeDoubt   string
+	// TrashDelay is how much longer than the trash interval a checkpoint stays at present, because
+	// the downtime of a cluster's only machine does not count.
+	TrashDelay time.Duration
 
 	Classes  []ClassReport // the default class first, and the others by name; nil if the leader's release has no classes
 	Coding   CodingReport
@@ -151,6 +154,7 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 	out.QuotasNearlyFull, out.FullestQuotas = r.GetQuotasNearlyFull(), quotasOf(r.GetFullestQuotas())
 	out.FilesWithLosses = r.GetFilesWithLosses()
 	out.WrongClocks, out.TimeDoubt = map[string]time.Duration{}, r.GetClocks().GetDoubt()
+	out.TrashDelay = time.Duration(r.GetClocks().GetTrashDelayNs())
 	for _, c := range r.GetClocks().GetWrong() {
 		out.WrongClocks[c.GetMachine()] = time.Duration(c.GetAheadNs())
 	}

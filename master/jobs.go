@@ -31,6 +31,8 @@ func (c *jobCalls) TrashInterval() time.Duration {
 
 func (c *jobCalls) Judge(age time.Duration) (time.Time, string) { return c.Clocks.Judge(age) }
 
+func (c *jobCalls) Cutoff(age time.Duration) time.Time { return c.Clocks.Cutoff(age) }
+
 func (c *jobCalls) Rename(ctx context.Context, r *dfsv1.RenameRequest) error {
 	return callAsLeader(ctx, c, r, r.GetHeader(), (*meta.Service).Rename)
 }

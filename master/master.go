@@ -211,6 +211,9 @@ func (m *Master) start(ctx context.Context) error {
 	if err := m.group.CheckRefused(); err != nil {
 		return err
 	}
+	if err := m.group.LoadDowntime(); err != nil {
+		return err
+	}
 	if err := m.openIntents(); err != nil { // before this master can lead
 		return err
 	}
@@ -246,6 +249,7 @@ func (m *Master) start(ctx context.Context) error {
 	})
 	m.wg.Go(m.group.AnnounceLoop)
 	m.wg.Go(m.group.SurveyLoop)
+	m.wg.Go(m.group.NoteRunningLoop)
 	m.wg.Go(m.sampleLoop)
 	if !m.group.IsSingleMaster() {
 		return nil // an election may need other masters, whose start may wait for this one

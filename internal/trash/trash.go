@@ -67,10 +67,15 @@ func CheckpointTime(name string) (at time.Time, ok bool) {
 	return at, err == nil
 }
 
-// Expired reports whether name is that of a checkpoint that is at least interval old.
-func Expired(name string, now time.Time, interval time.Duration) bool {
-	at, ok := CheckpointTime(name)
-	return ok && now.Sub(at) >= interval
+// maxZoneLag is how far a local time can be behind UTC.
+const maxZoneLag = 12 * time.Hour
+
+// Expired reports whether name is that of a checkpoint that was made by the time cutoff. Hadoop's
+// client names checkpoints in local time, so the directory's ctime, which the rename has set, must
+// be as old. Later changes set it too, so it counts only as far as a time zone can explain it.
+func Expired(name string, ctime, cutoff time.Time) bool {
+	named, ok := CheckpointTime(name)
+	return ok && !named.After(cutoff) && (!ctime.After(cutoff) || !named.Add(maxZoneLag).After(cutoff))
 }
 
 func allDigits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }

@@ -14,7 +14,7 @@ func TestExpired(t *testing.T) {
 		"261123110000-keep": false, "261123110000.5": false, "+61123110000": false,
 		CheckpointName(now.Add(-time.Hour).In(time.FixedZone("east", 9*3600))): true,
 	} {
-		if got := Expired(name, now, time.Hour); got != want {
+		if got := Expired(name, now.Add(-time.Hour), now.Add(-time.Hour)); got != want {
 			t.Errorf("Expired(%q) = %v, want %v", name, got, want)
 		}
 	}

@@ -34,6 +34,8 @@ type Leader interface {
 	Now() time.Time
 	// Judge returns the time, and any reason not to delete what that shows to be older than age.
 	Judge(age time.Duration) (now time.Time, doubt string)
+	// Cutoff returns the latest date that has at least an age.
+	Cutoff(age time.Duration) time.Time
 	View() (*fsm.View, error)
 
 	// Rename, Remove and Batch run a request like a client's. They add a session to its header,
@@ -113,7 +115,7 @@ func (e *Emptier) visit(ctx context.Context, home dfs.InodeID, root string) erro
 				e.report(ctx, path, e.checkpoint(ctx, root, child))
 			case isCheckpoint && at.After(e.leader.Now()):
 				e.warn("trash checkpoint is dated in the future and is kept until it expires", path)
-			case e.expired(child.name):
+			case e.expired(child):
 				e.report(ctx, path, e.removeCheckpoint(ctx, root, child))
 			}
 		}
@@ -122,10 +124,10 @@ func (e *Emptier) visit(ctx context.Context, home dfs.InodeID, root string) erro
 }
 
 // expired reports whether a checkpoint may be removed under the current setting.
-func (e *Emptier) expired(name string) bool {
+func (e *Emptier) expired(checkpoint entry) bool {
 	interval := e.leader.TrashInterval()
-	now, doubt := e.leader.Judge(interval)
-	return interval > 0 && doubt == "" && trash.Expired(name, now, interval)
+	_, doubt := e.leader.Judge(interval)
+	return interval > 0 && doubt == "" && trash.Expired(checkpoint.name, time.Unix(0, checkpoint.inode.Ctime), e.leader.Cutoff(interval))
 }
 
 // checkpoint renames Current once it is half an interval old. With the pauses between passes, a

@@ -14,14 +14,15 @@ var errNotExpired = errors.New("the checkpoint is no longer expired")
 // removal is the removal of one checkpoint.
 type removal struct {
 	*Emptier
-	name, path string // of the checkpoint
-	kept       int    // the protected entries and directories with snapshots found so far
+	top  entry  // the checkpoint, as it was before the removal changed its time
+	path string // of the checkpoint
+	kept int    // the protected entries and directories with snapshots found so far
 }
 
 // removeCheckpoint removes a checkpoint of the trash at root, apart from its protected entries and
 // the directories that lead to them.
 func (e *Emptier) removeCheckpoint(ctx context.Context, root string, checkpoint entry) error {
-	r := removal{Emptier: e, name: checkpoint.name, path: root + "/" + checkpoint.name}
+	r := removal{Emptier: e, top: checkpoint, path: root + "/" + checkpoint.name}
 	// The parent is given by path. By inode, it could be a former trash that a user has moved into
 	// the present one.
 	err := r.tree(ctx, root, &dfsv1.Ref{Path: []byte(root)}, checkpoint)
@@ -43,7 +44,7 @@ func (r *removal) tree(ctx context.Context, within string, parent *dfsv1.Ref, di
 		return nil
 	}
 	remove := func(what dfsv1.RemoveRequest_What) error {
-		if !r.expired(r.name) {
+		if !r.expired(r.top) {
 			return errNotExpired
 		}
 		return r.leader.Remove(ctx, &dfsv1.RemoveRequest{Header: rootWithin(within), Parent: parent, Name: []byte(dir.name), What: what})
@@ -85,7 +86,7 @@ func (r *removal) commit(ctx context.Context, batch []*dfsv1.BatchChange) error 
 	if len(batch) == 0 {
 		return nil
 	}
-	if !r.expired(r.name) {
+	if !r.expired(r.top) {
 		return errNotExpired
 	}
 	err := r.leader.Batch(ctx, &dfsv1.BatchRequest{Header: rootWithin(r.path), Changes: batch})

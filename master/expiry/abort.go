@@ -21,8 +21,8 @@ func (s *Service) isDue(v *fsm.View, upload entry, name string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	now, doubt := s.Clocks.Judge(max(age, uploadLifetime))
-	idle, old := upload.inode.Ctime < now.Add(-uploadLifetime).UnixNano(), upload.inode.Btime < now.Add(-age).UnixNano()
+	_, doubt := s.Clocks.Judge(max(age, uploadLifetime))
+	idle, old := upload.inode.Ctime < s.Clocks.Cutoff(uploadLifetime).UnixNano(), upload.inode.Btime < s.Clocks.Cutoff(age).UnixNano()
 	if age == 0 {
 		return doubt == "" && idle, nil
 	}

@@ -158,7 +158,7 @@ func (j *job) readPage(dir dfs.InodeID, rule *dfsv1.ExpiryRecord, after string) 
 	}
 	defer v.Close()
 	now, doubt := j.Clocks.Judge(0) // after a jump, the rules stay paused until their users resume them
-	p = page{v: v, who: fsm.CallerOf(rule.GetCaller()), clauses: rule.GetClauses(), nowNs: now.UnixNano()}
+	p = page{v: v, who: fsm.CallerOf(rule.GetCaller()), clauses: rule.GetClauses(), nowNs: now.UnixNano(), downtime: j.Clocks.Downtime()}
 	current, err := v.ExpiryRule(dir)
 	if err != nil {
 		return p, "", err

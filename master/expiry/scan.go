@@ -2,11 +2,13 @@ package expiry
 
 import (
 	"strings"
+	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/internal/trash"
 	"dfs/master/fsm"
+	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -26,10 +28,11 @@ const (
 // page is one step of a depth-first scan, on one view. The job and the plan share it. Its position
 // is a path, so nothing has to be kept between two pages.
 type page struct {
-	v       *fsm.View
-	who     namespace.Caller
-	clauses []*dfsv1.ExpiryClause
-	nowNs   int64
+	v        *fsm.View
+	who      namespace.Caller
+	clauses  []*dfsv1.ExpiryClause
+	nowNs    int64
+	downtime term.Downtime // does not count towards ages
 
 	due            []file // in the order of the scan
 	next           string // the path of the last entry that was read; empty if the scan is complete
@@ -148,11 +151,15 @@ func (p *page) reaches(path string) bool {
 func (p *page) examine(parent *namespace.Inode, f file) error {
 	path := f.dirPath + f.name
 	ageNs := shortestAge(p.clauses, path, (*dfsv1.ExpiryClause).GetAgeNs)
-	if ageNs == 0 || f.movedNs > p.nowNs-ageNs {
+	if ageNs == 0 {
+		return nil
+	}
+	cutoffNs := p.downtime.Cutoff(time.Duration(ageNs), time.Unix(0, p.nowNs)).UnixNano()
+	if f.movedNs > cutoffNs {
 		return nil
 	}
 	n, err := p.v.GetInode(f.id)
-	if err != nil || n.Ctime > p.nowNs-ageNs {
+	if err != nil || n.Ctime > cutoffNs {
 		return err
 	}
 	f.version, f.length, f.sinceNs = n.Version, n.Length, max(n.Ctime, f.movedNs)

@@ -259,7 +259,7 @@ func (s *Service) PlanExpiry(ctx context.Context, r *dfsv1.PlanExpiryRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	p := page{v: v, who: who, clauses: r.GetClauses(), nowNs: s.Now().UnixNano()}
+	p := page{v: v, who: who, clauses: r.GetClauses(), nowNs: s.Now().UnixNano(), downtime: s.Clocks.Downtime()}
 	if err := p.read(dir, string(r.GetAfter())); err != nil {
 		return nil, err
 	}

@@ -45,8 +45,22 @@ func (n *Node) compareClock(context.Context) error {
 	}
 	defer v.Close()
 	record, err := v.ClockRecord()
+	if err != nil {
+		return err
+	}
 	n.Clocks.Lead(record)
-	return err
+	if justRestored(record, v.Index()) {
+		n.Clocks.Restored()
+	}
+	return nil
+}
+
+// justRestored reports whether a state at an index was restored after its last command. Its index is
+// then beyond the one that a restore at that command's time would have chosen. That can also hold
+// later, if the restore chose an index ahead of the clock, but the record then has its jump.
+func justRestored(r *dfsv1.ClockRecord, index dfs.Index) bool {
+	commandAt := time.Unix(0, r.GetTimeNs())
+	return dfs.ClockIndex(commandAt) <= index && dfs.RestoredBetween(dfs.Index(r.GetJumpedIndex()), commandAt, index)
 }
 
 // expectClocks lists the recorded servers, so that a leader which hears none of them does not take
@@ -107,7 +121,8 @@ func (l *Leader) exchangeTime(r *dfsv1.AnnounceRequest) *dfsv1.AnnounceReply {
 // ClockReport names the wrong clocks, and says whether what has an age may be deleted.
 func (l *Leader) ClockReport(age time.Duration) *dfsv1.ClockReport {
 	report, wrong := &dfsv1.ClockReport{}, l.Clocks.Wrong()
-	_, report.Doubt = l.Clocks.Judge(age)
+	now, doubt := l.Clocks.Judge(age)
+	report.Doubt, report.TrashDelayNs = doubt, int64(now.Sub(l.Clocks.Downtime().Cutoff(age, now))-age)
 	for _, machine := range slices.Sorted(maps.Keys(wrong)) {
 		name := cmp.Or(machine, cluster.MachineOf(l.self.PublicAddr()), "localhost")
 		report.Wrong = append(report.Wrong, &dfsv1.ClockReport_Clock{Machine: name, AheadNs: int64(wrong[machine])})

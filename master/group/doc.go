@@ -9,5 +9,5 @@
 //
 // Leader.lock serializes changes to the masters' records and votes, and is held across proposals.
 // moves.mu, survey.mu and legacyCallers.mu are leaves. The caller owns the goroutines that run
-// Node.AnnounceLoop, Node.SurveyLoop, Leader.Run and Leader.RunClocks.
+// Node.AnnounceLoop, Node.SurveyLoop, Node.NoteRunningLoop, Leader.Run and Leader.RunClocks.
 package group

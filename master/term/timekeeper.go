@@ -30,7 +30,7 @@ const (
 const (
 	doubtUnconfirmed = "no other machine has confirmed the leader's time"
 	doubtSplit       = "no majority of the machines agrees on the time"
-	doubtJumped      = "the cluster's time has jumped"
+	doubtJumped      = "the cluster's time has jumped, or its metadata was restored"
 )
 
 // OwnMachine stands for the machine of this master.
@@ -53,6 +53,8 @@ type Timekeeper struct {
 	confirmed bool      // another machine has agreed with the cluster's time since this process started
 	voteDueAt time.Time // until when CheckVoted may fail
 	jump      jump      // the last one
+	alone     bool      // no other machine has voted in the last count
+	downtime  Downtime  // of this master
 }
 
 // jump is a sudden change of the cluster's time. The zero value stands for none.
@@ -89,17 +91,56 @@ func (k *Timekeeper) Now() time.Time {
 	return now
 }
 
-// Judge returns the cluster's time. Whatever that shows to be older than age may be deleted, unless
-// doubt gives a reason against it. A jump is such a reason for as long as age, because only then is
-// everything that was dated before it really old enough.
+// Judge returns the cluster's time. Whatever is older than age by that, less the Downtime, may be
+// deleted, unless doubt gives a reason against it. A jump is such a reason for as long as age,
+// because only then is everything that was dated before it really old enough.
 func (k *Timekeeper) Judge(age time.Duration) (now time.Time, doubt string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now = k.readLocked()
-	if k.doubt == "" && k.jump.toNs != 0 && max(0, now.Sub(time.Unix(0, k.jump.toNs))) < age {
+	if k.doubt == "" && k.jump.toNs != 0 && k.downtimeLocked().Age(time.Unix(0, k.jump.toNs), now) < age {
 		return now, doubtJumped
 	}
 	return now, k.doubt
+}
+
+// Downtime returns the outages that do not count towards ages. There are none while other machines
+// confirm the time.
+func (k *Timekeeper) Downtime() Downtime {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.readLocked()
+	return k.downtimeLocked()
+}
+
+func (k *Timekeeper) downtimeLocked() Downtime {
+	if !k.alone && k.doubt == "" {
+		return nil
+	}
+	return k.downtime
+}
+
+// Cutoff returns the latest date that has at least an age. Judge says whether to rely on it.
+func (k *Timekeeper) Cutoff(age time.Duration) time.Time {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.readLocked()
+	return k.downtimeLocked().Cutoff(age, now)
+}
+
+// SetDowntime sets this master's outages, when it starts.
+func (k *Timekeeper) SetDowntime(d Downtime) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.downtime = d
+}
+
+// Outages returns the cluster's time and all of this master's outages, for its next start.
+func (k *Timekeeper) Outages() (now time.Time, all Downtime) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now = k.readLocked()
+	return now, k.downtime
 }
 
 // MustPauseRules reports whether files may have wrong dates, which would outlast this process.
@@ -132,6 +173,14 @@ func (k *Timekeeper) Lead(r *dfsv1.ClockRecord) {
 	} else if !k.jump.unrecorded {
 		k.jump.toNs = r.GetJumpedNs()
 	}
+}
+
+// Restored records that the state was restored from a backup. That is a jump, because the time since
+// the backup has passed at once for everything in it.
+func (k *Timekeeper) Restored() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.jump = jumpTo(k.readLocked())
 }
 
 // CheckVoted returns ErrUnavailable in the first seconds of a term, while neither another machine
@@ -217,6 +266,7 @@ func (k *Timekeeper) readLocked() time.Time {
 	}
 	if k.last = now; now.at.Sub(k.countedAt) >= countEvery {
 		k.countedAt, k.doubt = now.at, k.countLocked()
+		k.downtime = k.downtime.until(now.shown.Add(k.offset))
 	}
 	return now.shown.Add(k.offset)
 }
@@ -243,7 +293,7 @@ func (k *Timekeeper) votesLocked() (votes map[string]time.Duration, missing bool
 func (k *Timekeeper) countLocked() (doubt string) {
 	votes, missing := k.votesLocked()
 	alone := len(votes) == 1
-	if alone && missing {
+	if k.alone = alone; alone && missing {
 		return doubtUnconfirmed
 	}
 	all := slices.Sorted(maps.Values(votes))

@@ -25,7 +25,7 @@ func (v *Verdict) clocks(r *client.ClusterReport) {
 	}
 	if r.TimeDoubt != "" && !r.SafeMode { // a new leader has not heard the others yet
 		v.add(timeInDoubt, 1, "deletions by age are paused: "+r.TimeDoubt, "",
-			Step{"Start the servers that are down, and check the clocks. After a jump, the trash waits for one trash_interval; " +
+			Step{"Start the servers that are down, and check the clocks. After a jump or a restore, the trash waits for one trash_interval; " +
 				"'dfs expunge -immediate' does not wait.", "timedatectl"})
 	}
 }

@@ -801,8 +801,9 @@ func (x *ExpiryReport) GetExamples() []*ExpiryInfo {
 // ClockReport says how reliable the cluster's time is.
 type ClockReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Wrong         []*ClockReport_Clock   `protobuf:"bytes,1,rep,name=wrong,proto3" json:"wrong,omitempty"` // the machines that differ from it
-	Doubt         string                 `protobuf:"bytes,2,opt,name=doubt,proto3" json:"doubt,omitempty"` // why the leader does not delete by age; empty if it does
+	Wrong         []*ClockReport_Clock   `protobuf:"bytes,1,rep,name=wrong,proto3" json:"wrong,omitempty"`                                      // the machines that differ from it
+	Doubt         string                 `protobuf:"bytes,2,opt,name=doubt,proto3" json:"doubt,omitempty"`                                      // why the leader does not delete by age; empty if it does
+	TrashDelayNs  int64                  `protobuf:"varint,3,opt,name=trash_delay_ns,json=trashDelayNs,proto3" json:"trash_delay_ns,omitempty"` // how much longer than trash_interval a checkpoint stays, because the only machine was down
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -849,6 +850,13 @@ func (x *ClockReport) GetDoubt() string {
 		return x.Doubt
 	}
 	return ""
+}
+
+func (x *ClockReport) GetTrashDelayNs() int64 {
+	if x != nil {
+		return x.TrashDelayNs
+	}
+	return 0
 }
 
 type PlanExpiryReply_File struct {
@@ -1032,10 +1040,11 @@ const file_dfs_v1_expiry_proto_rawDesc = "" +
 	"\x06spared\x18\x04 \x01(\tR\x06spared\"X\n" +
 	"\fExpiryReport\x12\x18\n" +
 	"\astopped\x18\x01 \x01(\x03R\astopped\x12.\n" +
-	"\bexamples\x18\x02 \x03(\v2\x12.dfs.v1.ExpiryInfoR\bexamples\"\x92\x01\n" +
+	"\bexamples\x18\x02 \x03(\v2\x12.dfs.v1.ExpiryInfoR\bexamples\"\xb8\x01\n" +
 	"\vClockReport\x12/\n" +
 	"\x05wrong\x18\x01 \x03(\v2\x19.dfs.v1.ClockReport.ClockR\x05wrong\x12\x14\n" +
-	"\x05doubt\x18\x02 \x01(\tR\x05doubt\x1a<\n" +
+	"\x05doubt\x18\x02 \x01(\tR\x05doubt\x12$\n" +
+	"\x0etrash_delay_ns\x18\x03 \x01(\x03R\ftrashDelayNs\x1a<\n" +
 	"\x05Clock\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x19\n" +
 	"\bahead_ns\x18\x02 \x01(\x03R\aaheadNs*o\n" +

@@ -36,9 +36,11 @@ func runExpunge(ctx context.Context, sh *shell.Shell, args []string) error {
 	ctx = sh.PinnedContext(ctx, dir)
 	immediate := sh.Opts.On("immediate")
 	if !immediate {
-		if err := checkLeaderTime(ctx, sh); err != nil {
+		delay, err := checkLeaderTime(ctx, sh)
+		if err != nil {
 			return err
 		}
+		interval += delay
 	}
 	now, err := leaderTime(ctx, sh, root)
 	if err != nil {
@@ -52,7 +54,7 @@ func runExpunge(ctx context.Context, sh *shell.Shell, args []string) error {
 		at, isCheckpoint := trash.CheckpointTime(o.Base())
 		switch isCurrent := o.Base() == trash.Current; {
 		case !o.IsDir() || !isCurrent && !isCheckpoint:
-		case immediate || trash.Expired(o.Base(), now, interval):
+		case immediate || trash.Expired(o.Base(), o.Info.Ctime, now.Add(-interval)):
 			return removeWhatCanGo(ctx, sh, o)
 		case isCurrent:
 			return makeCheckpoint(ctx, sh, root, now)
@@ -92,13 +94,17 @@ func removeWhatCanGo(ctx context.Context, sh *shell.Shell, o shell.Operand) erro
 	return nil // the entries that stay have been reported
 }
 
-// checkLeaderTime refuses to delete by age while the leader itself would not.
-func checkLeaderTime(ctx context.Context, sh *shell.Shell) error {
+// checkLeaderTime refuses to delete by age while the leader itself would not. It returns how much
+// longer than the interval the leader keeps a checkpoint.
+func checkLeaderTime(ctx context.Context, sh *shell.Shell) (delay time.Duration, _ error) {
 	r, err := sh.FS.Admin().ClusterReport(ctx)
-	if err == nil && r.TimeDoubt != "" {
-		return &cli.Refusal{Text: "the age of the checkpoints is unknown, because " + r.TimeDoubt + "; -immediate removes all of them"}
+	if err != nil {
+		return 0, err
 	}
-	return err
+	if r.TimeDoubt != "" {
+		return 0, &cli.Refusal{Text: "the age of the checkpoints is unknown, because " + r.TimeDoubt + "; -immediate removes all of them"}
+	}
+	return r.TrashDelay, nil
 }
 
 // leaderTime returns the leader's time, by touching a directory. If this machine's clock were used
