@@ -241,7 +241,7 @@ type Orphan struct {
 	NamesGone  string        // for a directory: entries up to this name have been reclaimed
 	ChunksGone int64         // for a file: chunks below this index have been reclaimed; above 0 the file is unusable (CheckNotReclaiming)
 	Linkable   dfs.SessionID // for a file created without a name: the origin of the session that may link it
-	KeptFor    uint32        // the number of sessions that have expired with the file open
+	KeptFor    uint32        // the number of expired sessions that may have had the file open
 	KeptAt     int64         // when the last of them did
 }
 

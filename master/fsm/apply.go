@@ -371,6 +371,8 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		return o.reconfigure(c.Reconfigure)
 	case *dfsv1.Command_CutDone:
 		return o.truncationDone(c.CutDone)
+	case *dfsv1.Command_KeepOrphans:
+		return o.keepOrphansCommand(c.KeepOrphans)
 	case *dfsv1.Command_Reclaim:
 		return o.reclaim(c.Reclaim)
 	case *dfsv1.Command_GarbageDone:

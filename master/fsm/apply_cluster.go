@@ -66,7 +66,7 @@ func (o op) endSession(r *dfsv1.EndSessionCommand) (*dfsv1.Result, error) {
 		o.t.setSession(id, func(s *dfsv1.SessionRecord) { s.Ending, s.Heir = true, uint64(heir) })
 		return &dfsv1.Result{More: true}, nil
 	}
-	if err := o.keepOrphans(r.GetKeep()); err != nil {
+	if err := o.keepOrphans(r.GetKeep(), 1); err != nil {
 		return nil, err
 	}
 	if heir != 0 {
@@ -89,22 +89,6 @@ func (o op) endSession(r *dfsv1.EndSessionCommand) (*dfsv1.Result, error) {
 	}
 	o.t.dirty.set(schema.AppendSessionKey(nil, id), nil)
 	return &dfsv1.Result{}, nil
-}
-
-// keepOrphans records that a session has expired with some orphans open, so that the next leader
-// keeps them too.
-func (o op) keepOrphans(inodes []uint64) error {
-	for _, inode := range dfs.Recast[dfs.InodeID](inodes) {
-		orphan, ok, err := o.t.Orphan(inode)
-		if err != nil {
-			return err
-		}
-		if ok {
-			orphan.KeptFor, orphan.KeptAt = orphan.KeptFor+1, o.env.Now
-			o.t.SetOrphan(inode, orphan)
-		}
-	}
-	return nil
 }
 
 // server registers a chunkserver, or updates its address, rack or class.

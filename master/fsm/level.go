@@ -97,6 +97,8 @@ const (
 	// LevelHistory added Schedule.history and TakeSnapshotCommand.history, which no older log
 	// contains.
 	LevelHistory = dfs.LevelHistory
+	// LevelKeptForUnheard added KeepOrphansCommand, which no older log contains.
+	LevelKeptForUnheard = 30
 	// LevelAbsentDisks added ServerEventCommand.absent_disks, which no older log contains.
 	LevelAbsentDisks = 30
 	// LevelMachines added ServerCommand.machine, which no older log contains.

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"dfs/internal/async"
@@ -49,9 +48,11 @@ type Collector struct {
 	claimed map[dfs.InodeID]struct{} // marked in the session table, and not freed yet
 	began   bool                     // keepInherited has run
 
-	// unheard counts the sessions that have expired without reaching this leader, and unheardMounts
-	// those of them that had caches.
-	unheard, unheardMounts atomic.Int64
+	electedAt time.Time // the cluster's time when the term began; all earlier commands are older
+
+	unheardMu      async.Mutex // held while keepForUnheard commits
+	keptForUnheard bool        // guarded by unheardMu
+	unrecorded     unheard     // guarded by unheardMu: those that the apply level has kept out of the state
 
 	pacer
 	ahead lookahead
@@ -61,7 +62,7 @@ type Collector struct {
 func New(t *term.Term, sessions *session.Table) *Collector {
 	return &Collector{
 		Term: t, sessions: sessions, wake: make(chan struct{}, 1), claimed: map[dfs.InodeID]struct{}{},
-		pacer: pacer{target: reclaimTime, limit: reclaimFirstKeys},
+		pacer: pacer{target: reclaimTime, limit: reclaimFirstKeys}, electedAt: t.Now(),
 	}
 }
 

@@ -2,6 +2,7 @@ package gc
 
 import (
 	"cmp"
+	"context"
 	"time"
 
 	"dfs/internal/dfs"
@@ -14,7 +15,12 @@ import (
 
 // OrphansOf returns the unlinked files that should wait for the client of an expired session. The
 // caller must call it before it ends the session.
-func (c *Collector) OrphansOf(id dfs.SessionID) (orphans []dfs.InodeID, err error) {
+func (c *Collector) OrphansOf(ctx context.Context, id dfs.SessionID) (orphans []dfs.InodeID, err error) {
+	if !c.sessions.Announced(id) {
+		if err := c.keepForUnheard(ctx); err != nil {
+			return nil, err
+		}
+	}
 	v, err := c.View()
 	if err != nil {
 		return nil, err
@@ -23,12 +29,6 @@ func (c *Collector) OrphansOf(id dfs.SessionID) (orphans []dfs.InodeID, err erro
 	record, err := v.Session(id)
 	if err != nil {
 		return nil, err
-	}
-	if !c.sessions.Announced(id) {
-		c.unheard.Add(1)
-		if record.GetCaches() {
-			c.unheardMounts.Add(1)
-		}
 	}
 	for _, inode := range c.sessions.OpenIn(id) {
 		o, ok, err := v.Orphan(inode)
@@ -49,6 +49,8 @@ func (c *Collector) OrphansOf(id dfs.SessionID) (orphans []dfs.InodeID, err erro
 
 // keepInherited keeps the orphans that may belong to clients which this leader has not heard from.
 func (c *Collector) keepInherited() error {
+	c.unheardMu.Lock()
+	defer c.unheardMu.Unlock()
 	v, err := c.View()
 	if err != nil {
 		return err
@@ -78,28 +80,39 @@ func (c *Collector) inherited(inode dfs.InodeID, o namespace.Orphan) session.Kep
 	if unheard := c.unheardHolders(inode, o); unheard > 0 {
 		return session.Kept{Clients: recorded + unheard, Since: time.Now()}
 	}
-	return session.Kept{Clients: recorded, Since: time.Now().Add(-c.age(o.KeptAt))}
+	return session.Kept{Clients: recorded, Since: time.Now().Add(-c.waited(o))}
 }
 
 // unheardHolders returns how many clients may have an orphan open although no leader has recorded
 // it. The collector frees an orphan within seconds unless it is open. So any session that has
 // expired without a word may have an older one.
 func (c *Collector) unheardHolders(inode dfs.InodeID, o namespace.Orphan) int {
-	if c.age(o.UnlinkedAt) < c.sessions.TTL() {
+	if c.isRecent(o) {
 		return 0
 	}
-	if o.Linkable != 0 { // Only a mount can come back for a file that has never had a name.
-		return int(c.unheardMounts.Load())
-	}
-	unheard := int(c.unheard.Load())
-	if o.KeptFor == 0 && !c.sessions.IsOpenOrKept(inode) { // An earlier leader may have died before it recorded it.
+	unheard := c.unrecorded.holders(o)
+	// An earlier leader may have recorded nothing. That must not keep abandoned uploads.
+	if o.Linkable == 0 && o.KeptFor == 0 && !c.sessions.IsOpenOrKept(inode) {
 		return max(1, unheard)
 	}
 	return unheard
 }
 
-// age returns the time since a recorded moment, or zero if the clock has gone back.
-func (c *Collector) age(ns int64) time.Duration { return max(0, c.Now().Sub(time.Unix(0, ns))) }
+// isRecent reports whether an orphan is from this term, and younger than a session's TTL. Its age
+// alone would mislead a leader whose clock is behind its predecessor's.
+func (c *Collector) isRecent(o namespace.Orphan) bool {
+	at, now := time.Unix(0, o.UnlinkedAt), c.Now()
+	return !at.Before(c.electedAt) && !at.After(now) && now.Sub(at) < c.sessions.TTL()
+}
+
+// waited returns for how long an orphan has certainly been kept.
+func (c *Collector) waited(o namespace.Orphan) time.Duration {
+	age := c.Clocks.Downtime().Age(time.Unix(0, o.KeptAt), c.Now())
+	if _, doubt := c.Clocks.Judge(age); doubt != "" {
+		return 0
+	}
+	return age
+}
 
 // usable reports whether an orphan is a file whose deletion has not begun.
 func usable(v *fsm.View, inode dfs.InodeID, o namespace.Orphan) (bool, error) {

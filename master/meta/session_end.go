@@ -69,8 +69,6 @@ func (s *Service) endExpired(ctx context.Context, id dfs.SessionID) {
 const (
 	keepUnlinkedFor = 6 * time.Hour
 	maxFillForKept  = 0.9
-	// maxRecordedOrphans bounds the command that ends a session.
-	maxRecordedOrphans = 8192
 )
 
 // keepOrphans makes some orphans wait for the client of a session that the table still has.
@@ -131,13 +129,17 @@ func (s *Service) endSession(ctx context.Context, id dfs.SessionID, expired bool
 	}
 	var orphans []dfs.InodeID
 	if expired {
-		if orphans, err = s.gc.OrphansOf(id); err != nil {
+		if orphans, err = s.gc.OrphansOf(ctx, id); err != nil {
 			return 0, err
 		}
 	}
+	fitting := min(len(orphans), fsm.MaxKeptOrphans)
+	if err := s.gc.RecordKept(ctx, orphans[fitting:], 1); err != nil {
+		return 0, err
+	}
 	cmd := &dfsv1.EndSessionCommand{Session: uint64(id)}
 	if s.Level >= fsm.LevelKeptOrphans {
-		cmd.Keep = dfs.Recast[uint64](orphans[:min(len(orphans), maxRecordedOrphans)])
+		cmd.Keep = dfs.Recast[uint64](orphans[:fitting])
 	}
 	res, err := s.proposeAll(ctx, &dfsv1.Command{Op: &dfsv1.Command_EndSession{EndSession: cmd}})
 	if err != nil {

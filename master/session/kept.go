@@ -3,6 +3,7 @@ package session
 import (
 	"cmp"
 	"maps"
+	"slices"
 	"time"
 
 	"dfs/internal/dfs"
@@ -32,6 +33,13 @@ func (t *Table) Announced(id dfs.SessionID) bool {
 	defer t.mu.Unlock()
 	_, unannounced := t.unannounced[id]
 	return !unannounced
+}
+
+// Unannounced returns the sessions from earlier terms that have not told this leader their handles.
+func (t *Table) Unannounced() []dfs.SessionID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Sorted(maps.Keys(t.unannounced))
 }
 
 // Kept says for whom an orphan waits.

@@ -91,6 +91,7 @@ type Command struct {
 	//	*Command_Date
 	//	*Command_Clock
 	//	*Command_Mirror
+	//	*Command_KeepOrphans
 	//	*Command_ServerEvent
 	//	*Command_Synced
 	//	*Command_CutFile
@@ -738,6 +739,15 @@ func (x *Command) GetMirror() *MirrorCommand {
 	return nil
 }
 
+func (x *Command) GetKeepOrphans() *KeepOrphansCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_KeepOrphans); ok {
+			return x.KeepOrphans
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetServerEvent() *ServerEventCommand {
 	if x != nil {
 		if x, ok := x.Op.(*Command_ServerEvent); ok {
@@ -1166,6 +1176,10 @@ type Command_Mirror struct {
 	Mirror *MirrorCommand `protobuf:"bytes,144,opt,name=mirror,proto3,oneof"` // from apply level 22
 }
 
+type Command_KeepOrphans struct {
+	KeepOrphans *KeepOrphansCommand `protobuf:"bytes,200,opt,name=keep_orphans,json=keepOrphans,proto3,oneof"` // from apply level 30
+}
+
 type Command_ServerEvent struct {
 	// From apply level 24.
 	ServerEvent *ServerEventCommand `protobuf:"bytes,150,opt,name=server_event,json=serverEvent,proto3,oneof"`
@@ -1325,6 +1339,8 @@ func (*Command_Date) isCommand_Op() {}
 func (*Command_Clock) isCommand_Op() {}
 
 func (*Command_Mirror) isCommand_Op() {}
+
+func (*Command_KeepOrphans) isCommand_Op() {}
 
 func (*Command_ServerEvent) isCommand_Op() {}
 
@@ -1577,6 +1593,59 @@ func (x *EndSessionCommand) GetKeep() []uint64 {
 	return nil
 }
 
+// KeepOrphansCommand records that more silent clients may have some orphans open. It skips the inodes that are no orphans.
+type KeepOrphansCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inodes        []uint64               `protobuf:"varint,1,rep,packed,name=inodes,proto3" json:"inodes,omitempty"`
+	Clients       uint32                 `protobuf:"varint,2,opt,name=clients,proto3" json:"clients,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepOrphansCommand) Reset() {
+	*x = KeepOrphansCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepOrphansCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepOrphansCommand) ProtoMessage() {}
+
+func (x *KeepOrphansCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepOrphansCommand.ProtoReflect.Descriptor instead.
+func (*KeepOrphansCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *KeepOrphansCommand) GetInodes() []uint64 {
+	if x != nil {
+		return x.Inodes
+	}
+	return nil
+}
+
+func (x *KeepOrphansCommand) GetClients() uint32 {
+	if x != nil {
+		return x.Clients
+	}
+	return 0
+}
+
 // OpenTailCommand opens a file's tail: from now on the primary of its last chunk knows the exact length.
 type OpenTailCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1589,7 +1658,7 @@ type OpenTailCommand struct {
 
 func (x *OpenTailCommand) Reset() {
 	*x = OpenTailCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[5]
+	mi := &file_dfs_v1_command_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1601,7 +1670,7 @@ func (x *OpenTailCommand) String() string {
 func (*OpenTailCommand) ProtoMessage() {}
 
 func (x *OpenTailCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[5]
+	mi := &file_dfs_v1_command_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1614,7 +1683,7 @@ func (x *OpenTailCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenTailCommand.ProtoReflect.Descriptor instead.
 func (*OpenTailCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{5}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *OpenTailCommand) GetInode() uint64 {
@@ -1649,7 +1718,7 @@ type EndBehindCommand struct {
 
 func (x *EndBehindCommand) Reset() {
 	*x = EndBehindCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[6]
+	mi := &file_dfs_v1_command_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1661,7 +1730,7 @@ func (x *EndBehindCommand) String() string {
 func (*EndBehindCommand) ProtoMessage() {}
 
 func (x *EndBehindCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[6]
+	mi := &file_dfs_v1_command_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1674,7 +1743,7 @@ func (x *EndBehindCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndBehindCommand.ProtoReflect.Descriptor instead.
 func (*EndBehindCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{6}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EndBehindCommand) GetInode() uint64 {
@@ -1702,7 +1771,7 @@ type EndNamesCommand struct {
 
 func (x *EndNamesCommand) Reset() {
 	*x = EndNamesCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[7]
+	mi := &file_dfs_v1_command_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +1783,7 @@ func (x *EndNamesCommand) String() string {
 func (*EndNamesCommand) ProtoMessage() {}
 
 func (x *EndNamesCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[7]
+	mi := &file_dfs_v1_command_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +1796,7 @@ func (x *EndNamesCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndNamesCommand.ProtoReflect.Descriptor instead.
 func (*EndNamesCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{7}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EndNamesCommand) GetRights() []*BehindRight {
@@ -1748,7 +1817,7 @@ type FenceFileCommand struct {
 
 func (x *FenceFileCommand) Reset() {
 	*x = FenceFileCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[8]
+	mi := &file_dfs_v1_command_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1760,7 +1829,7 @@ func (x *FenceFileCommand) String() string {
 func (*FenceFileCommand) ProtoMessage() {}
 
 func (x *FenceFileCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[8]
+	mi := &file_dfs_v1_command_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1773,7 +1842,7 @@ func (x *FenceFileCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceFileCommand.ProtoReflect.Descriptor instead.
 func (*FenceFileCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{8}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *FenceFileCommand) GetInode() uint64 {
@@ -1799,7 +1868,7 @@ type SettleTailCommand struct {
 
 func (x *SettleTailCommand) Reset() {
 	*x = SettleTailCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[9]
+	mi := &file_dfs_v1_command_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1811,7 +1880,7 @@ func (x *SettleTailCommand) String() string {
 func (*SettleTailCommand) ProtoMessage() {}
 
 func (x *SettleTailCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[9]
+	mi := &file_dfs_v1_command_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1824,7 +1893,7 @@ func (x *SettleTailCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleTailCommand.ProtoReflect.Descriptor instead.
 func (*SettleTailCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{9}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SettleTailCommand) GetInode() uint64 {
@@ -1876,7 +1945,7 @@ type ContentCommand struct {
 
 func (x *ContentCommand) Reset() {
 	*x = ContentCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[10]
+	mi := &file_dfs_v1_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1888,7 +1957,7 @@ func (x *ContentCommand) String() string {
 func (*ContentCommand) ProtoMessage() {}
 
 func (x *ContentCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[10]
+	mi := &file_dfs_v1_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1901,7 +1970,7 @@ func (x *ContentCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContentCommand.ProtoReflect.Descriptor instead.
 func (*ContentCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{10}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ContentCommand) GetInode() uint64 {
@@ -1944,7 +2013,7 @@ type DropEmptyCommand struct {
 
 func (x *DropEmptyCommand) Reset() {
 	*x = DropEmptyCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[11]
+	mi := &file_dfs_v1_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +2025,7 @@ func (x *DropEmptyCommand) String() string {
 func (*DropEmptyCommand) ProtoMessage() {}
 
 func (x *DropEmptyCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[11]
+	mi := &file_dfs_v1_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +2038,7 @@ func (x *DropEmptyCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropEmptyCommand.ProtoReflect.Descriptor instead.
 func (*DropEmptyCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{11}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DropEmptyCommand) GetInode() uint64 {
@@ -2009,7 +2078,7 @@ type ReconfigureCommand struct {
 
 func (x *ReconfigureCommand) Reset() {
 	*x = ReconfigureCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[12]
+	mi := &file_dfs_v1_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2021,7 +2090,7 @@ func (x *ReconfigureCommand) String() string {
 func (*ReconfigureCommand) ProtoMessage() {}
 
 func (x *ReconfigureCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[12]
+	mi := &file_dfs_v1_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2034,7 +2103,7 @@ func (x *ReconfigureCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconfigureCommand.ProtoReflect.Descriptor instead.
 func (*ReconfigureCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{12}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReconfigureCommand) GetChunk() uint64 {
@@ -2084,7 +2153,7 @@ type SurvivingLog struct {
 
 func (x *SurvivingLog) Reset() {
 	*x = SurvivingLog{}
-	mi := &file_dfs_v1_command_proto_msgTypes[13]
+	mi := &file_dfs_v1_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2096,7 +2165,7 @@ func (x *SurvivingLog) String() string {
 func (*SurvivingLog) ProtoMessage() {}
 
 func (x *SurvivingLog) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[13]
+	mi := &file_dfs_v1_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2109,7 +2178,7 @@ func (x *SurvivingLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurvivingLog.ProtoReflect.Descriptor instead.
 func (*SurvivingLog) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{13}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SurvivingLog) GetExists() bool {
@@ -2145,7 +2214,7 @@ type CutFileCommand struct {
 
 func (x *CutFileCommand) Reset() {
 	*x = CutFileCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[14]
+	mi := &file_dfs_v1_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2157,7 +2226,7 @@ func (x *CutFileCommand) String() string {
 func (*CutFileCommand) ProtoMessage() {}
 
 func (x *CutFileCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[14]
+	mi := &file_dfs_v1_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2170,7 +2239,7 @@ func (x *CutFileCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutFileCommand.ProtoReflect.Descriptor instead.
 func (*CutFileCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{14}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CutFileCommand) GetChunk() uint64 {
@@ -2208,7 +2277,7 @@ type ServerEventCommand struct {
 
 func (x *ServerEventCommand) Reset() {
 	*x = ServerEventCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[15]
+	mi := &file_dfs_v1_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2289,7 @@ func (x *ServerEventCommand) String() string {
 func (*ServerEventCommand) ProtoMessage() {}
 
 func (x *ServerEventCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[15]
+	mi := &file_dfs_v1_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2302,7 @@ func (x *ServerEventCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerEventCommand.ProtoReflect.Descriptor instead.
 func (*ServerEventCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ServerEventCommand) GetServer() uint64 {
@@ -2281,7 +2350,7 @@ type SyncedCommand struct {
 
 func (x *SyncedCommand) Reset() {
 	*x = SyncedCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[16]
+	mi := &file_dfs_v1_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2293,7 +2362,7 @@ func (x *SyncedCommand) String() string {
 func (*SyncedCommand) ProtoMessage() {}
 
 func (x *SyncedCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[16]
+	mi := &file_dfs_v1_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2306,7 +2375,7 @@ func (x *SyncedCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncedCommand.ProtoReflect.Descriptor instead.
 func (*SyncedCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SyncedCommand) GetFiles() []*SyncedCommand_File {
@@ -2328,7 +2397,7 @@ type ForgetLossesCommand struct {
 
 func (x *ForgetLossesCommand) Reset() {
 	*x = ForgetLossesCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	mi := &file_dfs_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2340,7 +2409,7 @@ func (x *ForgetLossesCommand) String() string {
 func (*ForgetLossesCommand) ProtoMessage() {}
 
 func (x *ForgetLossesCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	mi := &file_dfs_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2353,7 +2422,7 @@ func (x *ForgetLossesCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLossesCommand.ProtoReflect.Descriptor instead.
 func (*ForgetLossesCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ForgetLossesCommand) GetInodes() []uint64 {
@@ -2388,7 +2457,7 @@ type GiveUpCommand struct {
 
 func (x *GiveUpCommand) Reset() {
 	*x = GiveUpCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[18]
+	mi := &file_dfs_v1_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2469,7 @@ func (x *GiveUpCommand) String() string {
 func (*GiveUpCommand) ProtoMessage() {}
 
 func (x *GiveUpCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[18]
+	mi := &file_dfs_v1_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2482,7 @@ func (x *GiveUpCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GiveUpCommand.ProtoReflect.Descriptor instead.
 func (*GiveUpCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GiveUpCommand) GetChunk() uint64 {
@@ -2445,7 +2514,7 @@ type CutDoneCommand struct {
 
 func (x *CutDoneCommand) Reset() {
 	*x = CutDoneCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[19]
+	mi := &file_dfs_v1_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2457,7 +2526,7 @@ func (x *CutDoneCommand) String() string {
 func (*CutDoneCommand) ProtoMessage() {}
 
 func (x *CutDoneCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[19]
+	mi := &file_dfs_v1_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2470,7 +2539,7 @@ func (x *CutDoneCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDoneCommand.ProtoReflect.Descriptor instead.
 func (*CutDoneCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CutDoneCommand) GetChunk() uint64 {
@@ -2518,7 +2587,7 @@ type BornCommand struct {
 
 func (x *BornCommand) Reset() {
 	*x = BornCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[20]
+	mi := &file_dfs_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2530,7 +2599,7 @@ func (x *BornCommand) String() string {
 func (*BornCommand) ProtoMessage() {}
 
 func (x *BornCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[20]
+	mi := &file_dfs_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2543,7 +2612,7 @@ func (x *BornCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BornCommand.ProtoReflect.Descriptor instead.
 func (*BornCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BornCommand) GetChunks() []uint64 {
@@ -2567,7 +2636,7 @@ type ReclaimCommand struct {
 
 func (x *ReclaimCommand) Reset() {
 	*x = ReclaimCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[21]
+	mi := &file_dfs_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2648,7 @@ func (x *ReclaimCommand) String() string {
 func (*ReclaimCommand) ProtoMessage() {}
 
 func (x *ReclaimCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[21]
+	mi := &file_dfs_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2661,7 @@ func (x *ReclaimCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimCommand.ProtoReflect.Descriptor instead.
 func (*ReclaimCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReclaimCommand) GetInodes() []uint64 {
@@ -2625,7 +2694,7 @@ type GarbageDoneCommand struct {
 
 func (x *GarbageDoneCommand) Reset() {
 	*x = GarbageDoneCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[22]
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2637,7 +2706,7 @@ func (x *GarbageDoneCommand) String() string {
 func (*GarbageDoneCommand) ProtoMessage() {}
 
 func (x *GarbageDoneCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[22]
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2650,7 +2719,7 @@ func (x *GarbageDoneCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageDoneCommand.ProtoReflect.Descriptor instead.
 func (*GarbageDoneCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GarbageDoneCommand) GetItems() []*GarbageDoneCommand_Item {
@@ -2673,7 +2742,7 @@ type ServerCommand struct {
 
 func (x *ServerCommand) Reset() {
 	*x = ServerCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2685,7 +2754,7 @@ func (x *ServerCommand) String() string {
 func (*ServerCommand) ProtoMessage() {}
 
 func (x *ServerCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2698,7 +2767,7 @@ func (x *ServerCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerCommand.ProtoReflect.Descriptor instead.
 func (*ServerCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ServerCommand) GetServer() uint64 {
@@ -2747,7 +2816,7 @@ type DrainCommand struct {
 
 func (x *DrainCommand) Reset() {
 	*x = DrainCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2759,7 +2828,7 @@ func (x *DrainCommand) String() string {
 func (*DrainCommand) ProtoMessage() {}
 
 func (x *DrainCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2772,7 +2841,7 @@ func (x *DrainCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCommand.ProtoReflect.Descriptor instead.
 func (*DrainCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DrainCommand) GetServer() uint64 {
@@ -2799,7 +2868,7 @@ type UsedCommand struct {
 
 func (x *UsedCommand) Reset() {
 	*x = UsedCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2811,7 +2880,7 @@ func (x *UsedCommand) String() string {
 func (*UsedCommand) ProtoMessage() {}
 
 func (x *UsedCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2824,7 +2893,7 @@ func (x *UsedCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedCommand.ProtoReflect.Descriptor instead.
 func (*UsedCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *UsedCommand) GetUsedBytes() int64 {
@@ -2844,7 +2913,7 @@ type NotedCommand struct {
 
 func (x *NotedCommand) Reset() {
 	*x = NotedCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2856,7 +2925,7 @@ func (x *NotedCommand) String() string {
 func (*NotedCommand) ProtoMessage() {}
 
 func (x *NotedCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2869,7 +2938,7 @@ func (x *NotedCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotedCommand.ProtoReflect.Descriptor instead.
 func (*NotedCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NotedCommand) GetNotes() []*NotedCommand_Note {
@@ -2890,7 +2959,7 @@ type MasterCommand struct {
 
 func (x *MasterCommand) Reset() {
 	*x = MasterCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2902,7 +2971,7 @@ func (x *MasterCommand) String() string {
 func (*MasterCommand) ProtoMessage() {}
 
 func (x *MasterCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2915,7 +2984,7 @@ func (x *MasterCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterCommand.ProtoReflect.Descriptor instead.
 func (*MasterCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MasterCommand) GetMaster() uint64 {
@@ -2943,7 +3012,7 @@ type SettingsCommand struct {
 
 func (x *SettingsCommand) Reset() {
 	*x = SettingsCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2955,7 +3024,7 @@ func (x *SettingsCommand) String() string {
 func (*SettingsCommand) ProtoMessage() {}
 
 func (x *SettingsCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2968,7 +3037,7 @@ func (x *SettingsCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsCommand.ProtoReflect.Descriptor instead.
 func (*SettingsCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SettingsCommand) GetChanges() []*SettingsCommand_Change {
@@ -2989,7 +3058,7 @@ type FormatCommand struct {
 
 func (x *FormatCommand) Reset() {
 	*x = FormatCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3001,7 +3070,7 @@ func (x *FormatCommand) String() string {
 func (*FormatCommand) ProtoMessage() {}
 
 func (x *FormatCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3014,7 +3083,7 @@ func (x *FormatCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormatCommand.ProtoReflect.Descriptor instead.
 func (*FormatCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FormatCommand) GetClusterId() uint64 {
@@ -3049,7 +3118,7 @@ type LevelCommand struct {
 
 func (x *LevelCommand) Reset() {
 	*x = LevelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3061,7 +3130,7 @@ func (x *LevelCommand) String() string {
 func (*LevelCommand) ProtoMessage() {}
 
 func (x *LevelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3074,7 +3143,7 @@ func (x *LevelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelCommand.ProtoReflect.Descriptor instead.
 func (*LevelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LevelCommand) GetLevel() uint32 {
@@ -3093,7 +3162,7 @@ type IndexChunksCommand struct {
 
 func (x *IndexChunksCommand) Reset() {
 	*x = IndexChunksCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3105,7 +3174,7 @@ func (x *IndexChunksCommand) String() string {
 func (*IndexChunksCommand) ProtoMessage() {}
 
 func (x *IndexChunksCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[31]
+	mi := &file_dfs_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3118,7 +3187,7 @@ func (x *IndexChunksCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexChunksCommand.ProtoReflect.Descriptor instead.
 func (*IndexChunksCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{32}
 }
 
 // CountNamesCommand adds the next directory entries to the directories' sums, from apply level 13.
@@ -3130,7 +3199,7 @@ type CountNamesCommand struct {
 
 func (x *CountNamesCommand) Reset() {
 	*x = CountNamesCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	mi := &file_dfs_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3142,7 +3211,7 @@ func (x *CountNamesCommand) String() string {
 func (*CountNamesCommand) ProtoMessage() {}
 
 func (x *CountNamesCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[32]
+	mi := &file_dfs_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3155,7 +3224,7 @@ func (x *CountNamesCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountNamesCommand.ProtoReflect.Descriptor instead.
 func (*CountNamesCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{32}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{33}
 }
 
 // QuotaCommand changes a directory's limits, from apply level 13.
@@ -3170,7 +3239,7 @@ type QuotaCommand struct {
 
 func (x *QuotaCommand) Reset() {
 	*x = QuotaCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[33]
+	mi := &file_dfs_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3182,7 +3251,7 @@ func (x *QuotaCommand) String() string {
 func (*QuotaCommand) ProtoMessage() {}
 
 func (x *QuotaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[33]
+	mi := &file_dfs_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3195,7 +3264,7 @@ func (x *QuotaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaCommand.ProtoReflect.Descriptor instead.
 func (*QuotaCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{33}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *QuotaCommand) GetInode() uint64 {
@@ -3237,7 +3306,7 @@ type TakeSnapshotCommand struct {
 
 func (x *TakeSnapshotCommand) Reset() {
 	*x = TakeSnapshotCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[34]
+	mi := &file_dfs_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +3318,7 @@ func (x *TakeSnapshotCommand) String() string {
 func (*TakeSnapshotCommand) ProtoMessage() {}
 
 func (x *TakeSnapshotCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[34]
+	mi := &file_dfs_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +3331,7 @@ func (x *TakeSnapshotCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotCommand.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TakeSnapshotCommand) GetDirectory() uint64 {
@@ -3325,7 +3394,7 @@ type DeleteSnapshotCommand struct {
 
 func (x *DeleteSnapshotCommand) Reset() {
 	*x = DeleteSnapshotCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[35]
+	mi := &file_dfs_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3337,7 +3406,7 @@ func (x *DeleteSnapshotCommand) String() string {
 func (*DeleteSnapshotCommand) ProtoMessage() {}
 
 func (x *DeleteSnapshotCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[35]
+	mi := &file_dfs_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3350,7 +3419,7 @@ func (x *DeleteSnapshotCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotCommand.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DeleteSnapshotCommand) GetSnapshot() uint64 {
@@ -3377,7 +3446,7 @@ type RenameSnapshotCommand struct {
 
 func (x *RenameSnapshotCommand) Reset() {
 	*x = RenameSnapshotCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[36]
+	mi := &file_dfs_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3389,7 +3458,7 @@ func (x *RenameSnapshotCommand) String() string {
 func (*RenameSnapshotCommand) ProtoMessage() {}
 
 func (x *RenameSnapshotCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[36]
+	mi := &file_dfs_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3402,7 +3471,7 @@ func (x *RenameSnapshotCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameSnapshotCommand.ProtoReflect.Descriptor instead.
 func (*RenameSnapshotCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RenameSnapshotCommand) GetSnapshot() uint64 {
@@ -3431,7 +3500,7 @@ type PurgeCommand struct {
 
 func (x *PurgeCommand) Reset() {
 	*x = PurgeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[37]
+	mi := &file_dfs_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3443,7 +3512,7 @@ func (x *PurgeCommand) String() string {
 func (*PurgeCommand) ProtoMessage() {}
 
 func (x *PurgeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[37]
+	mi := &file_dfs_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3456,7 +3525,7 @@ func (x *PurgeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeCommand.ProtoReflect.Descriptor instead.
 func (*PurgeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PurgeCommand) GetLimit() uint32 {
@@ -3477,7 +3546,7 @@ type AllowSnapshotsCommand struct {
 
 func (x *AllowSnapshotsCommand) Reset() {
 	*x = AllowSnapshotsCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[38]
+	mi := &file_dfs_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3489,7 +3558,7 @@ func (x *AllowSnapshotsCommand) String() string {
 func (*AllowSnapshotsCommand) ProtoMessage() {}
 
 func (x *AllowSnapshotsCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[38]
+	mi := &file_dfs_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3502,7 +3571,7 @@ func (x *AllowSnapshotsCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowSnapshotsCommand.ProtoReflect.Descriptor instead.
 func (*AllowSnapshotsCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AllowSnapshotsCommand) GetDirectory() uint64 {
@@ -3531,7 +3600,7 @@ type ScheduleCommand struct {
 
 func (x *ScheduleCommand) Reset() {
 	*x = ScheduleCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[39]
+	mi := &file_dfs_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3543,7 +3612,7 @@ func (x *ScheduleCommand) String() string {
 func (*ScheduleCommand) ProtoMessage() {}
 
 func (x *ScheduleCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[39]
+	mi := &file_dfs_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3556,7 +3625,7 @@ func (x *ScheduleCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleCommand.ProtoReflect.Descriptor instead.
 func (*ScheduleCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ScheduleCommand) GetDirectory() uint64 {
@@ -3586,7 +3655,7 @@ type KeepCommand struct {
 
 func (x *KeepCommand) Reset() {
 	*x = KeepCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[40]
+	mi := &file_dfs_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3598,7 +3667,7 @@ func (x *KeepCommand) String() string {
 func (*KeepCommand) ProtoMessage() {}
 
 func (x *KeepCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[40]
+	mi := &file_dfs_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3611,7 +3680,7 @@ func (x *KeepCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepCommand.ProtoReflect.Descriptor instead.
 func (*KeepCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *KeepCommand) GetChunk() uint64 {
@@ -3632,7 +3701,7 @@ type DateCommand struct {
 
 func (x *DateCommand) Reset() {
 	*x = DateCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[41]
+	mi := &file_dfs_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3644,7 +3713,7 @@ func (x *DateCommand) String() string {
 func (*DateCommand) ProtoMessage() {}
 
 func (x *DateCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[41]
+	mi := &file_dfs_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3657,7 +3726,7 @@ func (x *DateCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DateCommand.ProtoReflect.Descriptor instead.
 func (*DateCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DateCommand) GetInode() uint64 {
@@ -3692,7 +3761,7 @@ type AdoptCommand struct {
 
 func (x *AdoptCommand) Reset() {
 	*x = AdoptCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[42]
+	mi := &file_dfs_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3704,7 +3773,7 @@ func (x *AdoptCommand) String() string {
 func (*AdoptCommand) ProtoMessage() {}
 
 func (x *AdoptCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[42]
+	mi := &file_dfs_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3717,7 +3786,7 @@ func (x *AdoptCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptCommand.ProtoReflect.Descriptor instead.
 func (*AdoptCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AdoptCommand) GetInode() uint64 {
@@ -3767,7 +3836,7 @@ type RenewCommand struct {
 
 func (x *RenewCommand) Reset() {
 	*x = RenewCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[43]
+	mi := &file_dfs_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3779,7 +3848,7 @@ func (x *RenewCommand) String() string {
 func (*RenewCommand) ProtoMessage() {}
 
 func (x *RenewCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[43]
+	mi := &file_dfs_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3792,7 +3861,7 @@ func (x *RenewCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCommand.ProtoReflect.Descriptor instead.
 func (*RenewCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RenewCommand) GetChunk() uint64 {
@@ -3825,7 +3894,7 @@ type BeginEncodeCommand struct {
 
 func (x *BeginEncodeCommand) Reset() {
 	*x = BeginEncodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[44]
+	mi := &file_dfs_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3837,7 +3906,7 @@ func (x *BeginEncodeCommand) String() string {
 func (*BeginEncodeCommand) ProtoMessage() {}
 
 func (x *BeginEncodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[44]
+	mi := &file_dfs_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3850,7 +3919,7 @@ func (x *BeginEncodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginEncodeCommand.ProtoReflect.Descriptor instead.
 func (*BeginEncodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *BeginEncodeCommand) GetChunk() uint64 {
@@ -3906,7 +3975,7 @@ type FinishEncodeCommand struct {
 
 func (x *FinishEncodeCommand) Reset() {
 	*x = FinishEncodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[45]
+	mi := &file_dfs_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3918,7 +3987,7 @@ func (x *FinishEncodeCommand) String() string {
 func (*FinishEncodeCommand) ProtoMessage() {}
 
 func (x *FinishEncodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[45]
+	mi := &file_dfs_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3931,7 +4000,7 @@ func (x *FinishEncodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishEncodeCommand.ProtoReflect.Descriptor instead.
 func (*FinishEncodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *FinishEncodeCommand) GetStripe() *Stripe {
@@ -3961,7 +4030,7 @@ type FinishDecodeCommand struct {
 
 func (x *FinishDecodeCommand) Reset() {
 	*x = FinishDecodeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[46]
+	mi := &file_dfs_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3973,7 +4042,7 @@ func (x *FinishDecodeCommand) String() string {
 func (*FinishDecodeCommand) ProtoMessage() {}
 
 func (x *FinishDecodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[46]
+	mi := &file_dfs_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3986,7 +4055,7 @@ func (x *FinishDecodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishDecodeCommand.ProtoReflect.Descriptor instead.
 func (*FinishDecodeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *FinishDecodeCommand) GetChunk() uint64 {
@@ -4030,7 +4099,7 @@ type FinishRebuildCommand struct {
 
 func (x *FinishRebuildCommand) Reset() {
 	*x = FinishRebuildCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[47]
+	mi := &file_dfs_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4042,7 +4111,7 @@ func (x *FinishRebuildCommand) String() string {
 func (*FinishRebuildCommand) ProtoMessage() {}
 
 func (x *FinishRebuildCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[47]
+	mi := &file_dfs_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4055,7 +4124,7 @@ func (x *FinishRebuildCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRebuildCommand.ProtoReflect.Descriptor instead.
 func (*FinishRebuildCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FinishRebuildCommand) GetStripe() uint64 {
@@ -4098,7 +4167,7 @@ type TokenCommand struct {
 
 func (x *TokenCommand) Reset() {
 	*x = TokenCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[48]
+	mi := &file_dfs_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4110,7 +4179,7 @@ func (x *TokenCommand) String() string {
 func (*TokenCommand) ProtoMessage() {}
 
 func (x *TokenCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[48]
+	mi := &file_dfs_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4123,7 +4192,7 @@ func (x *TokenCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenCommand.ProtoReflect.Descriptor instead.
 func (*TokenCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *TokenCommand) GetSecretHash() []byte {
@@ -4161,7 +4230,7 @@ type JoinCommand struct {
 
 func (x *JoinCommand) Reset() {
 	*x = JoinCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[49]
+	mi := &file_dfs_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4173,7 +4242,7 @@ func (x *JoinCommand) String() string {
 func (*JoinCommand) ProtoMessage() {}
 
 func (x *JoinCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[49]
+	mi := &file_dfs_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4186,7 +4255,7 @@ func (x *JoinCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinCommand.ProtoReflect.Descriptor instead.
 func (*JoinCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *JoinCommand) GetSecretHash() []byte {
@@ -4229,7 +4298,7 @@ type ExpelCommand struct {
 
 func (x *ExpelCommand) Reset() {
 	*x = ExpelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[50]
+	mi := &file_dfs_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4241,7 +4310,7 @@ func (x *ExpelCommand) String() string {
 func (*ExpelCommand) ProtoMessage() {}
 
 func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[50]
+	mi := &file_dfs_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4254,7 +4323,7 @@ func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpelCommand.ProtoReflect.Descriptor instead.
 func (*ExpelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ExpelCommand) GetRole() string {
@@ -4281,7 +4350,7 @@ type RevokeCommand struct {
 
 func (x *RevokeCommand) Reset() {
 	*x = RevokeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[51]
+	mi := &file_dfs_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4293,7 +4362,7 @@ func (x *RevokeCommand) String() string {
 func (*RevokeCommand) ProtoMessage() {}
 
 func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[51]
+	mi := &file_dfs_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4306,7 +4375,7 @@ func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCommand.ProtoReflect.Descriptor instead.
 func (*RevokeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RevokeCommand) GetSecretHash() []byte {
@@ -4329,7 +4398,7 @@ type LockCommand struct {
 
 func (x *LockCommand) Reset() {
 	*x = LockCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[52]
+	mi := &file_dfs_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4341,7 +4410,7 @@ func (x *LockCommand) String() string {
 func (*LockCommand) ProtoMessage() {}
 
 func (x *LockCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[52]
+	mi := &file_dfs_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4354,7 +4423,7 @@ func (x *LockCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockCommand.ProtoReflect.Descriptor instead.
 func (*LockCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *LockCommand) GetRequest() *LockRequest {
@@ -4412,7 +4481,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_dfs_v1_command_proto_msgTypes[53]
+	mi := &file_dfs_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4424,7 +4493,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[53]
+	mi := &file_dfs_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4437,7 +4506,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Result) GetErrorReason() string {
@@ -4650,7 +4719,7 @@ type SyncedCommand_Chunk struct {
 
 func (x *SyncedCommand_Chunk) Reset() {
 	*x = SyncedCommand_Chunk{}
-	mi := &file_dfs_v1_command_proto_msgTypes[54]
+	mi := &file_dfs_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4662,7 +4731,7 @@ func (x *SyncedCommand_Chunk) String() string {
 func (*SyncedCommand_Chunk) ProtoMessage() {}
 
 func (x *SyncedCommand_Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[54]
+	mi := &file_dfs_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4675,7 +4744,7 @@ func (x *SyncedCommand_Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncedCommand_Chunk.ProtoReflect.Descriptor instead.
 func (*SyncedCommand_Chunk) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17, 0}
 }
 
 func (x *SyncedCommand_Chunk) GetChunk() uint64 {
@@ -4724,7 +4793,7 @@ type SyncedCommand_File struct {
 
 func (x *SyncedCommand_File) Reset() {
 	*x = SyncedCommand_File{}
-	mi := &file_dfs_v1_command_proto_msgTypes[55]
+	mi := &file_dfs_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4736,7 +4805,7 @@ func (x *SyncedCommand_File) String() string {
 func (*SyncedCommand_File) ProtoMessage() {}
 
 func (x *SyncedCommand_File) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[55]
+	mi := &file_dfs_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4749,7 +4818,7 @@ func (x *SyncedCommand_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncedCommand_File.ProtoReflect.Descriptor instead.
 func (*SyncedCommand_File) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16, 1}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17, 1}
 }
 
 func (x *SyncedCommand_File) GetInode() uint64 {
@@ -4783,7 +4852,7 @@ type GarbageDoneCommand_Item struct {
 
 func (x *GarbageDoneCommand_Item) Reset() {
 	*x = GarbageDoneCommand_Item{}
-	mi := &file_dfs_v1_command_proto_msgTypes[56]
+	mi := &file_dfs_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4795,7 +4864,7 @@ func (x *GarbageDoneCommand_Item) String() string {
 func (*GarbageDoneCommand_Item) ProtoMessage() {}
 
 func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[56]
+	mi := &file_dfs_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4808,7 +4877,7 @@ func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageDoneCommand_Item.ProtoReflect.Descriptor instead.
 func (*GarbageDoneCommand_Item) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23, 0}
 }
 
 func (x *GarbageDoneCommand_Item) GetIndex() uint64 {
@@ -4835,7 +4904,7 @@ type NotedCommand_Note struct {
 
 func (x *NotedCommand_Note) Reset() {
 	*x = NotedCommand_Note{}
-	mi := &file_dfs_v1_command_proto_msgTypes[57]
+	mi := &file_dfs_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4847,7 +4916,7 @@ func (x *NotedCommand_Note) String() string {
 func (*NotedCommand_Note) ProtoMessage() {}
 
 func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[57]
+	mi := &file_dfs_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4860,7 +4929,7 @@ func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotedCommand_Note.ProtoReflect.Descriptor instead.
 func (*NotedCommand_Note) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27, 0}
 }
 
 func (x *NotedCommand_Note) GetServer() uint64 {
@@ -4887,7 +4956,7 @@ type SettingsCommand_Change struct {
 
 func (x *SettingsCommand_Change) Reset() {
 	*x = SettingsCommand_Change{}
-	mi := &file_dfs_v1_command_proto_msgTypes[58]
+	mi := &file_dfs_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4899,7 +4968,7 @@ func (x *SettingsCommand_Change) String() string {
 func (*SettingsCommand_Change) ProtoMessage() {}
 
 func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[58]
+	mi := &file_dfs_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4912,7 +4981,7 @@ func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsCommand_Change.ProtoReflect.Descriptor instead.
 func (*SettingsCommand_Change) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{29, 0}
 }
 
 func (x *SettingsCommand_Change) GetName() string {
@@ -4933,7 +5002,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/expiry.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x13dfs/v1/mirror.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\xcf\"\n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/expiry.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x13dfs/v1/mirror.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\x1a\x12dfs/v1/state.proto\"\x91#\n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -5006,6 +5075,7 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x04date\x18\x8e\x01 \x01(\v2\x13.dfs.v1.DateCommandH\x00R\x04date\x12-\n" +
 	"\x05clock\x18\x8f\x01 \x01(\v2\x14.dfs.v1.ClockCommandH\x00R\x05clock\x120\n" +
 	"\x06mirror\x18\x90\x01 \x01(\v2\x15.dfs.v1.MirrorCommandH\x00R\x06mirror\x12@\n" +
+	"\fkeep_orphans\x18\xc8\x01 \x01(\v2\x1a.dfs.v1.KeepOrphansCommandH\x00R\vkeepOrphans\x12@\n" +
 	"\fserver_event\x18\x96\x01 \x01(\v2\x1a.dfs.v1.ServerEventCommandH\x00R\vserverEvent\x120\n" +
 	"\x06synced\x18\x97\x01 \x01(\v2\x15.dfs.v1.SyncedCommandH\x00R\x06synced\x124\n" +
 	"\bcut_file\x18\x98\x01 \x01(\v2\x16.dfs.v1.CutFileCommandH\x00R\acutFile\x12C\n" +
@@ -5046,7 +5116,10 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x11EndSessionCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04heir\x18\x02 \x01(\x04R\x04heir\x12\x12\n" +
-	"\x04keep\x18\x03 \x03(\x04R\x04keep\"Y\n" +
+	"\x04keep\x18\x03 \x03(\x04R\x04keep\"F\n" +
+	"\x12KeepOrphansCommand\x12\x16\n" +
+	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\x12\x18\n" +
+	"\aclients\x18\x02 \x01(\rR\aclients\"Y\n" +
 	"\x0fOpenTailCommand\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06behind\x18\x02 \x01(\x04R\x06behind\x12\x18\n" +
@@ -5294,201 +5367,203 @@ func file_dfs_v1_command_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_command_proto_rawDescData
 }
 
-var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
+var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_dfs_v1_command_proto_goTypes = []any{
 	(*Command)(nil),                 // 0: dfs.v1.Command
 	(*ClockCommand)(nil),            // 1: dfs.v1.ClockCommand
 	(*Directories)(nil),             // 2: dfs.v1.Directories
 	(*OpenSessionCommand)(nil),      // 3: dfs.v1.OpenSessionCommand
 	(*EndSessionCommand)(nil),       // 4: dfs.v1.EndSessionCommand
-	(*OpenTailCommand)(nil),         // 5: dfs.v1.OpenTailCommand
-	(*EndBehindCommand)(nil),        // 6: dfs.v1.EndBehindCommand
-	(*EndNamesCommand)(nil),         // 7: dfs.v1.EndNamesCommand
-	(*FenceFileCommand)(nil),        // 8: dfs.v1.FenceFileCommand
-	(*SettleTailCommand)(nil),       // 9: dfs.v1.SettleTailCommand
-	(*ContentCommand)(nil),          // 10: dfs.v1.ContentCommand
-	(*DropEmptyCommand)(nil),        // 11: dfs.v1.DropEmptyCommand
-	(*ReconfigureCommand)(nil),      // 12: dfs.v1.ReconfigureCommand
-	(*SurvivingLog)(nil),            // 13: dfs.v1.SurvivingLog
-	(*CutFileCommand)(nil),          // 14: dfs.v1.CutFileCommand
-	(*ServerEventCommand)(nil),      // 15: dfs.v1.ServerEventCommand
-	(*SyncedCommand)(nil),           // 16: dfs.v1.SyncedCommand
-	(*ForgetLossesCommand)(nil),     // 17: dfs.v1.ForgetLossesCommand
-	(*GiveUpCommand)(nil),           // 18: dfs.v1.GiveUpCommand
-	(*CutDoneCommand)(nil),          // 19: dfs.v1.CutDoneCommand
-	(*BornCommand)(nil),             // 20: dfs.v1.BornCommand
-	(*ReclaimCommand)(nil),          // 21: dfs.v1.ReclaimCommand
-	(*GarbageDoneCommand)(nil),      // 22: dfs.v1.GarbageDoneCommand
-	(*ServerCommand)(nil),           // 23: dfs.v1.ServerCommand
-	(*DrainCommand)(nil),            // 24: dfs.v1.DrainCommand
-	(*UsedCommand)(nil),             // 25: dfs.v1.UsedCommand
-	(*NotedCommand)(nil),            // 26: dfs.v1.NotedCommand
-	(*MasterCommand)(nil),           // 27: dfs.v1.MasterCommand
-	(*SettingsCommand)(nil),         // 28: dfs.v1.SettingsCommand
-	(*FormatCommand)(nil),           // 29: dfs.v1.FormatCommand
-	(*LevelCommand)(nil),            // 30: dfs.v1.LevelCommand
-	(*IndexChunksCommand)(nil),      // 31: dfs.v1.IndexChunksCommand
-	(*CountNamesCommand)(nil),       // 32: dfs.v1.CountNamesCommand
-	(*QuotaCommand)(nil),            // 33: dfs.v1.QuotaCommand
-	(*TakeSnapshotCommand)(nil),     // 34: dfs.v1.TakeSnapshotCommand
-	(*DeleteSnapshotCommand)(nil),   // 35: dfs.v1.DeleteSnapshotCommand
-	(*RenameSnapshotCommand)(nil),   // 36: dfs.v1.RenameSnapshotCommand
-	(*PurgeCommand)(nil),            // 37: dfs.v1.PurgeCommand
-	(*AllowSnapshotsCommand)(nil),   // 38: dfs.v1.AllowSnapshotsCommand
-	(*ScheduleCommand)(nil),         // 39: dfs.v1.ScheduleCommand
-	(*KeepCommand)(nil),             // 40: dfs.v1.KeepCommand
-	(*DateCommand)(nil),             // 41: dfs.v1.DateCommand
-	(*AdoptCommand)(nil),            // 42: dfs.v1.AdoptCommand
-	(*RenewCommand)(nil),            // 43: dfs.v1.RenewCommand
-	(*BeginEncodeCommand)(nil),      // 44: dfs.v1.BeginEncodeCommand
-	(*FinishEncodeCommand)(nil),     // 45: dfs.v1.FinishEncodeCommand
-	(*FinishDecodeCommand)(nil),     // 46: dfs.v1.FinishDecodeCommand
-	(*FinishRebuildCommand)(nil),    // 47: dfs.v1.FinishRebuildCommand
-	(*TokenCommand)(nil),            // 48: dfs.v1.TokenCommand
-	(*JoinCommand)(nil),             // 49: dfs.v1.JoinCommand
-	(*ExpelCommand)(nil),            // 50: dfs.v1.ExpelCommand
-	(*RevokeCommand)(nil),           // 51: dfs.v1.RevokeCommand
-	(*LockCommand)(nil),             // 52: dfs.v1.LockCommand
-	(*Result)(nil),                  // 53: dfs.v1.Result
-	(*SyncedCommand_Chunk)(nil),     // 54: dfs.v1.SyncedCommand.Chunk
-	(*SyncedCommand_File)(nil),      // 55: dfs.v1.SyncedCommand.File
-	(*GarbageDoneCommand_Item)(nil), // 56: dfs.v1.GarbageDoneCommand.Item
-	(*NotedCommand_Note)(nil),       // 57: dfs.v1.NotedCommand.Note
-	(*SettingsCommand_Change)(nil),  // 58: dfs.v1.SettingsCommand.Change
-	(*MutationHeader)(nil),          // 59: dfs.v1.MutationHeader
-	(*CreateRequest)(nil),           // 60: dfs.v1.CreateRequest
-	(*RemoveRequest)(nil),           // 61: dfs.v1.RemoveRequest
-	(*RenameRequest)(nil),           // 62: dfs.v1.RenameRequest
-	(*LinkRequest)(nil),             // 63: dfs.v1.LinkRequest
-	(*SetAttrRequest)(nil),          // 64: dfs.v1.SetAttrRequest
-	(*TruncateRequest)(nil),         // 65: dfs.v1.TruncateRequest
-	(*SetXattrRequest)(nil),         // 66: dfs.v1.SetXattrRequest
-	(*RemoveXattrRequest)(nil),      // 67: dfs.v1.RemoveXattrRequest
-	(*WriteInlineRequest)(nil),      // 68: dfs.v1.WriteInlineRequest
-	(*AddChunkRequest)(nil),         // 69: dfs.v1.AddChunkRequest
-	(*CommitLengthRequest)(nil),     // 70: dfs.v1.CommitLengthRequest
-	(*AccessedRequest)(nil),         // 71: dfs.v1.AccessedRequest
-	(*ChangeNamesRequest)(nil),      // 72: dfs.v1.ChangeNamesRequest
-	(*BatchRequest)(nil),            // 73: dfs.v1.BatchRequest
-	(*KeyCommand)(nil),              // 74: dfs.v1.KeyCommand
-	(*RemoveKeyCommand)(nil),        // 75: dfs.v1.RemoveKeyCommand
-	(*ExpiryCommand)(nil),           // 76: dfs.v1.ExpiryCommand
-	(*PolicyCommand)(nil),           // 77: dfs.v1.PolicyCommand
-	(*ClassCommand)(nil),            // 78: dfs.v1.ClassCommand
-	(*MirrorCommand)(nil),           // 79: dfs.v1.MirrorCommand
-	(*ExpiryGuard)(nil),             // 80: dfs.v1.ExpiryGuard
-	(*BehindRight)(nil),             // 81: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 82: dfs.v1.MasterRecord
-	(*QuotaLimits)(nil),             // 83: dfs.v1.QuotaLimits
-	(*Schedule)(nil),                // 84: dfs.v1.Schedule
-	(*Stripe)(nil),                  // 85: dfs.v1.Stripe
-	(*TokenRecord)(nil),             // 86: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 87: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 88: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 89: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 90: dfs.v1.RefusedChange
-	(*MirrorRecord)(nil),            // 91: dfs.v1.MirrorRecord
-	(*SettingRecord)(nil),           // 92: dfs.v1.SettingRecord
+	(*KeepOrphansCommand)(nil),      // 5: dfs.v1.KeepOrphansCommand
+	(*OpenTailCommand)(nil),         // 6: dfs.v1.OpenTailCommand
+	(*EndBehindCommand)(nil),        // 7: dfs.v1.EndBehindCommand
+	(*EndNamesCommand)(nil),         // 8: dfs.v1.EndNamesCommand
+	(*FenceFileCommand)(nil),        // 9: dfs.v1.FenceFileCommand
+	(*SettleTailCommand)(nil),       // 10: dfs.v1.SettleTailCommand
+	(*ContentCommand)(nil),          // 11: dfs.v1.ContentCommand
+	(*DropEmptyCommand)(nil),        // 12: dfs.v1.DropEmptyCommand
+	(*ReconfigureCommand)(nil),      // 13: dfs.v1.ReconfigureCommand
+	(*SurvivingLog)(nil),            // 14: dfs.v1.SurvivingLog
+	(*CutFileCommand)(nil),          // 15: dfs.v1.CutFileCommand
+	(*ServerEventCommand)(nil),      // 16: dfs.v1.ServerEventCommand
+	(*SyncedCommand)(nil),           // 17: dfs.v1.SyncedCommand
+	(*ForgetLossesCommand)(nil),     // 18: dfs.v1.ForgetLossesCommand
+	(*GiveUpCommand)(nil),           // 19: dfs.v1.GiveUpCommand
+	(*CutDoneCommand)(nil),          // 20: dfs.v1.CutDoneCommand
+	(*BornCommand)(nil),             // 21: dfs.v1.BornCommand
+	(*ReclaimCommand)(nil),          // 22: dfs.v1.ReclaimCommand
+	(*GarbageDoneCommand)(nil),      // 23: dfs.v1.GarbageDoneCommand
+	(*ServerCommand)(nil),           // 24: dfs.v1.ServerCommand
+	(*DrainCommand)(nil),            // 25: dfs.v1.DrainCommand
+	(*UsedCommand)(nil),             // 26: dfs.v1.UsedCommand
+	(*NotedCommand)(nil),            // 27: dfs.v1.NotedCommand
+	(*MasterCommand)(nil),           // 28: dfs.v1.MasterCommand
+	(*SettingsCommand)(nil),         // 29: dfs.v1.SettingsCommand
+	(*FormatCommand)(nil),           // 30: dfs.v1.FormatCommand
+	(*LevelCommand)(nil),            // 31: dfs.v1.LevelCommand
+	(*IndexChunksCommand)(nil),      // 32: dfs.v1.IndexChunksCommand
+	(*CountNamesCommand)(nil),       // 33: dfs.v1.CountNamesCommand
+	(*QuotaCommand)(nil),            // 34: dfs.v1.QuotaCommand
+	(*TakeSnapshotCommand)(nil),     // 35: dfs.v1.TakeSnapshotCommand
+	(*DeleteSnapshotCommand)(nil),   // 36: dfs.v1.DeleteSnapshotCommand
+	(*RenameSnapshotCommand)(nil),   // 37: dfs.v1.RenameSnapshotCommand
+	(*PurgeCommand)(nil),            // 38: dfs.v1.PurgeCommand
+	(*AllowSnapshotsCommand)(nil),   // 39: dfs.v1.AllowSnapshotsCommand
+	(*ScheduleCommand)(nil),         // 40: dfs.v1.ScheduleCommand
+	(*KeepCommand)(nil),             // 41: dfs.v1.KeepCommand
+	(*DateCommand)(nil),             // 42: dfs.v1.DateCommand
+	(*AdoptCommand)(nil),            // 43: dfs.v1.AdoptCommand
+	(*RenewCommand)(nil),            // 44: dfs.v1.RenewCommand
+	(*BeginEncodeCommand)(nil),      // 45: dfs.v1.BeginEncodeCommand
+	(*FinishEncodeCommand)(nil),     // 46: dfs.v1.FinishEncodeCommand
+	(*FinishDecodeCommand)(nil),     // 47: dfs.v1.FinishDecodeCommand
+	(*FinishRebuildCommand)(nil),    // 48: dfs.v1.FinishRebuildCommand
+	(*TokenCommand)(nil),            // 49: dfs.v1.TokenCommand
+	(*JoinCommand)(nil),             // 50: dfs.v1.JoinCommand
+	(*ExpelCommand)(nil),            // 51: dfs.v1.ExpelCommand
+	(*RevokeCommand)(nil),           // 52: dfs.v1.RevokeCommand
+	(*LockCommand)(nil),             // 53: dfs.v1.LockCommand
+	(*Result)(nil),                  // 54: dfs.v1.Result
+	(*SyncedCommand_Chunk)(nil),     // 55: dfs.v1.SyncedCommand.Chunk
+	(*SyncedCommand_File)(nil),      // 56: dfs.v1.SyncedCommand.File
+	(*GarbageDoneCommand_Item)(nil), // 57: dfs.v1.GarbageDoneCommand.Item
+	(*NotedCommand_Note)(nil),       // 58: dfs.v1.NotedCommand.Note
+	(*SettingsCommand_Change)(nil),  // 59: dfs.v1.SettingsCommand.Change
+	(*MutationHeader)(nil),          // 60: dfs.v1.MutationHeader
+	(*CreateRequest)(nil),           // 61: dfs.v1.CreateRequest
+	(*RemoveRequest)(nil),           // 62: dfs.v1.RemoveRequest
+	(*RenameRequest)(nil),           // 63: dfs.v1.RenameRequest
+	(*LinkRequest)(nil),             // 64: dfs.v1.LinkRequest
+	(*SetAttrRequest)(nil),          // 65: dfs.v1.SetAttrRequest
+	(*TruncateRequest)(nil),         // 66: dfs.v1.TruncateRequest
+	(*SetXattrRequest)(nil),         // 67: dfs.v1.SetXattrRequest
+	(*RemoveXattrRequest)(nil),      // 68: dfs.v1.RemoveXattrRequest
+	(*WriteInlineRequest)(nil),      // 69: dfs.v1.WriteInlineRequest
+	(*AddChunkRequest)(nil),         // 70: dfs.v1.AddChunkRequest
+	(*CommitLengthRequest)(nil),     // 71: dfs.v1.CommitLengthRequest
+	(*AccessedRequest)(nil),         // 72: dfs.v1.AccessedRequest
+	(*ChangeNamesRequest)(nil),      // 73: dfs.v1.ChangeNamesRequest
+	(*BatchRequest)(nil),            // 74: dfs.v1.BatchRequest
+	(*KeyCommand)(nil),              // 75: dfs.v1.KeyCommand
+	(*RemoveKeyCommand)(nil),        // 76: dfs.v1.RemoveKeyCommand
+	(*ExpiryCommand)(nil),           // 77: dfs.v1.ExpiryCommand
+	(*PolicyCommand)(nil),           // 78: dfs.v1.PolicyCommand
+	(*ClassCommand)(nil),            // 79: dfs.v1.ClassCommand
+	(*MirrorCommand)(nil),           // 80: dfs.v1.MirrorCommand
+	(*ExpiryGuard)(nil),             // 81: dfs.v1.ExpiryGuard
+	(*BehindRight)(nil),             // 82: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 83: dfs.v1.MasterRecord
+	(*QuotaLimits)(nil),             // 84: dfs.v1.QuotaLimits
+	(*Schedule)(nil),                // 85: dfs.v1.Schedule
+	(*Stripe)(nil),                  // 86: dfs.v1.Stripe
+	(*TokenRecord)(nil),             // 87: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 88: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 89: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 90: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 91: dfs.v1.RefusedChange
+	(*MirrorRecord)(nil),            // 92: dfs.v1.MirrorRecord
+	(*SettingRecord)(nil),           // 93: dfs.v1.SettingRecord
 }
 var file_dfs_v1_command_proto_depIdxs = []int32{
-	59, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
-	60, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
-	61, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
-	62, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
-	63, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
-	64, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
-	65, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
-	66, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
-	67, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
-	68, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
-	69, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
-	70, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
-	71, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
-	72, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
-	73, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
+	60, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
+	61, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
+	62, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
+	63, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
+	64, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
+	65, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
+	66, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
+	67, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
+	68, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
+	69, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
+	70, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
+	71, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
+	72, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
+	73, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
+	74, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
 	3,  // 15: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
 	4,  // 16: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
-	5,  // 17: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
-	12, // 18: dfs.v1.Command.reconfigure:type_name -> dfs.v1.ReconfigureCommand
-	19, // 19: dfs.v1.Command.cut_done:type_name -> dfs.v1.CutDoneCommand
-	21, // 20: dfs.v1.Command.reclaim:type_name -> dfs.v1.ReclaimCommand
-	22, // 21: dfs.v1.Command.garbage_done:type_name -> dfs.v1.GarbageDoneCommand
-	23, // 22: dfs.v1.Command.server:type_name -> dfs.v1.ServerCommand
-	29, // 23: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
-	9,  // 24: dfs.v1.Command.settle_tail:type_name -> dfs.v1.SettleTailCommand
-	6,  // 25: dfs.v1.Command.end_behind:type_name -> dfs.v1.EndBehindCommand
-	8,  // 26: dfs.v1.Command.fence_file:type_name -> dfs.v1.FenceFileCommand
-	11, // 27: dfs.v1.Command.drop_empty:type_name -> dfs.v1.DropEmptyCommand
-	7,  // 28: dfs.v1.Command.end_names:type_name -> dfs.v1.EndNamesCommand
-	30, // 29: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
-	24, // 30: dfs.v1.Command.drain:type_name -> dfs.v1.DrainCommand
-	28, // 31: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
-	10, // 32: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
-	26, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
-	27, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
-	52, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
-	25, // 36: dfs.v1.Command.used:type_name -> dfs.v1.UsedCommand
-	31, // 37: dfs.v1.Command.index_chunks:type_name -> dfs.v1.IndexChunksCommand
-	32, // 38: dfs.v1.Command.count_names:type_name -> dfs.v1.CountNamesCommand
-	33, // 39: dfs.v1.Command.quota:type_name -> dfs.v1.QuotaCommand
-	48, // 40: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
-	49, // 41: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
-	50, // 42: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
-	51, // 43: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
-	74, // 44: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
-	75, // 45: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
-	34, // 46: dfs.v1.Command.take_snapshot:type_name -> dfs.v1.TakeSnapshotCommand
-	35, // 47: dfs.v1.Command.delete_snapshot:type_name -> dfs.v1.DeleteSnapshotCommand
-	36, // 48: dfs.v1.Command.rename_snapshot:type_name -> dfs.v1.RenameSnapshotCommand
-	37, // 49: dfs.v1.Command.purge:type_name -> dfs.v1.PurgeCommand
-	38, // 50: dfs.v1.Command.allow_snapshots:type_name -> dfs.v1.AllowSnapshotsCommand
-	39, // 51: dfs.v1.Command.schedule:type_name -> dfs.v1.ScheduleCommand
-	40, // 52: dfs.v1.Command.keep:type_name -> dfs.v1.KeepCommand
-	42, // 53: dfs.v1.Command.adopt:type_name -> dfs.v1.AdoptCommand
-	18, // 54: dfs.v1.Command.give_up:type_name -> dfs.v1.GiveUpCommand
-	20, // 55: dfs.v1.Command.born:type_name -> dfs.v1.BornCommand
-	76, // 56: dfs.v1.Command.expiry:type_name -> dfs.v1.ExpiryCommand
-	77, // 57: dfs.v1.Command.policy:type_name -> dfs.v1.PolicyCommand
-	78, // 58: dfs.v1.Command.class:type_name -> dfs.v1.ClassCommand
-	41, // 59: dfs.v1.Command.date:type_name -> dfs.v1.DateCommand
+	6,  // 17: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
+	13, // 18: dfs.v1.Command.reconfigure:type_name -> dfs.v1.ReconfigureCommand
+	20, // 19: dfs.v1.Command.cut_done:type_name -> dfs.v1.CutDoneCommand
+	22, // 20: dfs.v1.Command.reclaim:type_name -> dfs.v1.ReclaimCommand
+	23, // 21: dfs.v1.Command.garbage_done:type_name -> dfs.v1.GarbageDoneCommand
+	24, // 22: dfs.v1.Command.server:type_name -> dfs.v1.ServerCommand
+	30, // 23: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
+	10, // 24: dfs.v1.Command.settle_tail:type_name -> dfs.v1.SettleTailCommand
+	7,  // 25: dfs.v1.Command.end_behind:type_name -> dfs.v1.EndBehindCommand
+	9,  // 26: dfs.v1.Command.fence_file:type_name -> dfs.v1.FenceFileCommand
+	12, // 27: dfs.v1.Command.drop_empty:type_name -> dfs.v1.DropEmptyCommand
+	8,  // 28: dfs.v1.Command.end_names:type_name -> dfs.v1.EndNamesCommand
+	31, // 29: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
+	25, // 30: dfs.v1.Command.drain:type_name -> dfs.v1.DrainCommand
+	29, // 31: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
+	11, // 32: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
+	27, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
+	28, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
+	53, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
+	26, // 36: dfs.v1.Command.used:type_name -> dfs.v1.UsedCommand
+	32, // 37: dfs.v1.Command.index_chunks:type_name -> dfs.v1.IndexChunksCommand
+	33, // 38: dfs.v1.Command.count_names:type_name -> dfs.v1.CountNamesCommand
+	34, // 39: dfs.v1.Command.quota:type_name -> dfs.v1.QuotaCommand
+	49, // 40: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
+	50, // 41: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
+	51, // 42: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
+	52, // 43: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
+	75, // 44: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
+	76, // 45: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
+	35, // 46: dfs.v1.Command.take_snapshot:type_name -> dfs.v1.TakeSnapshotCommand
+	36, // 47: dfs.v1.Command.delete_snapshot:type_name -> dfs.v1.DeleteSnapshotCommand
+	37, // 48: dfs.v1.Command.rename_snapshot:type_name -> dfs.v1.RenameSnapshotCommand
+	38, // 49: dfs.v1.Command.purge:type_name -> dfs.v1.PurgeCommand
+	39, // 50: dfs.v1.Command.allow_snapshots:type_name -> dfs.v1.AllowSnapshotsCommand
+	40, // 51: dfs.v1.Command.schedule:type_name -> dfs.v1.ScheduleCommand
+	41, // 52: dfs.v1.Command.keep:type_name -> dfs.v1.KeepCommand
+	43, // 53: dfs.v1.Command.adopt:type_name -> dfs.v1.AdoptCommand
+	19, // 54: dfs.v1.Command.give_up:type_name -> dfs.v1.GiveUpCommand
+	21, // 55: dfs.v1.Command.born:type_name -> dfs.v1.BornCommand
+	77, // 56: dfs.v1.Command.expiry:type_name -> dfs.v1.ExpiryCommand
+	78, // 57: dfs.v1.Command.policy:type_name -> dfs.v1.PolicyCommand
+	79, // 58: dfs.v1.Command.class:type_name -> dfs.v1.ClassCommand
+	42, // 59: dfs.v1.Command.date:type_name -> dfs.v1.DateCommand
 	1,  // 60: dfs.v1.Command.clock:type_name -> dfs.v1.ClockCommand
-	79, // 61: dfs.v1.Command.mirror:type_name -> dfs.v1.MirrorCommand
-	15, // 62: dfs.v1.Command.server_event:type_name -> dfs.v1.ServerEventCommand
-	16, // 63: dfs.v1.Command.synced:type_name -> dfs.v1.SyncedCommand
-	14, // 64: dfs.v1.Command.cut_file:type_name -> dfs.v1.CutFileCommand
-	17, // 65: dfs.v1.Command.forget_losses:type_name -> dfs.v1.ForgetLossesCommand
-	43, // 66: dfs.v1.Command.renew:type_name -> dfs.v1.RenewCommand
-	44, // 67: dfs.v1.Command.begin_encode:type_name -> dfs.v1.BeginEncodeCommand
-	45, // 68: dfs.v1.Command.finish_encode:type_name -> dfs.v1.FinishEncodeCommand
-	46, // 69: dfs.v1.Command.finish_decode:type_name -> dfs.v1.FinishDecodeCommand
-	47, // 70: dfs.v1.Command.finish_rebuild:type_name -> dfs.v1.FinishRebuildCommand
-	2,  // 71: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
-	80, // 72: dfs.v1.Command.expires:type_name -> dfs.v1.ExpiryGuard
-	81, // 73: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	13, // 74: dfs.v1.ReconfigureCommand.survivor:type_name -> dfs.v1.SurvivingLog
-	55, // 75: dfs.v1.SyncedCommand.files:type_name -> dfs.v1.SyncedCommand.File
-	56, // 76: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	57, // 77: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	82, // 78: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	58, // 79: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	83, // 80: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
-	84, // 81: dfs.v1.ScheduleCommand.schedule:type_name -> dfs.v1.Schedule
-	85, // 82: dfs.v1.FinishEncodeCommand.stripe:type_name -> dfs.v1.Stripe
-	86, // 83: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	87, // 84: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	88, // 85: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	89, // 86: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	88, // 87: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	81, // 88: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	90, // 89: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	91, // 90: dfs.v1.Result.mirror:type_name -> dfs.v1.MirrorRecord
-	54, // 91: dfs.v1.SyncedCommand.File.chunks:type_name -> dfs.v1.SyncedCommand.Chunk
-	92, // 92: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	93, // [93:93] is the sub-list for method output_type
-	93, // [93:93] is the sub-list for method input_type
-	93, // [93:93] is the sub-list for extension type_name
-	93, // [93:93] is the sub-list for extension extendee
-	0,  // [0:93] is the sub-list for field type_name
+	80, // 61: dfs.v1.Command.mirror:type_name -> dfs.v1.MirrorCommand
+	5,  // 62: dfs.v1.Command.keep_orphans:type_name -> dfs.v1.KeepOrphansCommand
+	16, // 63: dfs.v1.Command.server_event:type_name -> dfs.v1.ServerEventCommand
+	17, // 64: dfs.v1.Command.synced:type_name -> dfs.v1.SyncedCommand
+	15, // 65: dfs.v1.Command.cut_file:type_name -> dfs.v1.CutFileCommand
+	18, // 66: dfs.v1.Command.forget_losses:type_name -> dfs.v1.ForgetLossesCommand
+	44, // 67: dfs.v1.Command.renew:type_name -> dfs.v1.RenewCommand
+	45, // 68: dfs.v1.Command.begin_encode:type_name -> dfs.v1.BeginEncodeCommand
+	46, // 69: dfs.v1.Command.finish_encode:type_name -> dfs.v1.FinishEncodeCommand
+	47, // 70: dfs.v1.Command.finish_decode:type_name -> dfs.v1.FinishDecodeCommand
+	48, // 71: dfs.v1.Command.finish_rebuild:type_name -> dfs.v1.FinishRebuildCommand
+	2,  // 72: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	81, // 73: dfs.v1.Command.expires:type_name -> dfs.v1.ExpiryGuard
+	82, // 74: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	14, // 75: dfs.v1.ReconfigureCommand.survivor:type_name -> dfs.v1.SurvivingLog
+	56, // 76: dfs.v1.SyncedCommand.files:type_name -> dfs.v1.SyncedCommand.File
+	57, // 77: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	58, // 78: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	83, // 79: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	59, // 80: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	84, // 81: dfs.v1.QuotaCommand.limits:type_name -> dfs.v1.QuotaLimits
+	85, // 82: dfs.v1.ScheduleCommand.schedule:type_name -> dfs.v1.Schedule
+	86, // 83: dfs.v1.FinishEncodeCommand.stripe:type_name -> dfs.v1.Stripe
+	87, // 84: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	88, // 85: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	89, // 86: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	90, // 87: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	89, // 88: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	82, // 89: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	91, // 90: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	92, // 91: dfs.v1.Result.mirror:type_name -> dfs.v1.MirrorRecord
+	55, // 92: dfs.v1.SyncedCommand.File.chunks:type_name -> dfs.v1.SyncedCommand.Chunk
+	93, // 93: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	94, // [94:94] is the sub-list for method output_type
+	94, // [94:94] is the sub-list for method input_type
+	94, // [94:94] is the sub-list for extension type_name
+	94, // [94:94] is the sub-list for extension extendee
+	0,  // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -5566,6 +5641,7 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_Date)(nil),
 		(*Command_Clock)(nil),
 		(*Command_Mirror)(nil),
+		(*Command_KeepOrphans)(nil),
 		(*Command_ServerEvent)(nil),
 		(*Command_Synced)(nil),
 		(*Command_CutFile)(nil),
@@ -5576,14 +5652,14 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_FinishDecode)(nil),
 		(*Command_FinishRebuild)(nil),
 	}
-	file_dfs_v1_command_proto_msgTypes[12].OneofWrappers = []any{}
+	file_dfs_v1_command_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_command_proto_rawDesc), len(file_dfs_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   59,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
