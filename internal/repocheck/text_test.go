@@ -147,6 +147,7 @@ func formatPages() map[string]string {
 		"master/kv":          "docs/format/metadata.md",
 		"master/raftlog":     "docs/format/raft-log.md",
 		"master/datadir":     "docs/format/master-directory.md",
+		"master/group":       "docs/format/master-directory.md",
 		"master/backup":      "docs/format/backup.md",
 		"client":             "docs/format/records.md",
 		"internal/statefile": "docs/format/mount-state.md",

@@ -55,9 +55,9 @@ func (n *Node) compareClock(context.Context) error {
 	return nil
 }
 
-// justRestored reports whether a state at an index was restored after its last command. Its index is
-// then beyond the one that a restore at that command's time would have chosen. That can also hold
-// later, if the restore chose an index ahead of the clock, but the record then has its jump.
+// justRestored reports whether a state at an index was restored after its last command. Its index
+// is then beyond the one that a restore at that command's time would have chosen. That can also
+// hold later, if the restore chose an index ahead of the clock, but the record then has its jump.
 func justRestored(r *dfsv1.ClockRecord, index dfs.Index) bool {
 	commandAt := time.Unix(0, r.GetTimeNs())
 	return dfs.ClockIndex(commandAt) <= index && dfs.RestoredBetween(dfs.Index(r.GetJumpedIndex()), commandAt, index)

@@ -17,8 +17,9 @@ import (
 	"dfs/master/term"
 )
 
-// This file keeps a master's term.Downtime in its directory (docs/format/master-directory.md). It is
-// not in the state, because an idle master would then have to commit commands to show that it runs.
+// This file keeps a master's term.Downtime in its directory (docs/format/master-directory.md). It
+// is not in the state, because an idle master would then have to commit commands to show that it
+// runs.
 
 const (
 	downtimeFile  = "downtime"

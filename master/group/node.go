@@ -61,8 +61,8 @@ type Node struct {
 	book     atomic.Pointer[addressBook]
 }
 
-// NewNode returns a node that lives until ctx ends. Until Attach, only CheckRefused, LoadDowntime and
-// the methods that Raft itself needs may be called: RaftCandidates, RaftAddr and RecordedIndex.
+// NewNode returns a node that lives until ctx ends. Until Attach, only CheckRefused, LoadDowntime
+// and the methods that Raft itself needs may be called: RaftCandidates, RaftAddr and RecordedIndex.
 func NewNode(ctx context.Context, cfg Config) *Node {
 	n := &Node{Config: cfg, Clocks: term.NewTimekeeper(cfg.Clock), ctx: ctx}
 	n.survey.voters, n.survey.pingedAt = standings{}, map[dfs.ServerID]time.Time{}

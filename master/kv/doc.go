@@ -70,8 +70,8 @@
 //
 // Begin, Txn and Flush belong to one goroutine. Everything else is safe for concurrent use. The
 // lock order is DB.installMu, DB.batchMu, DB.mu; gapIndex.mu, checkRequests.mu and indexCopies.mu
-// are leaves, and watcher.mu comes before status.mu and watcher.reserveMu. No disk I/O happens under
-// mu, and no user callback runs under it. The writer holds batchMu from Begin to Flush. The renewal,
-// check and scrub loops run on the caller's goroutines. Each generation has one that follows its
-// flushes (flushes.go). Close waits for those and for Badger's.
+// are leaves, and watcher.mu comes before status.mu and watcher.reserveMu. No disk I/O happens
+// under mu, and no user callback runs under it. The writer holds batchMu from Begin to Flush. The
+// renewal, check and scrub loops run on the caller's goroutines. Each generation has one that
+// follows its flushes (flushes.go). Close waits for those and for Badger's.
 package kv

@@ -15,9 +15,9 @@ import (
 )
 
 // Badger 4.9.6 verifies a table's index and Bloom filter once, and then reads them from the mapped
-// file. If the kernel evicts those pages and the disk returns other bytes, lookups miss keys without
-// an error. This file therefore replaces the end of each mapping by a verified copy in anonymous
-// memory. Badger frees the copy when it unmaps the table.
+// file. If the kernel evicts those pages and the disk returns other bytes, lookups miss keys
+// without an error. This file therefore replaces the end of each mapping by a verified copy in
+// anonymous memory. Badger frees the copy when it unmaps the table.
 //
 // Locking the pages instead would need more than RLIMIT_MEMLOCK allows containers and ordinary
 // users. A copy in Go's heap would make the garbage collector thrash beside a large state.

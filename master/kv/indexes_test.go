@@ -50,7 +50,8 @@ func TestDamagedIndexGivesNoWrongAnswer(t *testing.T) {
 	}
 }
 
-// TestIndexesOfNewTables damages the tables that flushes and compactions have added since the start.
+// TestIndexesOfNewTables damages the tables that flushes and compactions have added since the
+// start.
 func TestIndexesOfNewTables(t *testing.T) {
 	t.Parallel()
 	for name, compacts := range map[string]bool{"flush": false, "compaction": true} {

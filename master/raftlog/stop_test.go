@@ -55,7 +55,8 @@ func TestLeaderStopsBesideSilentFollowers(t *testing.T) {
 	}
 }
 
-// A master hands over before it stops. That waited for a successor even after the loss of the quorum.
+// A master hands over before it stops. That waited for a successor even after the loss of the
+// quorum.
 func TestTransferEndsWithTheLeadership(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newGroup(t, nil)

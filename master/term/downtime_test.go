@@ -12,8 +12,15 @@ func hour(n int) time.Time { return time.Unix(0, 0).Add(time.Duration(n) * time.
 func TestOutagesDoNotCount(t *testing.T) {
 	d := Downtime{}.With(Outage{hour(10), hour(20)}).With(Outage{hour(23), hour(40)})
 	for _, c := range []struct{ date, now, age, cutoff int }{
-		{42, 42, 0, 42}, {41, 42, 1, 41}, {30, 42, 2, 40}, {22, 42, 3, 22}, {15, 42, 5, 20}, {1, 42, 14, 1},
-		{43, 42, 0, 42}, {22, 30, 1, 22}, {1, 5, 4, 1},
+		{42, 42, 0, 42},
+		{41, 42, 1, 41},
+		{30, 42, 2, 40},
+		{22, 42, 3, 22},
+		{15, 42, 5, 20},
+		{1, 42, 14, 1},
+		{43, 42, 0, 42},
+		{22, 30, 1, 22},
+		{1, 5, 4, 1},
 	} {
 		age := time.Duration(c.age) * time.Hour
 		if got, cutoff := d.Age(hour(c.date), hour(c.now)), d.Cutoff(age, hour(c.now)); got != age || !cutoff.Equal(hour(c.cutoff)) {

@@ -175,8 +175,8 @@ func (k *Timekeeper) Lead(r *dfsv1.ClockRecord) {
 	}
 }
 
-// Restored records that the state was restored from a backup. That is a jump, because the time since
-// the backup has passed at once for everything in it.
+// Restored records that the state was restored from a backup. That is a jump, because the time
+// since the backup has passed at once for everything in it.
 func (k *Timekeeper) Restored() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
