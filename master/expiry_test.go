@@ -300,6 +300,7 @@ func TestAbandonedUploadsAreRemoved(t *testing.T) {
 		w.check(nil, w.m.Close())
 		ahead.Store(int64(8 * 24 * time.Hour))
 		w.start()
+		w.m.group.Clocks.SetDowntime(nil) // as if it had run for those days
 		w.open()
 		time.Sleep(7 * time.Minute)
 		w.wantThere(true, abandoned)
