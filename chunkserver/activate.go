@@ -213,7 +213,10 @@ func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64, pre
 	}
 	defer func() { <-c.token }() // runActivation processes the queue when it ends
 	cfg := g.cfg
-	a := &activation{c: c, cfg: cfg, number: c.srv.random(), requiredSeq: g.requiredSeq, requiredLength: g.requiredLength, prepareTimeout: prepareTimeout}
+	a := &activation{
+		c: c, cfg: cfg, number: c.srv.random(), prepareTimeout: prepareTimeout,
+		requiredSeq: g.requiredSeq, requiredLength: g.requiredLength, joining: g.joining,
+	}
 	if err := a.begin(); err != nil {
 		return a.localError(err)
 	}

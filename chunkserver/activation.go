@@ -3,6 +3,7 @@ package chunkserver
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,10 +24,11 @@ type activation struct {
 	state            store.State    // of rep
 	needsSeedOrTrunc bool           // the configuration has a seed or truncation that may be unapplied
 	others           []peerLog
-	kept             dfs.Seq // the local log had the mutations up to this one before the activation
-	requiredSeq      dfs.Seq // as in grantReply
-	requiredLength   int64   // likewise
-	first            bool    // the chunk is new: its first mutation prepares the secondaries
+	kept             dfs.Seq        // the local log had the mutations up to this one before the activation
+	requiredSeq      dfs.Seq        // as in grantReply
+	requiredLength   int64          // likewise
+	joining          []dfs.ServerID // likewise
+	first            bool           // the chunk is new: its first mutation prepares the secondaries
 	prepareTimeout   time.Duration
 }
 
@@ -161,10 +163,7 @@ func (a *activation) alignSelf(ctx context.Context) error {
 	c := a.c
 	best := -1
 	for i, p := range a.others {
-		if a.rep != nil && outlived(a.own, p.end, a.rep.CaughtUpVersion()) {
-			continue
-		}
-		if p.end.exists && compareLogs(p.end, a.bestOf(best)) > 0 {
+		if p.end.exists && compareLogs(p.end, a.bestOf(best)) > 0 && !a.leftOut(p) {
 			best = i
 		}
 	}
@@ -226,6 +225,26 @@ func (a *activation) alignSelf(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// leftOut reports whether the other replicas may have gone on without the last mutations of p.
+//
+// Only a primary that has kept running knows which activation has succeeded. But the logs show each
+// version for which they were prepared, and for a joining replica that is enough: the master has
+// kept members that do not depend on it. Those are no evidence if they lack required mutations,
+// because no activation can then have succeeded.
+func (a *activation) leftOut(p peerLog) bool {
+	if a.rep != nil && outlived(a.own, p.end, a.rep.CaughtUpVersion()) {
+		return true
+	}
+	wentOn := func(member peerLog) bool {
+		return !slices.Contains(a.joining, member.server) && member.end.last >= a.requiredSeq &&
+			slices.ContainsFunc(member.end.epochs, func(e epoch) bool {
+				return e.version < a.cfg.version && outlived(member.end, p.end, e.version)
+			})
+	}
+	own := peerLog{server: a.c.srv.ID(), end: a.own}
+	return slices.Contains(a.joining, p.server) && (wentOn(own) || slices.ContainsFunc(a.others, wentOn))
 }
 
 // checkRequired fails if the local log, which is now the longest, lacks recorded writes that no

@@ -72,16 +72,15 @@ func (l logEnd) adopted(v dfs.Version) bool {
 	return slices.ContainsFunc(l.epochs, func(e epoch) bool { return e.version == v })
 }
 
-// outlived reports whether own has caught up in a configuration that came after all mutations of
-// other, and did not include it. What only other has was then never acknowledged, and must not win:
+// outlived reports whether own has taken part in a version v that came after all mutations of
+// other, and did not include it. If v was activated, what only other has must not win:
 //
 //  1. A primary appends a mutation, and is dropped before a secondary gets it.
 //  2. The secondaries are activated. The master takes a snapshot, or fences the writer.
 //  3. The former primary, or a copy of its log, joins. Adopting its mutation would change the
 //     snapshot, or undo the fence.
-func outlived(own, other logEnd, caughtUp dfs.Version) bool {
-	return other.lastVersion() < caughtUp && own.adopted(caughtUp) && !other.adopted(caughtUp) &&
-		other.base <= commonPrefix(own, other)
+func outlived(own, other logEnd, v dfs.Version) bool {
+	return other.lastVersion() < v && own.adopted(v) && !other.adopted(v) && other.base <= commonPrefix(own, other)
 }
 
 // maxTailCopy is the most mutations that a replica gets one by one. The sender holds all their

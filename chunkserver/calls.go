@@ -18,14 +18,15 @@ type grantReply struct {
 	cfg            *chunkConfig
 	until          boottime.Instant // when the lease expires
 	minReplicas    int
-	requiredSeq    dfs.Seq // a log that ends earlier has lost recorded writes
-	requiredLength int64   // so has the log of a shorter chunk
-	noAppend       bool    // the file does not end in this chunk
-	appendFrom     int64   // lowest offset for an append
-	first          bool    // this is the chunk's first lease, so no replica holds data
-	holds          uint64  // fileEnd.holds when the request was sent
-	readOnly       bool    // the primary may order no mutation
-	writeHolds     uint64  // writeGate.holds when the request was sent
+	requiredSeq    dfs.Seq        // a log that ends earlier has lost recorded writes
+	requiredLength int64          // so has the log of a shorter chunk
+	joining        []dfs.ServerID // the replicas that no recorded activation has included
+	noAppend       bool           // the file does not end in this chunk
+	appendFrom     int64          // lowest offset for an append
+	first          bool           // this is the chunk's first lease, so no replica holds data
+	holds          uint64         // fileEnd.holds when the request was sent
+	readOnly       bool           // the primary may order no mutation
+	writeHolds     uint64         // writeGate.holds when the request was sent
 }
 
 // askLeader makes one call to the leading master, and cancels it if the leader changes.
@@ -70,8 +71,8 @@ func (s *Server) parseGrant(reply *dfsv1.AcquireLeaseReply, sentAt boottime.Inst
 	lease := time.Duration(reply.GetLeaseMs()) * time.Millisecond
 	return grantReply{
 		cfg: cfg, until: sentAt.Add(lease - lease/16), minReplicas: int(reply.GetMinReplicas()), requiredSeq: dfs.Seq(reply.GetRequiredSeq()),
-		requiredLength: reply.GetRequiredLength(),
-		noAppend:       reply.GetNoAppend(), appendFrom: reply.GetAppendFrom(), first: reply.GetFirst(), readOnly: reply.GetReadOnly(),
+		requiredLength: reply.GetRequiredLength(), joining: dfs.Recast[dfs.ServerID](reply.GetJoining()),
+		noAppend: reply.GetNoAppend(), appendFrom: reply.GetAppendFrom(), first: reply.GetFirst(), readOnly: reply.GetReadOnly(),
 	}, nil
 }
 

@@ -43,6 +43,9 @@ func (c *chunk) pull(ctx context.Context, p pullRequest) error {
 			if err := rep.DropAfter(p.keep); err != nil {
 				return c.srv.localError(err)
 			}
+			if err := rep.Sync(); err != nil { // or a power failure could make this log the longest again
+				return c.srv.localError(err)
+			}
 		}
 		if p.keep == p.last {
 			return nil

@@ -23,7 +23,7 @@
 //
 // Activation adopts the longest log: the one whose last mutation has the highest version, then the
 // highest seq. That log contains every acknowledged mutation. Any further mutations in it were
-// never acknowledged, and may stay.
+// never acknowledged, and may stay, unless an earlier activation has left them out.
 //
 // Large mutations travel along the chain. The primary sends small ones to all secondaries at once
 // (chain.go). The data of a large one may travel ahead of it, in pieces (pieces.go, relay.go).

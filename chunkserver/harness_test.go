@@ -65,6 +65,9 @@ type fakeMaster struct {
 	index    uint64                    // of its state
 	level    uint32                    // that it claims to support
 
+	joining  []uint64 // the servers that it names as joining
+	required uint64   // the seq that every chunk's record requires
+
 	slowLinks []uint64 // the servers with a verdict
 
 	powerFailedAt uint64 // the latest power failure that it names
@@ -244,8 +247,10 @@ func (m *fakeMaster) AcquireLease(ctx context.Context, req *dfsv1.AcquireLeaseRe
 			m.grants++
 			first := !m.leased[req.GetChunk()]
 			m.leased[req.GetChunk()] = true
-			m.mu.Unlock()
-			return &dfsv1.AcquireLeaseReply{Config: cfg, LeaseMs: 30_000, MinReplicas: m.minimum, First: first, ReadOnly: readOnly}, nil
+			defer m.mu.Unlock()
+			return &dfsv1.AcquireLeaseReply{
+				Config: cfg, LeaseMs: 30_000, MinReplicas: m.minimum, First: first, ReadOnly: readOnly, Joining: m.joining, RequiredSeq: m.required,
+			}, nil
 		}
 		m.mu.Unlock()
 		select {

@@ -103,7 +103,7 @@ func (co *Coordinator) AcquireLease(
 		return &dfsv1.AcquireLeaseReply{
 			Config: co.Calls.Sealed(co.Records.Config(id, &again)), LeaseMs: time.Until(lease.Until).Milliseconds(),
 			MinReplicas: uint32(co.Settings().MinReplicas), First: first, ReadOnly: may == readOnly,
-			RequiredSeq: uint64(again.RequiredSeq), RequiredLength: again.RequiredLength,
+			RequiredSeq: uint64(again.RequiredSeq), RequiredLength: again.RequiredLength, Joining: dfs.Recast[uint64](again.Joining),
 		}, again, nil
 	}
 }

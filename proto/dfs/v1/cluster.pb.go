@@ -1885,8 +1885,9 @@ type AcquireLeaseReply struct {
 	// mutation of a client. A renewal by heartbeat does not change that; only the reply to another request does.
 	ReadOnly bool `protobuf:"varint,8,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// As in ChunkRecord. The primary does not activate the chunk if all logs end earlier.
-	RequiredSeq    uint64 `protobuf:"varint,9,opt,name=required_seq,json=requiredSeq,proto3" json:"required_seq,omitempty"`
-	RequiredLength int64  `protobuf:"varint,10,opt,name=required_length,json=requiredLength,proto3" json:"required_length,omitempty"`
+	RequiredSeq    uint64   `protobuf:"varint,9,opt,name=required_seq,json=requiredSeq,proto3" json:"required_seq,omitempty"`
+	RequiredLength int64    `protobuf:"varint,10,opt,name=required_length,json=requiredLength,proto3" json:"required_length,omitempty"`
+	Joining        []uint64 `protobuf:"varint,11,rep,packed,name=joining,proto3" json:"joining,omitempty"` // as in ChunkRecord
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1989,6 +1990,13 @@ func (x *AcquireLeaseReply) GetRequiredLength() int64 {
 		return x.RequiredLength
 	}
 	return 0
+}
+
+func (x *AcquireLeaseReply) GetJoining() []uint64 {
+	if x != nil {
+		return x.Joining
+	}
+	return nil
 }
 
 type ReplicaCopiedRequest struct {
@@ -2287,7 +2295,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x1d\n" +
 	"\n" +
 	"new_chunks\x18\x03 \x03(\x04R\tnewChunks\x12\x1b\n" +
-	"\tfor_write\x18\x04 \x01(\bR\bforWrite\"\xf0\x02\n" +
+	"\tfor_write\x18\x04 \x01(\bR\bforWrite\"\x8a\x03\n" +
 	"\x11AcquireLeaseReply\x12+\n" +
 	"\x06config\x18\x01 \x01(\v2\x13.dfs.v1.ChunkConfigR\x06config\x12\x19\n" +
 	"\blease_ms\x18\x02 \x01(\x03R\aleaseMs\x12!\n" +
@@ -2300,7 +2308,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\tread_only\x18\b \x01(\bR\breadOnly\x12!\n" +
 	"\frequired_seq\x18\t \x01(\x04R\vrequiredSeq\x12'\n" +
 	"\x0frequired_length\x18\n" +
-	" \x01(\x03R\x0erequiredLength\"\xa9\x01\n" +
+	" \x01(\x03R\x0erequiredLength\x12\x18\n" +
+	"\ajoining\x18\v \x03(\x04R\ajoining\"\xa9\x01\n" +
 	"\x14ReplicaCopiedRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +
