@@ -33,6 +33,9 @@ type Mutation struct {
 	// MinOffVersion, if not 0, is the last version for which MinOff holds. A later one may come
 	// from a truncation, and its primary has just asked the leader where the file ends.
 	MinOffVersion dfs.Version
+	// OnlyVersion, if not 0, is the only version under which the mutation may take effect. Under
+	// another it fails with ErrStaleVersion, although an earlier attempt may have succeeded.
+	OnlyVersion dfs.Version
 	// Sync asks that the mutation be put on stable storage on every replica before it is
 	// acknowledged. Result.Synced tells whether it was.
 	Sync bool
@@ -349,6 +352,11 @@ func (w *Writer) finishLocked(p *Pending, res Result, err error) {
 func (w *Writer) sendLocked(p *Pending) *stream {
 	p.version = w.loc.Version
 	p.attempts++
+	if only := p.m.OnlyVersion; only != 0 && p.version != only {
+		err := dfserr.Errorf(dfserr.ErrStaleVersion, "write to chunk %s version %d, which has version %d", w.loc.Chunk, only, p.version)
+		w.finishLocked(p, Result{}, err)
+		return nil
+	}
 	if w.loc.Coded() { // locating it for writing makes the leader decode it
 		w.failLocked(p, p.version, dfserr.Errorf(dfserr.ErrNotPrimary, "chunk %s is erasure-coded", w.loc.Chunk), 0)
 		return nil

@@ -84,8 +84,11 @@ func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int
 			return 0, 0, err
 		}
 		res, err := f.appendFrame(octx, w, p, least)
-		if errors.Is(err, dfserr.ErrChunkFull) {
-			n, res, err = f.appendFull(octx, index, w, p, least, whole)
+		switch full := errors.Is(err, dfserr.ErrChunkFull); {
+		case full && whole:
+			n, err = 0, f.pad(octx, index, w, res.Version)
+		case full:
+			n, res, err = f.appendPrefix(octx, index, w, p, least)
 		}
 		if err != nil {
 			n = 0
@@ -156,19 +159,24 @@ func (f *File) appendFrame(ctx context.Context, w *chunkio.Writer, p []byte, lea
 	})
 }
 
-// appendFull handles a chunk that is too full for p. For a record (whole) it pads the chunk, and
-// otherwise it fills the chunk with a prefix of p. It returns the bytes appended, or 0 if the
-// caller must retry.
-func (f *File) appendFull(ctx context.Context, index int64, w *chunkio.Writer, p []byte, least tailEnd, whole bool) (int, chunkio.Result, error) {
-	if whole {
-		// Pad to the end, so that no client appends here again and readers skip to the next chunk.
-		res, err := f.perform(ctx, w, chunkio.Mutation{Kind: dfsv1.MutationKind_TRUNCATE, Off: f.chunkSize})
-		if err != nil {
-			return 0, res, err
-		}
-		f.acked(index, w, f.chunkSize, res)
-		return 0, res, f.roll(ctx, index)
+// pad fills a chunk with zeros, so that no client appends there again and readers of records skip
+// to the next chunk. A record has not fitted under the given version. A later one may come from a
+// truncation, so pad then does nothing, and the caller tries the record again.
+func (f *File) pad(ctx context.Context, index int64, w *chunkio.Writer, version dfs.Version) error {
+	res, err := f.perform(ctx, w, chunkio.Mutation{Kind: dfsv1.MutationKind_TRUNCATE, Off: f.chunkSize, OnlyVersion: version})
+	if errors.Is(err, dfserr.ErrStaleVersion) {
+		return nil
 	}
+	if err != nil {
+		return err
+	}
+	f.acked(index, w, f.chunkSize, res)
+	return f.roll(ctx, index)
+}
+
+// appendPrefix fills a chunk that is too full for p with a prefix of it. It returns the bytes
+// appended, or 0 if the caller must retry.
+func (f *File) appendPrefix(ctx context.Context, index int64, w *chunkio.Writer, p []byte, least tailEnd) (int, chunkio.Result, error) {
 	length, err := f.t.Chunks.Length(ctx, w.Location())
 	if err != nil {
 		return 0, chunkio.Result{}, err
@@ -223,11 +231,12 @@ func (f *File) tailWriter(ctx context.Context) (index int64, least tailEnd, w *c
 		if err != nil {
 			return 0, least, nil, err
 		}
-		least.version = dfs.Version(added.GetChunk().GetVersion())
+		// The file may have been truncated since the first reply.
+		length, least.version = added.GetAttr().GetLength(), dfs.Version(added.GetChunk().GetVersion())
 	} else {
 		index, least.version = k[0].GetIndex(), dfs.Version(k[0].GetVersion())
 	}
-	least.off = max(0, length-index*f.chunkSize)
+	least.off = min(max(0, length-index*f.chunkSize), f.chunkSize)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(k) > 0 && k[0].GetIndex() == index {
