@@ -110,6 +110,11 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 		}
 		began := time.Now()
 		f, err := c.readFrame(stream.Context(), want, off, n, false)
+		if _, damaged := errors.AsType[store.ScanError](err); damaged && req.GetForRepair() {
+			if err = c.repairHeaders(stream.Context(), false); err == nil {
+				f, err = c.readFrame(stream.Context(), want, off, n, false)
+			}
+		}
 		if err != nil {
 			release()
 			return err

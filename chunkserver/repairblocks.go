@@ -29,15 +29,16 @@ func (c *chunk) repair(ctx context.Context) error {
 
 // fetcher returns the local replica, and a function that reads its corrupt blocks from the others.
 func (c *chunk) fetcher(ctx context.Context) (*store.Replica, store.Fetch, error) {
+	if err := c.repairHeaders(ctx, true); err != nil {
+		return nil, nil, err
+	}
 	v, err := c.learnCommit(ctx) // The store can repair only committed bytes.
 	if err != nil {
 		return nil, nil, err
 	}
-	c.mu.Lock()
-	cfg := c.cfg
-	c.mu.Unlock()
-	if cfg == nil { // the role was revoked meanwhile
-		return nil, nil, dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)
+	cfg, err := c.configOf(v)
+	if err != nil {
+		return nil, nil, err
 	}
 	silent := map[dfs.ServerID]error{}
 	return v.rep, func(asOf dfs.Index, off, n int64) ([]byte, error) {
@@ -56,6 +57,16 @@ func (c *chunk) fetcher(ctx context.Context) (*store.Replica, store.Fetch, error
 	}, nil
 }
 
+// configOf returns the configuration in which a repair has got a view.
+func (c *chunk) configOf(v view) (*chunkConfig, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.cfg == nil { // the role was revoked meanwhile
+		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "repair chunk %s version %d", c.id, v.version)
+	}
+	return c.cfg, nil
+}
+
 // readFromPeers returns n bytes at off, all within one block and as of an index, from the first
 // other replica that has them intact. If the chunk was truncated meanwhile, bytes beyond its end
 // are zero. It returns ErrStateLost if every other replica has answered that it lacks them. It
@@ -70,8 +81,8 @@ func (c *chunk) readFromPeers(ctx context.Context, cfg *chunkConfig, silent map[
 			failure = err
 			continue
 		}
-		req := &dfsv1.ReadRequest{Chunk: uint64(c.id), Version: uint64(cfg.version), AsOf: uint64(asOf), Offset: off, Length: n}
-		b, err := c.srv.readBlock(ctx, server, req)
+		req := &dfsv1.ReadRequest{Chunk: uint64(c.id), Version: uint64(cfg.version), AsOf: uint64(asOf), Offset: off, Length: n, ForRepair: true}
+		b, _, err := c.srv.readBlock(ctx, server, req)
 		if err == nil {
 			return append(b, make([]byte, n-int64(len(b)))...), nil
 		}
@@ -85,28 +96,28 @@ func (c *chunk) readFromPeers(ctx context.Context, cfg *chunkConfig, silent map[
 	return nil, failure
 }
 
-// readBlock reads a part of one block from another server.
-func (s *Server) readBlock(ctx context.Context, server dfs.ServerID, req *dfsv1.ReadRequest) ([]byte, error) {
+// readBlock reads a part of one block from another server, and also returns the chunk's length.
+func (s *Server) readBlock(ctx context.Context, server dfs.ServerID, req *dfsv1.ReadRequest) (_ []byte, length int64, _ error) {
 	id, off, n := dfs.ChunkID(req.GetChunk()), req.GetOffset(), req.GetLength()
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.PeerTimeout)
 	defer cancel()
 	peer, err := s.dataPeer(server, s.data.LaneOf(id))
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	stream, err := peer.Read(ctx, req)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	header := new(dfsv1.ReadHeader)
 	frame := rpc.Frame{Header: header}
 	if err := stream.RecvMsg(&frame); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	defer frame.Free()
 	b := slices.Clone(frame.Bytes())
 	if header.GetOffset() != off || int64(len(b)) > n || !slices.Equal(header.GetCrcs(), dfs.BlockCRCs(off, b)) {
-		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "chunk %s: %d bytes at %d from server %s were damaged in transit", id, len(b), off, server)
+		return nil, 0, dfserr.Errorf(dfserr.ErrUnavailable, "chunk %s: %d bytes at %d from server %s were damaged in transit", id, len(b), off, server)
 	}
-	return b, nil
+	return b, header.GetChunkLength(), nil
 }

@@ -429,9 +429,10 @@ func TestStolenChunkserver(t *testing.T) {
 		_, catchErr := c.CatchUp(t.Context(), &dfsv1.CatchUpRequest{Config: forged, Source: uint64(stolen + 1), Whole: true, Activation: 1})
 		_, writeErr := c.Sync(t.Context(), &dfsv1.SyncRequest{Chunk: id, Version: version})
 		_, confirmErr := c.ConfirmSync(t.Context(), &dfsv1.ConfirmSyncRequest{Config: forged})
+		_, headersErr := c.ReadHeaders(t.Context(), &dfsv1.ReadHeadersRequest{Chunk: id, LastSeq: 1})
 		for name, err := range map[string]error{
-			"ConfirmSync": confirmErr,
-			"Read":        readErr, "FetchLog": fetchErr, "Stat": statErr, "Committed": commitErr, "Prepare": prepareErr, "CatchUp": catchErr, "Sync": writeErr,
+			"ConfirmSync": confirmErr, "ReadHeaders": headersErr,
+			"Read": readErr, "FetchLog": fetchErr, "Stat": statErr, "Committed": commitErr, "Prepare": prepareErr, "CatchUp": catchErr, "Sync": writeErr,
 		} {
 			if !errors.Is(err, dfserr.ErrNoPermit) && !errors.Is(err, dfserr.ErrNoAccess) && !errors.Is(err, dfserr.ErrNotPrimary) {
 				t.Errorf("%s: %v", name, err)

@@ -32,7 +32,7 @@ type Fetch func(asOf dfs.Index, off, n int64) ([]byte, error)
 // Repair is like Compact, but replaces corrupt blocks with the bytes that fetch reads from another
 // replica. It gives up the bytes that no replica has if only snapshots need them. Errors are those
 // of Compact and fetch, and IrreparableError. Repair also returns ErrCorrupt if the damage is
-// outside the chunk's committed bytes, or in a record header of a log with a pinned state.
+// outside the chunk's committed bytes, or if a log with a pinned state needs RepairHeaders first.
 func (r *Replica) Repair(ctx context.Context, fetch Fetch) error {
 	return r.rewrite(ctx, rewriteOptions{fetch: fetch})
 }

@@ -199,9 +199,12 @@ func (x *index) clampEpochs() {
 
 // lastMutationVersion returns the version under which the last mutation was ordered, 0 when there
 // is none.
-func (x *index) lastMutationVersion() dfs.Version {
+func (x *index) lastMutationVersion() dfs.Version { return x.versionOf(x.lastSeq) }
+
+// versionOf returns the version under which a mutation from the base's on was ordered.
+func (x *index) versionOf(seq dfs.Seq) dfs.Version {
 	for i := len(x.epochs) - 1; i >= 0; i-- {
-		if x.epochs[i].First <= x.lastSeq {
+		if x.epochs[i].First <= seq {
 			return x.epochs[i].Version
 		}
 	}

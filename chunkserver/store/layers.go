@@ -18,6 +18,9 @@ type layer struct {
 	logOff  int64       // where its first record is in the log; 0 in the first layer
 	holes   []dfs.Range // ascending; none in the first layer
 	extents extentMap
+	// mayBeShorter says that a damaged header has left only an upper bound of the length
+	// (repairheaders.go).
+	mayBeShorter bool
 }
 
 // merge applies a history, up to mutation limit, to the layer top, which is empty if the history

@@ -55,7 +55,12 @@ func (o *openLog) locate(asOf dfs.Index, off, n int64, buf []extent) (located, e
 	// its activation has given every replica the whole log.
 	length := past[len(past)-1].length
 	seen := Seen{Length: length, CommittedLength: length, Version: version}
-	return located{seen, log, visible(past, buf, off, min(off+n, length))}, nil
+	extents := visible(past, buf, off, min(off+n, length))
+	if slices.ContainsFunc(extents, extent.isUnknown) || past[len(past)-1].mayBeShorter && off+n >= length {
+		o.releaseLog(log)
+		return located{}, log.errUnknown()
+	}
+	return located{seen, log, extents}, nil
 }
 
 // visible appends to list, in ascending order, the extents that make up [off, end) once the layers
@@ -107,7 +112,7 @@ func (r *Replica) LengthAsOf(asOf dfs.Index) (int64, error) {
 		return 0, err
 	}
 	defer r.release()
-	at, err := o.locate(asOf, 0, 0, nil)
+	at, err := o.locate(asOf, dfs.MaxChunkSize, 1, nil)
 	if err != nil {
 		return 0, err
 	}

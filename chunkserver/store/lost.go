@@ -33,7 +33,7 @@ type losses struct {
 	rewriting bool // it passes on lost pieces, and those that fetch finds nowhere
 	salvaging bool // it passes on as lost whatever fetch does not supply
 
-	fetched   bool // fetch has supplied a piece
+	fetched   bool // another replica has supplied a piece or a header
 	lost      bool // a piece was passed on as lost
 	newlyLost bool // such a piece is corrupt in the log, and not marked as lost
 }
@@ -93,7 +93,11 @@ func (s *source) readPiece(y *layer, e extent, off, end int64) ([]byte, error) {
 	}
 	if s.fetch != nil {
 		asOf := dfs.Index(y.last) + 1
-		if data, err = s.fetch(asOf, off, end-off); err == nil {
+		data, err = s.fetch(asOf, off, end-off)
+		if err == nil && y.mayBeShorter && end == y.length && data[len(data)-1] == 0 {
+			return nil, dfserr.ErrStateLost // The zero may lie beyond the true end.
+		}
+		if err == nil {
 			s.fetched = true
 			return data, nil
 		}

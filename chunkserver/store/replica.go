@@ -124,12 +124,13 @@ type openLog struct {
 	mu           sync.RWMutex
 	log          *logFile
 	x            *index
-	drops        int     // counts DropAfter calls and replacements of the log
-	corrupt      error   // damage found, nil for none
-	structural   bool    // the damage is to the log as a whole
-	ended        error   // why the log is closed, nil while it is open
-	idleCheckSeq dfs.Seq // the last seq at the previous CompactIdle
-	skipped      bool    // skipIfUncommitted has hidden its dead bytes
+	drops        int       // counts DropAfter calls and replacements of the log
+	corrupt      error     // damage found, nil for none
+	structural   bool      // the damage is to the log as a whole
+	repaired     *timeline // the result of RepairHeaders, or nil; dropped when drops changes
+	ended        error     // why the log is closed, nil while it is open
+	idleCheckSeq dfs.Seq   // the last seq at the previous CompactIdle
+	skipped      bool      // skipIfUncommitted has hidden its dead bytes
 }
 
 func newOpenLog(r *Replica, log *logFile, x *index) *openLog {
@@ -450,8 +451,9 @@ func (r *Replica) removeIncomplete(cause error) error {
 // garbage mark that proves wrong count too, because they also outdate the chunk report.
 func (s *Store) LostLogs() uint64 { return s.lostLogs.Load() }
 
-// shutdown closes the log. With clean set it first syncs the log, unless it is corrupt, and writes
-// an index footer, so that the next open need not scan the log. Calls in progress fail with why.
+// shutdown closes the log. With clean set it first syncs the log, unless it is corrupt as a whole,
+// and writes an index footer. The next open then needs no scan, which a damaged header would stop.
+// Calls in progress fail with why.
 func (o *openLog) shutdown(clean bool, why error) error {
 	o.syncMu.Lock()
 	defer o.syncMu.Unlock()
@@ -461,7 +463,7 @@ func (o *openLog) shutdown(clean bool, why error) error {
 		return nil
 	}
 	var err error
-	if clean && o.corrupt == nil && o.r.disk.failed() == nil {
+	if clean && !o.structural && o.r.disk.failed() == nil {
 		err = o.writeFooterLocked()
 		o.closedClean = err == nil
 	}

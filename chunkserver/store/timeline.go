@@ -17,6 +17,8 @@ type timeline struct {
 	layers []layer // never empty
 	end    int64   // it has the records before this position of the log
 	drops  int     // openLog.drops of the log that it describes
+	// borrowed says that RepairHeaders has needed another replica to build it.
+	borrowed bool
 }
 
 // allVersions is an index above every version.
@@ -24,11 +26,16 @@ const allVersions = dfs.Index(math.MaxUint64)
 
 // timeline returns a timeline with the state of snapshot asOf, which the records before end must
 // contain. It scans only the part of the log that the cached timeline lacks. log, drops and end
-// must belong to one instant.
+// must belong to one instant. Its error is a ScanError.
 func (o *openLog) timeline(log *logFile, drops int, end int64, asOf dfs.Index) (*timeline, error) {
 	cache := &o.r.s.timelines
 	cached := func() (t *timeline, enough bool) {
-		if t = cache.get(o); t == nil || t.drops != drops {
+		if t = cache.get(o); t == nil {
+			o.mu.RLock()
+			t = o.repaired
+			o.mu.RUnlock()
+		}
+		if t == nil || t.drops != drops {
 			return &timeline{layers: make([]layer, 1), end: fileHeaderSize, drops: drops}, false
 		}
 		return t, t.end >= end || dfs.Index(t.layers[len(t.layers)-1].last) >= asOf
@@ -42,10 +49,10 @@ func (o *openLog) timeline(log *logFile, drops int, end int64, asOf dfs.Index) (
 	if enough {
 		return t, nil
 	}
-	t, err := t.extend(log, end)
+	t, err := t.extend(log, end, func(last, next dfs.Version) bool { return last < next })
 	if err != nil {
 		o.markCorruptIf(log, err)
-		return nil, err
+		return nil, ScanError{err}
 	}
 	o.mu.RLock()
 	defer o.mu.RUnlock()
@@ -55,8 +62,8 @@ func (o *openLog) timeline(log *logFile, drops int, end int64, asOf dfs.Index) (
 	return t, nil
 }
 
-// extend returns a timeline that also has the records up to end.
-func (t *timeline) extend(log *logFile, end int64) (*timeline, error) {
+// extend returns a timeline that also has the records up to end. split is as for merge.
+func (t *timeline) extend(log *logFile, end int64, split func(last, next dfs.Version) bool) (*timeline, error) {
 	var chain *uint32
 	if t.end == fileHeaderSize {
 		chain = &log.head.crc
@@ -68,7 +75,7 @@ func (t *timeline) extend(log *logFile, end int64) (*timeline, error) {
 	n := len(t.layers) - 1
 	top := t.layers[n]
 	top.holes, top.extents = slices.Clone(top.holes), top.extents.clone()
-	added, err := records.merge(top, noLimit, func(last, next dfs.Version) bool { return last < next })
+	added, err := records.merge(top, noLimit, split)
 	if err != nil {
 		return nil, err
 	}

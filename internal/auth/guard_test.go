@@ -288,6 +288,7 @@ dfs.v1.Chunk   Probe          master
 dfs.v1.Chunk   ProbeLink      chunkserver
 dfs.v1.Chunk   Read           admin chunkserver client
 dfs.v1.Chunk   ReadFragment   chunkserver
+dfs.v1.Chunk   ReadHeaders    chunkserver
 dfs.v1.Chunk   ReadPlan       admin client
 dfs.v1.Chunk   RenewReplica   master
 dfs.v1.Chunk   Stat           admin chunkserver client master

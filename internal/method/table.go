@@ -217,6 +217,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Chunk_Prepare_FullMethodName:         {roles: chunkservers},
 		dfsv1.Chunk_CatchUp_FullMethodName:         {roles: chunkservers},
 		dfsv1.Chunk_FetchLog_FullMethodName:        {roles: chunkservers},
+		dfsv1.Chunk_ReadHeaders_FullMethodName:     {roles: chunkservers},
 		dfsv1.Chunk_Committed_FullMethodName:       {roles: chunkservers},
 		dfsv1.Chunk_ProbeLink_FullMethodName:       {roles: chunkservers},
 		dfsv1.Chunk_ConfirmSync_FullMethodName:     {roles: chunkservers},

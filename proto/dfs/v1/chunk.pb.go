@@ -890,7 +890,9 @@ type ReadRequest struct {
 	// If not 0, length is 0, and the caller will soon read this many bytes at offset, at most 16 MiB. The server caches
 	// what it stores of them in idle disk time, and answers at once. decline_at then counts the ranges of 16 MiB that the
 	// disk has yet to read or write.
-	Prefetch      int64 `protobuf:"varint,8,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
+	Prefetch int64 `protobuf:"varint,8,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
+	// The caller gives up bytes that no replica returns, so the server first repairs any damaged record headers that it needs.
+	ForRepair     bool `protobuf:"varint,9,opt,name=for_repair,json=forRepair,proto3" json:"for_repair,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -979,6 +981,13 @@ func (x *ReadRequest) GetPrefetch() int64 {
 		return x.Prefetch
 	}
 	return 0
+}
+
+func (x *ReadRequest) GetForRepair() bool {
+	if x != nil {
+		return x.ForRepair
+	}
+	return false
 }
 
 type ReadHeader struct {
@@ -2898,6 +2907,111 @@ func (x *LogFrame) GetData() []byte {
 	return nil
 }
 
+type ReadHeadersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	AfterSeq      uint64                 `protobuf:"varint,2,opt,name=after_seq,json=afterSeq,proto3" json:"after_seq,omitempty"`
+	LastSeq       uint64                 `protobuf:"varint,3,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"` // at most 256 after after_seq
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadHeadersRequest) Reset() {
+	*x = ReadHeadersRequest{}
+	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadHeadersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadHeadersRequest) ProtoMessage() {}
+
+func (x *ReadHeadersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadHeadersRequest.ProtoReflect.Descriptor instead.
+func (*ReadHeadersRequest) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *ReadHeadersRequest) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *ReadHeadersRequest) GetAfterSeq() uint64 {
+	if x != nil {
+		return x.AfterSeq
+	}
+	return 0
+}
+
+func (x *ReadHeadersRequest) GetLastSeq() uint64 {
+	if x != nil {
+		return x.LastSeq
+	}
+	return 0
+}
+
+type ReadHeadersReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The headers of those mutations that the log has intact, as in a stream but without payloads (docs/format/replica-log.md).
+	Headers       []byte `protobuf:"bytes,1,opt,name=headers,proto3" json:"headers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadHeadersReply) Reset() {
+	*x = ReadHeadersReply{}
+	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadHeadersReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadHeadersReply) ProtoMessage() {}
+
+func (x *ReadHeadersReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadHeadersReply.ProtoReflect.Descriptor instead.
+func (*ReadHeadersReply) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *ReadHeadersReply) GetHeaders() []byte {
+	if x != nil {
+		return x.Headers
+	}
+	return nil
+}
+
 type CommittedRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Chunk   uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
@@ -2914,7 +3028,7 @@ type CommittedRequest struct {
 
 func (x *CommittedRequest) Reset() {
 	*x = CommittedRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2926,7 +3040,7 @@ func (x *CommittedRequest) String() string {
 func (*CommittedRequest) ProtoMessage() {}
 
 func (x *CommittedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[33]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2939,7 +3053,7 @@ func (x *CommittedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedRequest.ProtoReflect.Descriptor instead.
 func (*CommittedRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{33}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CommittedRequest) GetChunk() uint64 {
@@ -2987,7 +3101,7 @@ type CommittedReply struct {
 
 func (x *CommittedReply) Reset() {
 	*x = CommittedReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2999,7 +3113,7 @@ func (x *CommittedReply) String() string {
 func (*CommittedReply) ProtoMessage() {}
 
 func (x *CommittedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[34]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3012,7 +3126,7 @@ func (x *CommittedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedReply.ProtoReflect.Descriptor instead.
 func (*CommittedReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{34}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CommittedReply) GetCommittedSeq() uint64 {
@@ -3038,7 +3152,7 @@ type ConfirmSyncRequest struct {
 
 func (x *ConfirmSyncRequest) Reset() {
 	*x = ConfirmSyncRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[35]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3050,7 +3164,7 @@ func (x *ConfirmSyncRequest) String() string {
 func (*ConfirmSyncRequest) ProtoMessage() {}
 
 func (x *ConfirmSyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[35]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3063,7 +3177,7 @@ func (x *ConfirmSyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmSyncRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmSyncRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{35}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ConfirmSyncRequest) GetConfig() *ChunkConfig {
@@ -3083,7 +3197,7 @@ type ConfirmSyncReply struct {
 
 func (x *ConfirmSyncReply) Reset() {
 	*x = ConfirmSyncReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[36]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3095,7 +3209,7 @@ func (x *ConfirmSyncReply) String() string {
 func (*ConfirmSyncReply) ProtoMessage() {}
 
 func (x *ConfirmSyncReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[36]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3108,7 +3222,7 @@ func (x *ConfirmSyncReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmSyncReply.ProtoReflect.Descriptor instead.
 func (*ConfirmSyncReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{36}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ConfirmSyncReply) GetHung() bool {
@@ -3135,7 +3249,7 @@ type LeftRequest struct {
 
 func (x *LeftRequest) Reset() {
 	*x = LeftRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[37]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3147,7 +3261,7 @@ func (x *LeftRequest) String() string {
 func (*LeftRequest) ProtoMessage() {}
 
 func (x *LeftRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[37]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3160,7 +3274,7 @@ func (x *LeftRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftRequest.ProtoReflect.Descriptor instead.
 func (*LeftRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{37}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LeftRequest) GetChunk() uint64 {
@@ -3185,7 +3299,7 @@ type LeftReply struct {
 
 func (x *LeftReply) Reset() {
 	*x = LeftReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[38]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3197,7 +3311,7 @@ func (x *LeftReply) String() string {
 func (*LeftReply) ProtoMessage() {}
 
 func (x *LeftReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[38]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3210,7 +3324,7 @@ func (x *LeftReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftReply.ProtoReflect.Descriptor instead.
 func (*LeftReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{38}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{40}
 }
 
 // ActivateRequest orders the primary of a new configuration to make its replicas equal now.
@@ -3225,7 +3339,7 @@ type ActivateRequest struct {
 
 func (x *ActivateRequest) Reset() {
 	*x = ActivateRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[39]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3237,7 +3351,7 @@ func (x *ActivateRequest) String() string {
 func (*ActivateRequest) ProtoMessage() {}
 
 func (x *ActivateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[39]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3250,7 +3364,7 @@ func (x *ActivateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateRequest.ProtoReflect.Descriptor instead.
 func (*ActivateRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{39}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ActivateRequest) GetConfig() *ChunkConfig {
@@ -3276,7 +3390,7 @@ type ActivateReply struct {
 
 func (x *ActivateReply) Reset() {
 	*x = ActivateReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[40]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3288,7 +3402,7 @@ func (x *ActivateReply) String() string {
 func (*ActivateReply) ProtoMessage() {}
 
 func (x *ActivateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[40]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3301,7 +3415,7 @@ func (x *ActivateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateReply.ProtoReflect.Descriptor instead.
 func (*ActivateReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{40}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ActivateReply) GetReplica() *ReplicaState {
@@ -3326,7 +3440,7 @@ type CopyReplicaRequest struct {
 
 func (x *CopyReplicaRequest) Reset() {
 	*x = CopyReplicaRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[41]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3338,7 +3452,7 @@ func (x *CopyReplicaRequest) String() string {
 func (*CopyReplicaRequest) ProtoMessage() {}
 
 func (x *CopyReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[41]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3351,7 +3465,7 @@ func (x *CopyReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CopyReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{41}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CopyReplicaRequest) GetConfig() *ChunkConfig {
@@ -3397,7 +3511,7 @@ type CopyReplicaReply struct {
 
 func (x *CopyReplicaReply) Reset() {
 	*x = CopyReplicaReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[42]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3409,7 +3523,7 @@ func (x *CopyReplicaReply) String() string {
 func (*CopyReplicaReply) ProtoMessage() {}
 
 func (x *CopyReplicaReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[42]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3422,7 +3536,7 @@ func (x *CopyReplicaReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyReplicaReply.ProtoReflect.Descriptor instead.
 func (*CopyReplicaReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{42}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{44}
 }
 
 type DeleteReplicasRequest struct {
@@ -3443,7 +3557,7 @@ type DeleteReplicasRequest struct {
 
 func (x *DeleteReplicasRequest) Reset() {
 	*x = DeleteReplicasRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[43]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3455,7 +3569,7 @@ func (x *DeleteReplicasRequest) String() string {
 func (*DeleteReplicasRequest) ProtoMessage() {}
 
 func (x *DeleteReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[43]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3468,7 +3582,7 @@ func (x *DeleteReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicasRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{43}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DeleteReplicasRequest) GetItems() []*DeleteReplicasRequest_Item {
@@ -3509,7 +3623,7 @@ type DeleteReplicasReply struct {
 
 func (x *DeleteReplicasReply) Reset() {
 	*x = DeleteReplicasReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[44]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3521,7 +3635,7 @@ func (x *DeleteReplicasReply) String() string {
 func (*DeleteReplicasReply) ProtoMessage() {}
 
 func (x *DeleteReplicasReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[44]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3534,7 +3648,7 @@ func (x *DeleteReplicasReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicasReply.ProtoReflect.Descriptor instead.
 func (*DeleteReplicasReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{44}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DeleteReplicasReply) GetDeleted() []uint64 {
@@ -3553,7 +3667,7 @@ type ProbeRequest struct {
 
 func (x *ProbeRequest) Reset() {
 	*x = ProbeRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[45]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3565,7 +3679,7 @@ func (x *ProbeRequest) String() string {
 func (*ProbeRequest) ProtoMessage() {}
 
 func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[45]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3578,7 +3692,7 @@ func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeRequest.ProtoReflect.Descriptor instead.
 func (*ProbeRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{45}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ProbeRequest) GetServer() uint64 {
@@ -3597,7 +3711,7 @@ type ProbeReply struct {
 
 func (x *ProbeReply) Reset() {
 	*x = ProbeReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[46]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3609,7 +3723,7 @@ func (x *ProbeReply) String() string {
 func (*ProbeReply) ProtoMessage() {}
 
 func (x *ProbeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[46]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3622,7 +3736,7 @@ func (x *ProbeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeReply.ProtoReflect.Descriptor instead.
 func (*ProbeReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{46}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ProbeReply) GetReached() bool {
@@ -3642,7 +3756,7 @@ type ProbeLinkRequest struct {
 
 func (x *ProbeLinkRequest) Reset() {
 	*x = ProbeLinkRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3654,7 +3768,7 @@ func (x *ProbeLinkRequest) String() string {
 func (*ProbeLinkRequest) ProtoMessage() {}
 
 func (x *ProbeLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[47]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3667,7 +3781,7 @@ func (x *ProbeLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeLinkRequest.ProtoReflect.Descriptor instead.
 func (*ProbeLinkRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{47}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ProbeLinkRequest) GetPadding() []byte {
@@ -3694,7 +3808,7 @@ type ProbeLinkReply struct {
 
 func (x *ProbeLinkReply) Reset() {
 	*x = ProbeLinkReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3706,7 +3820,7 @@ func (x *ProbeLinkReply) String() string {
 func (*ProbeLinkReply) ProtoMessage() {}
 
 func (x *ProbeLinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[48]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3719,7 +3833,7 @@ func (x *ProbeLinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeLinkReply.ProtoReflect.Descriptor instead.
 func (*ProbeLinkReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{48}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ProbeLinkReply) GetPadding() []byte {
@@ -3749,7 +3863,7 @@ type DescribeStripeRequest struct {
 
 func (x *DescribeStripeRequest) Reset() {
 	*x = DescribeStripeRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[49]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3761,7 +3875,7 @@ func (x *DescribeStripeRequest) String() string {
 func (*DescribeStripeRequest) ProtoMessage() {}
 
 func (x *DescribeStripeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[49]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3774,7 +3888,7 @@ func (x *DescribeStripeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeStripeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeStripeRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{49}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DescribeStripeRequest) GetChunk() uint64 {
@@ -3824,7 +3938,7 @@ type ComputeFragmentRequest struct {
 
 func (x *ComputeFragmentRequest) Reset() {
 	*x = ComputeFragmentRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[50]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3836,7 +3950,7 @@ func (x *ComputeFragmentRequest) String() string {
 func (*ComputeFragmentRequest) ProtoMessage() {}
 
 func (x *ComputeFragmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[50]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3849,7 +3963,7 @@ func (x *ComputeFragmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComputeFragmentRequest.ProtoReflect.Descriptor instead.
 func (*ComputeFragmentRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{50}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ComputeFragmentRequest) GetStripe() *Stripe {
@@ -3895,7 +4009,7 @@ type ReadFragmentRequest struct {
 
 func (x *ReadFragmentRequest) Reset() {
 	*x = ReadFragmentRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[51]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3907,7 +4021,7 @@ func (x *ReadFragmentRequest) String() string {
 func (*ReadFragmentRequest) ProtoMessage() {}
 
 func (x *ReadFragmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[51]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3920,7 +4034,7 @@ func (x *ReadFragmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFragmentRequest.ProtoReflect.Descriptor instead.
 func (*ReadFragmentRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{51}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ReadFragmentRequest) GetStripe() uint64 {
@@ -3989,7 +4103,7 @@ type BuildFragmentRequest struct {
 
 func (x *BuildFragmentRequest) Reset() {
 	*x = BuildFragmentRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[52]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4001,7 +4115,7 @@ func (x *BuildFragmentRequest) String() string {
 func (*BuildFragmentRequest) ProtoMessage() {}
 
 func (x *BuildFragmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[52]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4014,7 +4128,7 @@ func (x *BuildFragmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildFragmentRequest.ProtoReflect.Descriptor instead.
 func (*BuildFragmentRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{52}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *BuildFragmentRequest) GetStripe() *Stripe {
@@ -4067,7 +4181,7 @@ type BuildFragmentReply struct {
 
 func (x *BuildFragmentReply) Reset() {
 	*x = BuildFragmentReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[53]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4079,7 +4193,7 @@ func (x *BuildFragmentReply) String() string {
 func (*BuildFragmentReply) ProtoMessage() {}
 
 func (x *BuildFragmentReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[53]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4092,7 +4206,7 @@ func (x *BuildFragmentReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildFragmentReply.ProtoReflect.Descriptor instead.
 func (*BuildFragmentReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{53}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{55}
 }
 
 type DecodeChunkRequest struct {
@@ -4107,7 +4221,7 @@ type DecodeChunkRequest struct {
 
 func (x *DecodeChunkRequest) Reset() {
 	*x = DecodeChunkRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[54]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4119,7 +4233,7 @@ func (x *DecodeChunkRequest) String() string {
 func (*DecodeChunkRequest) ProtoMessage() {}
 
 func (x *DecodeChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[54]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4132,7 +4246,7 @@ func (x *DecodeChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecodeChunkRequest.ProtoReflect.Descriptor instead.
 func (*DecodeChunkRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{54}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DecodeChunkRequest) GetConfig() *ChunkConfig {
@@ -4165,7 +4279,7 @@ type DecodeChunkReply struct {
 
 func (x *DecodeChunkReply) Reset() {
 	*x = DecodeChunkReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[55]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4177,7 +4291,7 @@ func (x *DecodeChunkReply) String() string {
 func (*DecodeChunkReply) ProtoMessage() {}
 
 func (x *DecodeChunkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[55]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4190,7 +4304,7 @@ func (x *DecodeChunkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecodeChunkReply.ProtoReflect.Descriptor instead.
 func (*DecodeChunkReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{55}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DecodeChunkReply) GetLostBlocks() bool {
@@ -4210,7 +4324,7 @@ type RenewReplicaRequest struct {
 
 func (x *RenewReplicaRequest) Reset() {
 	*x = RenewReplicaRequest{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[56]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4222,7 +4336,7 @@ func (x *RenewReplicaRequest) String() string {
 func (*RenewReplicaRequest) ProtoMessage() {}
 
 func (x *RenewReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[56]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4235,7 +4349,7 @@ func (x *RenewReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewReplicaRequest.ProtoReflect.Descriptor instead.
 func (*RenewReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{56}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RenewReplicaRequest) GetChunk() uint64 {
@@ -4260,7 +4374,7 @@ type RenewReplicaReply struct {
 
 func (x *RenewReplicaReply) Reset() {
 	*x = RenewReplicaReply{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[57]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4272,7 +4386,7 @@ func (x *RenewReplicaReply) String() string {
 func (*RenewReplicaReply) ProtoMessage() {}
 
 func (x *RenewReplicaReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[57]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4285,7 +4399,7 @@ func (x *RenewReplicaReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewReplicaReply.ProtoReflect.Descriptor instead.
 func (*RenewReplicaReply) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{57}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{59}
 }
 
 type MeasureReplicaReply_Pin struct {
@@ -4298,7 +4412,7 @@ type MeasureReplicaReply_Pin struct {
 
 func (x *MeasureReplicaReply_Pin) Reset() {
 	*x = MeasureReplicaReply_Pin{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[58]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4310,7 +4424,7 @@ func (x *MeasureReplicaReply_Pin) String() string {
 func (*MeasureReplicaReply_Pin) ProtoMessage() {}
 
 func (x *MeasureReplicaReply_Pin) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[58]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4351,7 +4465,7 @@ type DeleteReplicasRequest_Item struct {
 
 func (x *DeleteReplicasRequest_Item) Reset() {
 	*x = DeleteReplicasRequest_Item{}
-	mi := &file_dfs_v1_chunk_proto_msgTypes[59]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4363,7 +4477,7 @@ func (x *DeleteReplicasRequest_Item) String() string {
 func (*DeleteReplicasRequest_Item) ProtoMessage() {}
 
 func (x *DeleteReplicasRequest_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_chunk_proto_msgTypes[59]
+	mi := &file_dfs_v1_chunk_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4376,7 +4490,7 @@ func (x *DeleteReplicasRequest_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicasRequest_Item.ProtoReflect.Descriptor instead.
 func (*DeleteReplicasRequest_Item) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{43, 0}
+	return file_dfs_v1_chunk_proto_rawDescGZIP(), []int{45, 0}
 }
 
 func (x *DeleteReplicasRequest_Item) GetChunk() uint64 {
@@ -4490,7 +4604,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"activation\x12\x1d\n" +
 	"\n" +
 	"synced_seq\x18\b \x01(\x04R\tsyncedSeq\x12\x14\n" +
-	"\x05relay\x18\t \x01(\x04R\x05relay\"\xd5\x01\n" +
+	"\x05relay\x18\t \x01(\x04R\x05relay\"\xf4\x01\n" +
 	"\vReadRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -4500,7 +4614,9 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\x05as_of\x18\x06 \x01(\x04R\x04asOf\x12\x1d\n" +
 	"\n" +
 	"decline_at\x18\a \x01(\rR\tdeclineAt\x12\x1a\n" +
-	"\bprefetch\x18\b \x01(\x03R\bprefetch\"\x90\x02\n" +
+	"\bprefetch\x18\b \x01(\x03R\bprefetch\x12\x1d\n" +
+	"\n" +
+	"for_repair\x18\t \x01(\bR\tforRepair\"\x90\x02\n" +
 	"\n" +
 	"ReadHeader\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
@@ -4668,7 +4784,13 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"size_bytes\x18\x06 \x01(\x03R\tsizeBytes\"I\n" +
 	"\bLogFrame\x12)\n" +
 	"\x06header\x18\x01 \x01(\v2\x11.dfs.v1.LogHeaderR\x06header\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\x89\x01\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"b\n" +
+	"\x12ReadHeadersRequest\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x1b\n" +
+	"\tafter_seq\x18\x02 \x01(\x04R\bafterSeq\x12\x19\n" +
+	"\blast_seq\x18\x03 \x01(\x04R\alastSeq\",\n" +
+	"\x10ReadHeadersReply\x12\x18\n" +
+	"\aheaders\x18\x01 \x01(\fR\aheaders\"\x89\x01\n" +
 	"\x10CommittedRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x10\n" +
@@ -4778,7 +4900,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\vRELAY_BEGIN\x10\x01\x12\x0f\n" +
 	"\vRELAY_PIECE\x10\x02\x12\x0e\n" +
 	"\n" +
-	"RELAY_DROP\x10\x032\x9c\r\n" +
+	"RELAY_DROP\x10\x032\xe1\r\n" +
 	"\x05Chunk\x121\n" +
 	"\x05Write\x12\x12.dfs.v1.WriteFrame\x1a\x10.dfs.v1.WriteAck(\x010\x01\x120\n" +
 	"\x04Read\x12\x13.dfs.v1.ReadRequest\x1a\x11.dfs.v1.ReadFrame0\x01\x12:\n" +
@@ -4789,7 +4911,8 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\aForward\x12\x14.dfs.v1.ForwardFrame\x1a\x12.dfs.v1.ForwardAck(\x010\x01\x127\n" +
 	"\aPrepare\x12\x16.dfs.v1.PrepareRequest\x1a\x14.dfs.v1.PrepareReply\x127\n" +
 	"\aCatchUp\x12\x16.dfs.v1.CatchUpRequest\x1a\x14.dfs.v1.CatchUpReply\x127\n" +
-	"\bFetchLog\x12\x17.dfs.v1.FetchLogRequest\x1a\x10.dfs.v1.LogFrame0\x01\x12=\n" +
+	"\bFetchLog\x12\x17.dfs.v1.FetchLogRequest\x1a\x10.dfs.v1.LogFrame0\x01\x12C\n" +
+	"\vReadHeaders\x12\x1a.dfs.v1.ReadHeadersRequest\x1a\x18.dfs.v1.ReadHeadersReply\x12=\n" +
 	"\tCommitted\x12\x18.dfs.v1.CommittedRequest\x1a\x16.dfs.v1.CommittedReply\x12C\n" +
 	"\vConfirmSync\x12\x1a.dfs.v1.ConfirmSyncRequest\x1a\x18.dfs.v1.ConfirmSyncReply\x12.\n" +
 	"\x04Left\x12\x13.dfs.v1.LeftRequest\x1a\x11.dfs.v1.LeftReply\x12F\n" +
@@ -4822,7 +4945,7 @@ func file_dfs_v1_chunk_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_chunk_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_dfs_v1_chunk_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
 var file_dfs_v1_chunk_proto_goTypes = []any{
 	(MutationKind)(0),                  // 0: dfs.v1.MutationKind
 	(RelayStep)(0),                     // 1: dfs.v1.RelayStep
@@ -4859,44 +4982,46 @@ var file_dfs_v1_chunk_proto_goTypes = []any{
 	(*FetchLogRequest)(nil),            // 32: dfs.v1.FetchLogRequest
 	(*LogHeader)(nil),                  // 33: dfs.v1.LogHeader
 	(*LogFrame)(nil),                   // 34: dfs.v1.LogFrame
-	(*CommittedRequest)(nil),           // 35: dfs.v1.CommittedRequest
-	(*CommittedReply)(nil),             // 36: dfs.v1.CommittedReply
-	(*ConfirmSyncRequest)(nil),         // 37: dfs.v1.ConfirmSyncRequest
-	(*ConfirmSyncReply)(nil),           // 38: dfs.v1.ConfirmSyncReply
-	(*LeftRequest)(nil),                // 39: dfs.v1.LeftRequest
-	(*LeftReply)(nil),                  // 40: dfs.v1.LeftReply
-	(*ActivateRequest)(nil),            // 41: dfs.v1.ActivateRequest
-	(*ActivateReply)(nil),              // 42: dfs.v1.ActivateReply
-	(*CopyReplicaRequest)(nil),         // 43: dfs.v1.CopyReplicaRequest
-	(*CopyReplicaReply)(nil),           // 44: dfs.v1.CopyReplicaReply
-	(*DeleteReplicasRequest)(nil),      // 45: dfs.v1.DeleteReplicasRequest
-	(*DeleteReplicasReply)(nil),        // 46: dfs.v1.DeleteReplicasReply
-	(*ProbeRequest)(nil),               // 47: dfs.v1.ProbeRequest
-	(*ProbeReply)(nil),                 // 48: dfs.v1.ProbeReply
-	(*ProbeLinkRequest)(nil),           // 49: dfs.v1.ProbeLinkRequest
-	(*ProbeLinkReply)(nil),             // 50: dfs.v1.ProbeLinkReply
-	(*DescribeStripeRequest)(nil),      // 51: dfs.v1.DescribeStripeRequest
-	(*ComputeFragmentRequest)(nil),     // 52: dfs.v1.ComputeFragmentRequest
-	(*ReadFragmentRequest)(nil),        // 53: dfs.v1.ReadFragmentRequest
-	(*BuildFragmentRequest)(nil),       // 54: dfs.v1.BuildFragmentRequest
-	(*BuildFragmentReply)(nil),         // 55: dfs.v1.BuildFragmentReply
-	(*DecodeChunkRequest)(nil),         // 56: dfs.v1.DecodeChunkRequest
-	(*DecodeChunkReply)(nil),           // 57: dfs.v1.DecodeChunkReply
-	(*RenewReplicaRequest)(nil),        // 58: dfs.v1.RenewReplicaRequest
-	(*RenewReplicaReply)(nil),          // 59: dfs.v1.RenewReplicaReply
-	(*MeasureReplicaReply_Pin)(nil),    // 60: dfs.v1.MeasureReplicaReply.Pin
-	(*DeleteReplicasRequest_Item)(nil), // 61: dfs.v1.DeleteReplicasRequest.Item
-	(*ChunkConfig)(nil),                // 62: dfs.v1.ChunkConfig
-	(*ReplicaState)(nil),               // 63: dfs.v1.ReplicaState
-	(*Stripe)(nil),                     // 64: dfs.v1.Stripe
-	(*ServerAddr)(nil),                 // 65: dfs.v1.ServerAddr
+	(*ReadHeadersRequest)(nil),         // 35: dfs.v1.ReadHeadersRequest
+	(*ReadHeadersReply)(nil),           // 36: dfs.v1.ReadHeadersReply
+	(*CommittedRequest)(nil),           // 37: dfs.v1.CommittedRequest
+	(*CommittedReply)(nil),             // 38: dfs.v1.CommittedReply
+	(*ConfirmSyncRequest)(nil),         // 39: dfs.v1.ConfirmSyncRequest
+	(*ConfirmSyncReply)(nil),           // 40: dfs.v1.ConfirmSyncReply
+	(*LeftRequest)(nil),                // 41: dfs.v1.LeftRequest
+	(*LeftReply)(nil),                  // 42: dfs.v1.LeftReply
+	(*ActivateRequest)(nil),            // 43: dfs.v1.ActivateRequest
+	(*ActivateReply)(nil),              // 44: dfs.v1.ActivateReply
+	(*CopyReplicaRequest)(nil),         // 45: dfs.v1.CopyReplicaRequest
+	(*CopyReplicaReply)(nil),           // 46: dfs.v1.CopyReplicaReply
+	(*DeleteReplicasRequest)(nil),      // 47: dfs.v1.DeleteReplicasRequest
+	(*DeleteReplicasReply)(nil),        // 48: dfs.v1.DeleteReplicasReply
+	(*ProbeRequest)(nil),               // 49: dfs.v1.ProbeRequest
+	(*ProbeReply)(nil),                 // 50: dfs.v1.ProbeReply
+	(*ProbeLinkRequest)(nil),           // 51: dfs.v1.ProbeLinkRequest
+	(*ProbeLinkReply)(nil),             // 52: dfs.v1.ProbeLinkReply
+	(*DescribeStripeRequest)(nil),      // 53: dfs.v1.DescribeStripeRequest
+	(*ComputeFragmentRequest)(nil),     // 54: dfs.v1.ComputeFragmentRequest
+	(*ReadFragmentRequest)(nil),        // 55: dfs.v1.ReadFragmentRequest
+	(*BuildFragmentRequest)(nil),       // 56: dfs.v1.BuildFragmentRequest
+	(*BuildFragmentReply)(nil),         // 57: dfs.v1.BuildFragmentReply
+	(*DecodeChunkRequest)(nil),         // 58: dfs.v1.DecodeChunkRequest
+	(*DecodeChunkReply)(nil),           // 59: dfs.v1.DecodeChunkReply
+	(*RenewReplicaRequest)(nil),        // 60: dfs.v1.RenewReplicaRequest
+	(*RenewReplicaReply)(nil),          // 61: dfs.v1.RenewReplicaReply
+	(*MeasureReplicaReply_Pin)(nil),    // 62: dfs.v1.MeasureReplicaReply.Pin
+	(*DeleteReplicasRequest_Item)(nil), // 63: dfs.v1.DeleteReplicasRequest.Item
+	(*ChunkConfig)(nil),                // 64: dfs.v1.ChunkConfig
+	(*ReplicaState)(nil),               // 65: dfs.v1.ReplicaState
+	(*Stripe)(nil),                     // 66: dfs.v1.Stripe
+	(*ServerAddr)(nil),                 // 67: dfs.v1.ServerAddr
 }
 var file_dfs_v1_chunk_proto_depIdxs = []int32{
 	0,  // 0: dfs.v1.WriteHeader.kind:type_name -> dfs.v1.MutationKind
 	2,  // 1: dfs.v1.WriteHeader.each:type_name -> dfs.v1.WriteHeader
 	2,  // 2: dfs.v1.WriteFrame.header:type_name -> dfs.v1.WriteHeader
 	0,  // 3: dfs.v1.ForwardHeader.kind:type_name -> dfs.v1.MutationKind
-	62, // 4: dfs.v1.ForwardHeader.config:type_name -> dfs.v1.ChunkConfig
+	64, // 4: dfs.v1.ForwardHeader.config:type_name -> dfs.v1.ChunkConfig
 	5,  // 5: dfs.v1.ForwardHeader.each:type_name -> dfs.v1.ForwardHeader
 	1,  // 6: dfs.v1.ForwardHeader.relay_step:type_name -> dfs.v1.RelayStep
 	5,  // 7: dfs.v1.ForwardFrame.header:type_name -> dfs.v1.ForwardHeader
@@ -4904,23 +5029,23 @@ var file_dfs_v1_chunk_proto_depIdxs = []int32{
 	12, // 9: dfs.v1.ReadPlanReply.extents:type_name -> dfs.v1.PlannedExtent
 	19, // 10: dfs.v1.SyncChunksRequest.chunks:type_name -> dfs.v1.SyncedChunk
 	19, // 11: dfs.v1.SyncChunksReply.chunks:type_name -> dfs.v1.SyncedChunk
-	63, // 12: dfs.v1.ChunkStatReply.replica:type_name -> dfs.v1.ReplicaState
-	63, // 13: dfs.v1.StatReplicasReply.replicas:type_name -> dfs.v1.ReplicaState
-	60, // 14: dfs.v1.MeasureReplicaReply.pins:type_name -> dfs.v1.MeasureReplicaReply.Pin
-	62, // 15: dfs.v1.PrepareRequest.config:type_name -> dfs.v1.ChunkConfig
+	65, // 12: dfs.v1.ChunkStatReply.replica:type_name -> dfs.v1.ReplicaState
+	65, // 13: dfs.v1.StatReplicasReply.replicas:type_name -> dfs.v1.ReplicaState
+	62, // 14: dfs.v1.MeasureReplicaReply.pins:type_name -> dfs.v1.MeasureReplicaReply.Pin
+	64, // 15: dfs.v1.PrepareRequest.config:type_name -> dfs.v1.ChunkConfig
 	27, // 16: dfs.v1.PrepareReply.epochs:type_name -> dfs.v1.Epoch
-	62, // 17: dfs.v1.CatchUpRequest.config:type_name -> dfs.v1.ChunkConfig
+	64, // 17: dfs.v1.CatchUpRequest.config:type_name -> dfs.v1.ChunkConfig
 	33, // 18: dfs.v1.LogFrame.header:type_name -> dfs.v1.LogHeader
-	62, // 19: dfs.v1.ConfirmSyncRequest.config:type_name -> dfs.v1.ChunkConfig
-	62, // 20: dfs.v1.ActivateRequest.config:type_name -> dfs.v1.ChunkConfig
-	63, // 21: dfs.v1.ActivateReply.replica:type_name -> dfs.v1.ReplicaState
-	62, // 22: dfs.v1.CopyReplicaRequest.config:type_name -> dfs.v1.ChunkConfig
-	61, // 23: dfs.v1.DeleteReplicasRequest.items:type_name -> dfs.v1.DeleteReplicasRequest.Item
-	64, // 24: dfs.v1.ComputeFragmentRequest.stripe:type_name -> dfs.v1.Stripe
-	64, // 25: dfs.v1.BuildFragmentRequest.stripe:type_name -> dfs.v1.Stripe
-	65, // 26: dfs.v1.BuildFragmentRequest.replicas:type_name -> dfs.v1.ServerAddr
-	65, // 27: dfs.v1.BuildFragmentRequest.fragments:type_name -> dfs.v1.ServerAddr
-	62, // 28: dfs.v1.DecodeChunkRequest.config:type_name -> dfs.v1.ChunkConfig
+	64, // 19: dfs.v1.ConfirmSyncRequest.config:type_name -> dfs.v1.ChunkConfig
+	64, // 20: dfs.v1.ActivateRequest.config:type_name -> dfs.v1.ChunkConfig
+	65, // 21: dfs.v1.ActivateReply.replica:type_name -> dfs.v1.ReplicaState
+	64, // 22: dfs.v1.CopyReplicaRequest.config:type_name -> dfs.v1.ChunkConfig
+	63, // 23: dfs.v1.DeleteReplicasRequest.items:type_name -> dfs.v1.DeleteReplicasRequest.Item
+	66, // 24: dfs.v1.ComputeFragmentRequest.stripe:type_name -> dfs.v1.Stripe
+	66, // 25: dfs.v1.BuildFragmentRequest.stripe:type_name -> dfs.v1.Stripe
+	67, // 26: dfs.v1.BuildFragmentRequest.replicas:type_name -> dfs.v1.ServerAddr
+	67, // 27: dfs.v1.BuildFragmentRequest.fragments:type_name -> dfs.v1.ServerAddr
+	64, // 28: dfs.v1.DecodeChunkRequest.config:type_name -> dfs.v1.ChunkConfig
 	3,  // 29: dfs.v1.Chunk.Write:input_type -> dfs.v1.WriteFrame
 	8,  // 30: dfs.v1.Chunk.Read:input_type -> dfs.v1.ReadRequest
 	11, // 31: dfs.v1.Chunk.ReadPlan:input_type -> dfs.v1.ReadPlanRequest
@@ -4931,52 +5056,54 @@ var file_dfs_v1_chunk_proto_depIdxs = []int32{
 	28, // 36: dfs.v1.Chunk.Prepare:input_type -> dfs.v1.PrepareRequest
 	30, // 37: dfs.v1.Chunk.CatchUp:input_type -> dfs.v1.CatchUpRequest
 	32, // 38: dfs.v1.Chunk.FetchLog:input_type -> dfs.v1.FetchLogRequest
-	35, // 39: dfs.v1.Chunk.Committed:input_type -> dfs.v1.CommittedRequest
-	37, // 40: dfs.v1.Chunk.ConfirmSync:input_type -> dfs.v1.ConfirmSyncRequest
-	39, // 41: dfs.v1.Chunk.Left:input_type -> dfs.v1.LeftRequest
-	52, // 42: dfs.v1.Chunk.ComputeFragment:input_type -> dfs.v1.ComputeFragmentRequest
-	53, // 43: dfs.v1.Chunk.ReadFragment:input_type -> dfs.v1.ReadFragmentRequest
-	47, // 44: dfs.v1.Chunk.Probe:input_type -> dfs.v1.ProbeRequest
-	49, // 45: dfs.v1.Chunk.ProbeLink:input_type -> dfs.v1.ProbeLinkRequest
-	41, // 46: dfs.v1.Chunk.Activate:input_type -> dfs.v1.ActivateRequest
-	43, // 47: dfs.v1.Chunk.CopyReplica:input_type -> dfs.v1.CopyReplicaRequest
-	45, // 48: dfs.v1.Chunk.DeleteReplicas:input_type -> dfs.v1.DeleteReplicasRequest
-	23, // 49: dfs.v1.Chunk.StatReplicas:input_type -> dfs.v1.StatReplicasRequest
-	17, // 50: dfs.v1.Chunk.SyncChunks:input_type -> dfs.v1.SyncChunksRequest
-	25, // 51: dfs.v1.Chunk.MeasureReplica:input_type -> dfs.v1.MeasureReplicaRequest
-	51, // 52: dfs.v1.Chunk.DescribeStripe:input_type -> dfs.v1.DescribeStripeRequest
-	54, // 53: dfs.v1.Chunk.BuildFragment:input_type -> dfs.v1.BuildFragmentRequest
-	56, // 54: dfs.v1.Chunk.DecodeChunk:input_type -> dfs.v1.DecodeChunkRequest
-	58, // 55: dfs.v1.Chunk.RenewReplica:input_type -> dfs.v1.RenewReplicaRequest
-	4,  // 56: dfs.v1.Chunk.Write:output_type -> dfs.v1.WriteAck
-	10, // 57: dfs.v1.Chunk.Read:output_type -> dfs.v1.ReadFrame
-	13, // 58: dfs.v1.Chunk.ReadPlan:output_type -> dfs.v1.ReadPlanReply
-	15, // 59: dfs.v1.Chunk.Digest:output_type -> dfs.v1.DigestReply
-	20, // 60: dfs.v1.Chunk.Sync:output_type -> dfs.v1.SyncReply
-	22, // 61: dfs.v1.Chunk.Stat:output_type -> dfs.v1.ChunkStatReply
-	7,  // 62: dfs.v1.Chunk.Forward:output_type -> dfs.v1.ForwardAck
-	29, // 63: dfs.v1.Chunk.Prepare:output_type -> dfs.v1.PrepareReply
-	31, // 64: dfs.v1.Chunk.CatchUp:output_type -> dfs.v1.CatchUpReply
-	34, // 65: dfs.v1.Chunk.FetchLog:output_type -> dfs.v1.LogFrame
-	36, // 66: dfs.v1.Chunk.Committed:output_type -> dfs.v1.CommittedReply
-	38, // 67: dfs.v1.Chunk.ConfirmSync:output_type -> dfs.v1.ConfirmSyncReply
-	40, // 68: dfs.v1.Chunk.Left:output_type -> dfs.v1.LeftReply
-	10, // 69: dfs.v1.Chunk.ComputeFragment:output_type -> dfs.v1.ReadFrame
-	10, // 70: dfs.v1.Chunk.ReadFragment:output_type -> dfs.v1.ReadFrame
-	48, // 71: dfs.v1.Chunk.Probe:output_type -> dfs.v1.ProbeReply
-	50, // 72: dfs.v1.Chunk.ProbeLink:output_type -> dfs.v1.ProbeLinkReply
-	42, // 73: dfs.v1.Chunk.Activate:output_type -> dfs.v1.ActivateReply
-	44, // 74: dfs.v1.Chunk.CopyReplica:output_type -> dfs.v1.CopyReplicaReply
-	46, // 75: dfs.v1.Chunk.DeleteReplicas:output_type -> dfs.v1.DeleteReplicasReply
-	24, // 76: dfs.v1.Chunk.StatReplicas:output_type -> dfs.v1.StatReplicasReply
-	18, // 77: dfs.v1.Chunk.SyncChunks:output_type -> dfs.v1.SyncChunksReply
-	26, // 78: dfs.v1.Chunk.MeasureReplica:output_type -> dfs.v1.MeasureReplicaReply
-	64, // 79: dfs.v1.Chunk.DescribeStripe:output_type -> dfs.v1.Stripe
-	55, // 80: dfs.v1.Chunk.BuildFragment:output_type -> dfs.v1.BuildFragmentReply
-	57, // 81: dfs.v1.Chunk.DecodeChunk:output_type -> dfs.v1.DecodeChunkReply
-	59, // 82: dfs.v1.Chunk.RenewReplica:output_type -> dfs.v1.RenewReplicaReply
-	56, // [56:83] is the sub-list for method output_type
-	29, // [29:56] is the sub-list for method input_type
+	35, // 39: dfs.v1.Chunk.ReadHeaders:input_type -> dfs.v1.ReadHeadersRequest
+	37, // 40: dfs.v1.Chunk.Committed:input_type -> dfs.v1.CommittedRequest
+	39, // 41: dfs.v1.Chunk.ConfirmSync:input_type -> dfs.v1.ConfirmSyncRequest
+	41, // 42: dfs.v1.Chunk.Left:input_type -> dfs.v1.LeftRequest
+	54, // 43: dfs.v1.Chunk.ComputeFragment:input_type -> dfs.v1.ComputeFragmentRequest
+	55, // 44: dfs.v1.Chunk.ReadFragment:input_type -> dfs.v1.ReadFragmentRequest
+	49, // 45: dfs.v1.Chunk.Probe:input_type -> dfs.v1.ProbeRequest
+	51, // 46: dfs.v1.Chunk.ProbeLink:input_type -> dfs.v1.ProbeLinkRequest
+	43, // 47: dfs.v1.Chunk.Activate:input_type -> dfs.v1.ActivateRequest
+	45, // 48: dfs.v1.Chunk.CopyReplica:input_type -> dfs.v1.CopyReplicaRequest
+	47, // 49: dfs.v1.Chunk.DeleteReplicas:input_type -> dfs.v1.DeleteReplicasRequest
+	23, // 50: dfs.v1.Chunk.StatReplicas:input_type -> dfs.v1.StatReplicasRequest
+	17, // 51: dfs.v1.Chunk.SyncChunks:input_type -> dfs.v1.SyncChunksRequest
+	25, // 52: dfs.v1.Chunk.MeasureReplica:input_type -> dfs.v1.MeasureReplicaRequest
+	53, // 53: dfs.v1.Chunk.DescribeStripe:input_type -> dfs.v1.DescribeStripeRequest
+	56, // 54: dfs.v1.Chunk.BuildFragment:input_type -> dfs.v1.BuildFragmentRequest
+	58, // 55: dfs.v1.Chunk.DecodeChunk:input_type -> dfs.v1.DecodeChunkRequest
+	60, // 56: dfs.v1.Chunk.RenewReplica:input_type -> dfs.v1.RenewReplicaRequest
+	4,  // 57: dfs.v1.Chunk.Write:output_type -> dfs.v1.WriteAck
+	10, // 58: dfs.v1.Chunk.Read:output_type -> dfs.v1.ReadFrame
+	13, // 59: dfs.v1.Chunk.ReadPlan:output_type -> dfs.v1.ReadPlanReply
+	15, // 60: dfs.v1.Chunk.Digest:output_type -> dfs.v1.DigestReply
+	20, // 61: dfs.v1.Chunk.Sync:output_type -> dfs.v1.SyncReply
+	22, // 62: dfs.v1.Chunk.Stat:output_type -> dfs.v1.ChunkStatReply
+	7,  // 63: dfs.v1.Chunk.Forward:output_type -> dfs.v1.ForwardAck
+	29, // 64: dfs.v1.Chunk.Prepare:output_type -> dfs.v1.PrepareReply
+	31, // 65: dfs.v1.Chunk.CatchUp:output_type -> dfs.v1.CatchUpReply
+	34, // 66: dfs.v1.Chunk.FetchLog:output_type -> dfs.v1.LogFrame
+	36, // 67: dfs.v1.Chunk.ReadHeaders:output_type -> dfs.v1.ReadHeadersReply
+	38, // 68: dfs.v1.Chunk.Committed:output_type -> dfs.v1.CommittedReply
+	40, // 69: dfs.v1.Chunk.ConfirmSync:output_type -> dfs.v1.ConfirmSyncReply
+	42, // 70: dfs.v1.Chunk.Left:output_type -> dfs.v1.LeftReply
+	10, // 71: dfs.v1.Chunk.ComputeFragment:output_type -> dfs.v1.ReadFrame
+	10, // 72: dfs.v1.Chunk.ReadFragment:output_type -> dfs.v1.ReadFrame
+	50, // 73: dfs.v1.Chunk.Probe:output_type -> dfs.v1.ProbeReply
+	52, // 74: dfs.v1.Chunk.ProbeLink:output_type -> dfs.v1.ProbeLinkReply
+	44, // 75: dfs.v1.Chunk.Activate:output_type -> dfs.v1.ActivateReply
+	46, // 76: dfs.v1.Chunk.CopyReplica:output_type -> dfs.v1.CopyReplicaReply
+	48, // 77: dfs.v1.Chunk.DeleteReplicas:output_type -> dfs.v1.DeleteReplicasReply
+	24, // 78: dfs.v1.Chunk.StatReplicas:output_type -> dfs.v1.StatReplicasReply
+	18, // 79: dfs.v1.Chunk.SyncChunks:output_type -> dfs.v1.SyncChunksReply
+	26, // 80: dfs.v1.Chunk.MeasureReplica:output_type -> dfs.v1.MeasureReplicaReply
+	66, // 81: dfs.v1.Chunk.DescribeStripe:output_type -> dfs.v1.Stripe
+	57, // 82: dfs.v1.Chunk.BuildFragment:output_type -> dfs.v1.BuildFragmentReply
+	59, // 83: dfs.v1.Chunk.DecodeChunk:output_type -> dfs.v1.DecodeChunkReply
+	61, // 84: dfs.v1.Chunk.RenewReplica:output_type -> dfs.v1.RenewReplicaReply
+	57, // [57:85] is the sub-list for method output_type
+	29, // [29:57] is the sub-list for method input_type
 	29, // [29:29] is the sub-list for extension type_name
 	29, // [29:29] is the sub-list for extension extendee
 	0,  // [0:29] is the sub-list for field type_name
@@ -4995,7 +5122,7 @@ func file_dfs_v1_chunk_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_chunk_proto_rawDesc), len(file_dfs_v1_chunk_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   60,
+			NumMessages:   62,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -34,6 +34,7 @@ const (
 	Chunk_Prepare_FullMethodName         = "/dfs.v1.Chunk/Prepare"
 	Chunk_CatchUp_FullMethodName         = "/dfs.v1.Chunk/CatchUp"
 	Chunk_FetchLog_FullMethodName        = "/dfs.v1.Chunk/FetchLog"
+	Chunk_ReadHeaders_FullMethodName     = "/dfs.v1.Chunk/ReadHeaders"
 	Chunk_Committed_FullMethodName       = "/dfs.v1.Chunk/Committed"
 	Chunk_ConfirmSync_FullMethodName     = "/dfs.v1.Chunk/ConfirmSync"
 	Chunk_Left_FullMethodName            = "/dfs.v1.Chunk/Left"
@@ -78,6 +79,8 @@ type ChunkClient interface {
 	Prepare(ctx context.Context, in *PrepareRequest, opts ...grpc.CallOption) (*PrepareReply, error)
 	CatchUp(ctx context.Context, in *CatchUpRequest, opts ...grpc.CallOption) (*CatchUpReply, error)
 	FetchLog(ctx context.Context, in *FetchLogRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LogFrame], error)
+	// ReadHeaders returns record headers to a replica whose own are damaged. Releases up to 0.8.0 lack this call.
+	ReadHeaders(ctx context.Context, in *ReadHeadersRequest, opts ...grpc.CallOption) (*ReadHeadersReply, error)
 	Committed(ctx context.Context, in *CommittedRequest, opts ...grpc.CallOption) (*CommittedReply, error)
 	// ConfirmSync returns once this server's disk has proved to work, and its replica is on stable storage. A replica on a hung
 	// disk calls it before it leaves the configuration. If a server lacks this call, the replica stays.
@@ -246,6 +249,16 @@ func (c *chunkClient) FetchLog(ctx context.Context, in *FetchLogRequest, opts ..
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Chunk_FetchLogClient = grpc.ServerStreamingClient[LogFrame]
+
+func (c *chunkClient) ReadHeaders(ctx context.Context, in *ReadHeadersRequest, opts ...grpc.CallOption) (*ReadHeadersReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadHeadersReply)
+	err := c.cc.Invoke(ctx, Chunk_ReadHeaders_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
 
 func (c *chunkClient) Committed(ctx context.Context, in *CommittedRequest, opts ...grpc.CallOption) (*CommittedReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -460,6 +473,8 @@ type ChunkServer interface {
 	Prepare(context.Context, *PrepareRequest) (*PrepareReply, error)
 	CatchUp(context.Context, *CatchUpRequest) (*CatchUpReply, error)
 	FetchLog(*FetchLogRequest, grpc.ServerStreamingServer[LogFrame]) error
+	// ReadHeaders returns record headers to a replica whose own are damaged. Releases up to 0.8.0 lack this call.
+	ReadHeaders(context.Context, *ReadHeadersRequest) (*ReadHeadersReply, error)
 	Committed(context.Context, *CommittedRequest) (*CommittedReply, error)
 	// ConfirmSync returns once this server's disk has proved to work, and its replica is on stable storage. A replica on a hung
 	// disk calls it before it leaves the configuration. If a server lacks this call, the replica stays.
@@ -534,6 +549,9 @@ func (UnimplementedChunkServer) CatchUp(context.Context, *CatchUpRequest) (*Catc
 }
 func (UnimplementedChunkServer) FetchLog(*FetchLogRequest, grpc.ServerStreamingServer[LogFrame]) error {
 	return status.Error(codes.Unimplemented, "method FetchLog not implemented")
+}
+func (UnimplementedChunkServer) ReadHeaders(context.Context, *ReadHeadersRequest) (*ReadHeadersReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadHeaders not implemented")
 }
 func (UnimplementedChunkServer) Committed(context.Context, *CommittedRequest) (*CommittedReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Committed not implemented")
@@ -750,6 +768,24 @@ func _Chunk_FetchLog_Handler(srv interface{}, stream grpc.ServerStream) error {
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Chunk_FetchLogServer = grpc.ServerStreamingServer[LogFrame]
+
+func _Chunk_ReadHeaders_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadHeadersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChunkServer).ReadHeaders(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Chunk_ReadHeaders_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChunkServer).ReadHeaders(ctx, req.(*ReadHeadersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _Chunk_Committed_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CommittedRequest)
@@ -1073,6 +1109,10 @@ var Chunk_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CatchUp",
 			Handler:    _Chunk_CatchUp_Handler,
+		},
+		{
+			MethodName: "ReadHeaders",
+			Handler:    _Chunk_ReadHeaders_Handler,
 		},
 		{
 			MethodName: "Committed",
