@@ -129,6 +129,9 @@ type BackupReport struct {
 	Beside bool `json:"on_masters_disk,omitempty"`
 	// Unencrypted counts the plain backups in Dir, if the setting backup_recipients has keys.
 	Unencrypted int64 `json:"unencrypted,omitempty"`
+	// AccessFailure says why a restore could undo a revocation or end valid keys. It is empty if the
+	// chunkservers have a complete record of who has access.
+	AccessFailure string `json:"access_failure,omitempty"`
 }
 
 // ClusterReport returns the state of the cluster.
@@ -172,6 +175,7 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 	}
 	if b := r.GetBackup(); b != nil {
 		out.Backup = &BackupReport{Dir: b.GetDir(), Failure: b.GetFailure(), Beside: b.GetBeside(), Unencrypted: b.GetUnencrypted()}
+		out.Backup.AccessFailure = b.GetAccessFailure()
 		if b.GetMadeAtNs() > 0 {
 			out.Backup.Made = time.Unix(0, b.GetMadeAtNs())
 		}

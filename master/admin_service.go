@@ -6,12 +6,14 @@ import (
 
 	"google.golang.org/grpc"
 
+	"dfs/internal/conf"
 	"dfs/internal/dfs"
 	"dfs/master/admin"
 	"dfs/master/backup"
 	"dfs/master/group"
 	"dfs/master/internal/clients"
 	"dfs/master/internal/losses"
+	"dfs/master/internal/schema"
 	"dfs/master/keys"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -55,7 +57,13 @@ func (s masterService) ListSettings(ctx context.Context, r *dfsv1.ListSettingsRe
 }
 
 func (s masterService) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) (*dfsv1.SetSettingsReply, error) {
-	return forwardDirect(ctx, s.Master, r, adminOf, (*admin.Service).SetSettings)
+	reply, err := forwardDirect(ctx, s.Master, r, adminOf, (*admin.Service).SetSettings)
+	for _, v := range r.GetValues() {
+		if conf.Spelled(v.GetName()) == schema.BackupRecipients && reply.GetRefusal() == "" {
+			return reply, s.awaitAccessRecord(ctx, err)
+		}
+	}
+	return reply, err
 }
 
 func (s masterService) SetQuota(ctx context.Context, r *dfsv1.SetQuotaRequest) (*dfsv1.SetQuotaReply, error) {
@@ -91,7 +99,11 @@ func (s masterService) ListKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (
 }
 
 func (s masterService) RemoveKey(ctx context.Context, r *dfsv1.RemoveKeyRequest) (*dfsv1.RemoveKeyReply, error) {
-	return forwardDirect(ctx, s.Master, r, keysOf, (*keys.Service).RemoveKey)
+	reply, err := forwardDirect(ctx, s.Master, r, keysOf, (*keys.Service).RemoveKey)
+	if reply.GetKey().GetKind() != dfsv1.KeyKind_KEY_KIND_KEY { // a restore ends all tokens anyway
+		return reply, err
+	}
+	return reply, s.awaitAccessRecord(ctx, err)
 }
 
 func (s masterService) CheckKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (*dfsv1.CheckKeyReply, error) {

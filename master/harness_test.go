@@ -380,7 +380,7 @@ func (s *fakeServer) beat(number uint64) *dfsv1.HeartbeatRequest {
 	}
 	return &dfsv1.HeartbeatRequest{
 		Number: number, Chunks: int64(len(s.replicas)), CorruptChunks: s.corrupt, ReleaseLeases: released, RenewLeases: s.unsynced,
-		Disks: s.disksLocked(), SameRun: !s.rebooted,
+		Disks: s.disksLocked(), SameRun: !s.rebooted, DisksPresent: true,
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"dfs/master/expiry"
 	"dfs/master/fsm"
 	"dfs/master/group"
+	"dfs/master/internal/access"
 	"dfs/master/internal/chunkcalls"
 	"dfs/master/internal/clients"
 	"dfs/master/internal/losses"
@@ -38,6 +39,7 @@ type leader struct {
 	replicas  *replicas.Replicas
 	sessions  *session.Table
 	group     *group.Leader
+	access    *access.Publisher
 	members   *members.Service
 	keys      *keys.Service
 	authz     *authz.Authorizer
@@ -114,6 +116,9 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if l.replicas, err = replicas.New(ctx, m.replicasConfig(l.Term, values, admissions), l.Term); err != nil {
 		return nil, err
 	}
+	l.access = access.NewPublisher(l.Term, access.Config{
+		Sealer: access.NewSealer(m.authority, l.Cluster), Pool: m.pool, Servers: l.replicas.Fleet.Servers, Recipients: m.cfg.BackupRecipients,
+	})
 	l.members = members.New(l.Term, m.authority, l.replicas, m.cfg.Deployment)
 	l.keys = keys.New(l.Term, m.authority, m.dir.KeySeed, m.cfg.Insecure)
 	l.authz = authz.New(l.Term, m.authority, l.sessions, l.keys)
@@ -144,6 +149,8 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		Mirrors: l.snapshots.MirrorReport,
 		Clocks:  l.group.ClockReport,
 		Losses:  l.losses.Count, CheckBackupDir: m.cfg.CheckBackupDir,
+
+		AccessFailure: l.access.Failure,
 	})
 	l.emptier = emptier.New(&jobCalls{leader: l, master: m, job: "trash"}, l.Log)
 	l.FSM.Watch(func(c fsm.Change) {
@@ -153,6 +160,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		l.meta.Changed(c)
 		l.policies.Changed(c)
 		l.losses.Changed(c)
+		l.access.Changed(c)
 	})
 	l.Log.Info("leading", "cluster", l.Cluster.String(), "index", uint64(v.Index()), "sessions", len(owners),
 		"safe_mode", l.replicas.Fleet.SafeMode().String())
@@ -170,6 +178,7 @@ func (l *leader) run() {
 	l.Go(l.admin.Run)
 	l.Go(l.losses.Run)
 	l.Go(l.keys.Run)
+	l.Go(l.access.Run)
 	l.Go(l.emptier.Run)
 	if l.Level >= fsm.LevelExpiry {
 		l.Go(l.expiry.Run)

@@ -164,6 +164,7 @@ func (m *Master) start(ctx context.Context) error {
 		}
 		if err := restore.Finish(ctx, &restore.Host{
 			Logger: m.log, Listen: m.cfg.Listen, Network: m.cfg.Network, Faults: m.cfg.Faults, Deployment: m.cfg.Deployment, LogFS: m.cfg.LogFS,
+			Configured: m.cfg.Configured,
 		}, m.dir, m.authority); err != nil {
 			return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
 		}

@@ -28,7 +28,11 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 	if err != nil {
 		return nil, err
 	}
-	return l.members.Join(ctx, r, l.keys.EndedOn)
+	reply, err := l.members.Join(ctx, r, l.keys.EndedOn)
+	if err == nil { // It cannot insist, because the newcomer may be the only chunkserver.
+		l.access.Flush(ctx)
+	}
+	return reply, err
 }
 
 func (s membersService) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {
@@ -98,7 +102,8 @@ func (s masterService) ListTokens(ctx context.Context, r *dfsv1.ListTokensReques
 }
 
 func (s masterService) RevokeToken(ctx context.Context, r *dfsv1.RevokeTokenRequest) (*dfsv1.RevokeTokenReply, error) {
-	return forwardDirect(ctx, s.Master, r, membersOf, (*members.Service).RevokeToken)
+	reply, err := forwardDirect(ctx, s.Master, r, membersOf, (*members.Service).RevokeToken)
+	return reply, s.awaitAccessRecord(ctx, err)
 }
 
 func (s masterService) ListMembers(ctx context.Context, r *dfsv1.ListMembersRequest) (*dfsv1.ListMembersReply, error) {
@@ -106,5 +111,19 @@ func (s masterService) ListMembers(ctx context.Context, r *dfsv1.ListMembersRequ
 }
 
 func (s masterService) Expel(ctx context.Context, r *dfsv1.ExpelRequest) (*dfsv1.ExpelReply, error) {
-	return forwardDirect(ctx, s.Master, r, membersOf, (*members.Service).Expel)
+	reply, err := forwardDirect(ctx, s.Master, r, membersOf, (*members.Service).Expel)
+	return reply, s.awaitAccessRecord(ctx, err)
+}
+
+// awaitAccessRecord ends a call that takes access away, given its error so far. It returns nil
+// only if a restore would not undo the change.
+func (m *Master) awaitAccessRecord(ctx context.Context, err error) error {
+	if err != nil {
+		return err
+	}
+	l, err := m.lead()
+	if err != nil {
+		return err
+	}
+	return l.access.Await(ctx)
 }

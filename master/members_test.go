@@ -155,7 +155,7 @@ func TestRestoreAdmits(t *testing.T) {
 	cc, err := pool.Get(masters[0])
 	must(err)
 	_, err = dfsv1.NewMasterClient(cc).Expel(t.Context(), &dfsv1.ExpelRequest{Role: string(auth.Chunkserver), Name: dfs.ServerID(2).String()})
-	must(err)
+	wantErr(t, "an expulsion that no chunkserver stores", err, dfserr.ErrNoReplica)
 	pool.Close()
 	var whole bytes.Buffer
 	from := backup.From(nil, masters, ann.Dial())

@@ -152,6 +152,9 @@ func (p *Permits) SealKey(server dfs.ServerID) []byte { return p.derive("seals",
 // KeySecret derives the secret of a gateway key from its salt.
 func (p *Permits) KeySecret(salt []byte) []byte { return p.derive("key " + string(salt)) }
 
+// AccessRecordKey returns the key that seals the record which chunkservers keep for a restore.
+func (p *Permits) AccessRecordKey() []byte { return p.derive("access record") }
+
 // Seal returns a MAC that proves to a holder of key that a master produced text.
 func Seal(key, text []byte) []byte {
 	h := hmac.New(sha256.New, key)

@@ -236,6 +236,9 @@ var table = sync.OnceValue(func() map[string]*row {
 		dfsv1.Chunk_DecodeChunk_FullMethodName:     {roles: masters},
 		dfsv1.Chunk_RenewReplica_FullMethodName:    {roles: masters},
 
+		dfsv1.AccessRecords_StoreAccess_FullMethodName: {roles: masters},
+		dfsv1.AccessRecords_LoadAccess_FullMethodName:  {roles: masters},
+
 		// Each call on this stream is checked separately.
 		"/dfs.rpc.Calls/Carry": {roles: []string{master, chunkserver, client, admin, monitor}},
 

@@ -122,6 +122,9 @@ func mayImport() map[string][]string {
 		"master/group":   {"master/term", "master/cluster", "master/datadir", "master/fsm", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
 		"master/members": {"master/term", "master/authz", "master/group", "master/fsm", "master/pki", "master/replicas", "proto/…", "internal/…"},
 		"master/keys":    {"master/term", "master/fsm", "master/pki", "proto/…", "internal/…"},
+
+		"master/internal/access": {"master/term", "master/cluster", "master/fsm", "master/pki", "master/internal/schema", "proto/…", "internal/…"},
+
 		"master/authz":   {"master/term", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
 		"master/meta": {
 			"master/term", "master/authz", "master/gc", "master/audit", "master/chunks", "master/coherence", "master/fsm", "master/intents",
@@ -141,7 +144,7 @@ func mayImport() map[string][]string {
 			"master/snapdir", "master/term", "master/authz", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
 			"master/repair", "master/replicas", "master/internal/repairer", "master/settings", "proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "internal/…",
 		},
-		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/rebuild", "master/internal/flaw", "internal/…"},
+		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/access", "master/internal/rebuild", "master/internal/schema", "master/internal/flaw", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
 		"chunkserver/store": {"internal/lru", "internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter"},

@@ -99,6 +99,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 		return nil, err
 	}
 	reply.Backup = a.cfg.DataDir.BackupReport()
+	reply.Backup.AccessFailure = a.cfg.AccessFailure()
 	if to, _ := a.backupRecipients(); to.Encrypts() { // the next backup reports any error
 		reply.Backup.Unencrypted = a.plainBackups.Load()
 	}

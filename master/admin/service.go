@@ -31,6 +31,8 @@ type Config struct {
 	Software  string                // the version that backups name
 	// CheckBackupDir, if not nil, can refuse the directory of the periodic backups.
 	CheckBackupDir func(dir string) error
+	// AccessFailure says what is wrong with the access record, or returns "".
+	AccessFailure func() string
 	// Clocks reports on the time, for deletions at an age.
 	Clocks func(age time.Duration) *dfsv1.ClockReport
 }

@@ -157,6 +157,7 @@ func (o op) removeKey(r *dfsv1.RemoveKeyCommand) (*dfsv1.Result, error) {
 			return nil, err
 		} else if k != nil {
 			o.t.dirty.set(schema.KeyKey(id), nil)
+			o.t.keyRemoved = o.t.keyRemoved || k.GetKind() == dfsv1.KeyKind_KEY_KIND_KEY
 		}
 	}
 	return &dfsv1.Result{}, nil

@@ -136,6 +136,7 @@ type Change struct {
 	Marks       []Mark        // the marks of unsynced files that it changed
 	PowerFailed bool          // it recorded that a chunkserver is back from a power failure
 	Losses      []dfs.InodeID // files whose records of lost writes it changed
+	Access      bool          // it may have outdated the access record (package access)
 }
 
 // Watch registers fn to be called for each command, on Raft's goroutine, after the outcome is known
@@ -156,6 +157,7 @@ func (f *FSM) notifyWatcher(t *txn, cmd *dfsv1.Command, res *dfsv1.Result) {
 			Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Truncated: t.truncated, Tail: cmp.Or(t.dated, tailOf(cmd)),
 			NewChunks: t.newChunks, Lowered: t.lowered, Grants: res.GetGranted(), Own: cmd.GetChangeNames() != nil, Recorded: t.recorded,
 			Marks: t.dirty.marks(), PowerFailed: cmd.GetServerEvent().GetPowerFailed(), Losses: t.dirty.losses(),
+			Access: t.changesAccess(cmd),
 		}
 		if a := cmd.GetAccessed(); a != nil {
 			c.Touched, c.Read, c.Accesses, c.By = nil, nil, a.GetAccesses(), dfs.SessionID(a.GetSession())

@@ -79,6 +79,8 @@ type txn struct {
 	watched  []uint64      // for Result.Watched
 	recorded []dfs.InodeID // for Change.Recorded
 	dated    dfs.InodeID   // the file that the command dated for a write that is about to happen
+
+	keyRemoved bool // for Change.Access
 }
 
 // begin starts the command of an index.
@@ -96,6 +98,7 @@ func (f *FSM) begin(index dfs.Index) *txn {
 	t.bound = 0
 	t.snapshots, t.ownerless, t.lowered, t.holdersOfDirs = nil, nil, nil, nil
 	t.watched, t.recorded, t.dated = nil, t.recorded[:0], 0
+	t.keyRemoved = false
 	return t
 }
 

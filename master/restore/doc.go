@@ -1,6 +1,6 @@
-// Package restore takes the inventory for a restored master. It collects the replicas of all
-// chunkservers and compares them with a backup (docs/design/metadata.md). Package fsm
-// builds the new state from the result. The package is implementation.
+// Package restore takes the inventory for a restored master. It collects the replicas and access
+// records of all chunkservers, and compares them with a backup (docs/design/metadata.md). Package
+// rebuild builds the new state from the result. The package is implementation.
 //
 // Prepare puts a backup into a data directory, and Finish, at the next start, makes the first Raft
 // log of it. Salvage makes a backup of a directory in which no master starts any more.

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"dfs/internal/auth"
+	"dfs/internal/conf"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
@@ -23,7 +25,9 @@ import (
 	"dfs/master/datadir"
 	"dfs/master/fsm"
 	"dfs/master/group"
+	"dfs/master/internal/access"
 	"dfs/master/internal/rebuild"
+	"dfs/master/internal/schema"
 	"dfs/master/kv"
 	"dfs/master/pki"
 	"dfs/master/raftlog"
@@ -100,6 +104,17 @@ type Host struct {
 	Faults     rpc.FaultFunc
 	Deployment dfs.Deployment
 	LogFS      vfs.FS
+	Configured []conf.Given
+}
+
+// configured returns the value of a cluster setting in the master's configuration, or "".
+func (h *Host) configured(name string) (value string) {
+	for _, g := range h.Configured {
+		if g.Name == name {
+			value = g.Value
+		}
+	}
+	return value
 }
 
 // Finish creates the initial Raft log in a directory that Restore has prepared. It first
@@ -117,12 +132,14 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 			datadir.BackupFile, b.Cluster, dir.Identity.Cluster)
 	}
 	log.Info("restoring from a backup", "cluster", b.Cluster.String(), "created", b.Time, "index", uint64(b.Index))
-	admissions := pki.NewAdmissions()
-	members := &restoringMembers{Authority: authority, deployment: cfg.Deployment, chunkservers: map[string]*dfsv1.MemberRecord{}}
+	granted, err := rebuild.NewAccess(b.pairs(ctx), uint64(b.Index), cfg.configured(schema.BackupRecipients))
+	if err != nil {
+		return err
+	}
+	members := &restoringMembers{Authority: authority, deployment: cfg.Deployment}
+	var guard *auth.Guard
 	if authority != nil {
-		if err := members.load(b.pairs(ctx), admissions); err != nil {
-			return err
-		}
+		guard = authority.Guard
 		if err := members.createToken(dir.Path()); err != nil {
 			return err
 		}
@@ -142,7 +159,7 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 	inventory, err := New(Config{
 		OtherMasters: func(ctx context.Context) []string { return otherMasters(ctx, pool, cfg.Listen, former) },
 		Cluster:      b.Cluster, Pool: pool, Log: log.Named("restore"), Backup: b.pairs(ctx), Index: b.Index, Without: dir.Identity.Without,
-		CheckIdentity: pki.CheckServerIdentity, Admissions: admissions.List, Scratch: scratch,
+		CheckIdentity: pki.CheckServerIdentity, Scratch: scratch, Access: granted, Sealer: access.NewSealer(authority, b.Cluster), Guard: guard,
 	})
 	if err != nil {
 		return err

@@ -3,10 +3,8 @@ package restore
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -14,11 +12,14 @@ import (
 	"google.golang.org/grpc"
 
 	"dfs/internal/async"
+	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/fsm"
+	"dfs/master/internal/access"
 	"dfs/master/internal/rebuild"
+	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -31,7 +32,7 @@ const (
 	maxText           = 1024
 )
 
-// Config configures an Inventory. All fields but Without, Admissions and OtherMasters are required.
+// Config configures an Inventory. All fields but Without, Guard and OtherMasters are required.
 type Config struct {
 	Cluster dfs.ClusterID
 	Pool    *rpc.Pool
@@ -41,12 +42,15 @@ type Config struct {
 	Scratch *Scratch
 	// Index is the backup's index.
 	Index dfs.Index
-	// Without lists chunkservers that are permanently lost.
+	// Without lists chunkservers that are permanently lost, or have lost a disk.
 	Without []dfs.ServerID
 	// CheckIdentity returns an error if the caller's certificate is not that of chunkserver id.
 	CheckIdentity func(ctx context.Context, id dfs.ServerID) error
-	// Admissions tells chunkservers which certificates are still valid.
-	Admissions []*dfsv1.Admission
+	// Access gets the chunkservers' access records, which Sealer opens. Inventory.mu guards it.
+	Access *rebuild.Access
+	Sealer access.Sealer
+	// Guard learns which certificates are still valid. It is nil in a cluster without any.
+	Guard *auth.Guard
 	// OtherMasters returns the addresses at which other masters of the cluster answer. It may be
 	// nil.
 	OtherMasters func(ctx context.Context) []string
@@ -61,22 +65,26 @@ type Inventory struct {
 	inBackup  map[dfs.ServerID]bool      // all servers in the backup, including those that are not awaited
 	diskIndex map[dfs.ServerID]dfs.Index // index recorded on each server's disks; a lower one marks a stale disk
 
-	mu           sync.Mutex
-	servers      map[dfs.ServerID]*server // guarded by mu: all that are awaited or have registered
-	highestIndex dfs.Index                // guarded by mu: highest master index that any of them has seen
-	changed      async.Broadcast          // guarded by mu: notified when servers changes
-	discarded    map[dfs.ChunkID]bool     // guarded by mu: the stripes of which any report had a fragment as garbage
+	changed async.Broadcast // notified when a server changes
+
+	mu         sync.Mutex
+	servers    map[dfs.ServerID]*server // guarded by mu: all that are awaited or have registered
+	admissions *pki.Admissions          // guarded by mu: follows Config.Access, and is never changed in place
+	discarded  map[dfs.ChunkID]bool     // guarded by mu: the stripes of which any report had a fragment as garbage
 }
 
 // server is a chunkserver. Inventory.mu guards it.
 type server struct {
-	rebuild.Server
-	class       string
-	incarnation uint64
-	streams     int // open heartbeat streams
-	reported    bool
-	noBatches   bool // it runs a release without StatReplicas
-	chunks      chunkList
+	witness
+	peer      *auth.Peer // its certificate; nil without one
+	streams   int        // open heartbeat streams
+	reported  bool
+	noBatches bool // it runs a release without StatReplicas
+
+	hasDisks    bool // none of its disks is absent or has failed
+	failedDisks int
+	beats       int64 // counts its heartbeats
+	awaitedBeat int64 // the one for which confirm waits
 }
 
 // New reads from the backup which chunkservers to wait for. Errors wrap ErrFormat for a backup of a
@@ -94,15 +102,11 @@ func New(cfg Config) (*Inventory, error) {
 	for _, known := range servers {
 		inv.inBackup[known.ID], inv.diskIndex[known.ID] = true, known.PersistedIndex
 		if known.Addr != "" && !slices.Contains(cfg.Without, known.ID) { // a forgotten server has no address
-			inv.servers[known.ID] = &server{Server: known}
+			inv.servers[known.ID] = &server{witness: witness{Server: known}}
 		}
 	}
+	inv.enforceLocked()
 	return inv, nil
-}
-
-// notifyLocked wakes the goroutines that wait on changed.
-func (inv *Inventory) notifyLocked() {
-	inv.changed.Notify()
 }
 
 // Heartbeat counts a chunkserver as present while the stream is open, and requests its chunk
@@ -115,7 +119,7 @@ func (inv *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatR
 	if err := inv.cfg.CheckIdentity(stream.Context(), dfs.ServerID(req.GetServer())); err != nil {
 		return err
 	}
-	sv, err := inv.register(req)
+	sv, err := inv.register(req, pki.PeerOf(stream.Context()))
 	if err != nil {
 		return err
 	}
@@ -124,16 +128,25 @@ func (inv *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatR
 		inv.mu.Lock()
 		defer inv.mu.Unlock()
 		sv.streams--
-		inv.notifyLocked()
+		inv.changed.Notify()
 	}()
+	// A process that has had a master keeps that master's admissions, which may be stricter than
+	// those that the inventory has found so far.
+	hadMaster, incarnation := len(req.GetMembers()) > 0, req.GetIncarnation()
+	rejoined := !hadMaster && req.GetClusterId() != 0
 	for {
-		inv.mu.Lock()
-		reported := sv.reported
-		inv.mu.Unlock()
 		reply := &dfsv1.HeartbeatReply{
 			ClusterId: uint64(inv.cfg.Cluster), Number: req.GetNumber(), SupportedLevel: fsm.Level,
-			ReportChunks: !reported, IntervalMs: heartbeatInterval.Milliseconds(), Admissions: inv.cfg.Admissions,
+			IntervalMs: heartbeatInterval.Milliseconds(), SameAdmissions: hadMaster, Rejoined: rejoined,
 		}
+		inv.mu.Lock()
+		if sv.incarnation == incarnation {
+			inv.beatLocked(sv, req)
+		}
+		if reply.ReportChunks = !sv.reported; !hadMaster {
+			reply.Admissions = inv.admissions.List
+		}
+		inv.mu.Unlock()
 		// Replicas stay unsynced: only a running master can verify them after a power loss.
 		reply.Noted, reply.Short = uint64(noted), true
 		if err := stream.Send(reply); err != nil {
@@ -147,8 +160,26 @@ func (inv *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatR
 	}
 }
 
+// beatLocked records what a heartbeat says about a server's disks.
+func (inv *Inventory) beatLocked(sv *server, req *dfsv1.HeartbeatRequest) {
+	failed := 0
+	for _, d := range req.GetDisks() {
+		if d.GetFailed() {
+			failed++
+		}
+	}
+	if failed > sv.failedDisks {
+		sv.faults++
+	}
+	hadDisks := sv.hasDisks
+	sv.hasDisks, sv.failedDisks = req.GetDisksPresent() && failed == 0, failed
+	if sv.beats++; sv.beats == sv.awaitedBeat || sv.hasDisks != hadDisks {
+		inv.changed.Notify()
+	}
+}
+
 // register records a chunkserver, and the other chunkservers that it knows from its last master.
-func (inv *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
+func (inv *Inventory) register(req *dfsv1.HeartbeatRequest, peer *auth.Peer) (*server, error) {
 	id := dfs.ServerID(req.GetServer())
 	if c := dfs.ClusterID(req.GetClusterId()); c != 0 && c != inv.cfg.Cluster {
 		return nil, dfserr.Errorf(dfserr.ErrWrongCluster,
@@ -160,11 +191,11 @@ func (inv *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 	}
 	inv.mu.Lock()
 	defer inv.mu.Unlock()
-	defer inv.notifyLocked()
+	defer inv.changed.Notify()
 	for _, m := range req.GetMembers() {
 		other := dfs.ServerID(m.GetServer())
 		if inv.servers[other] == nil && !slices.Contains(inv.cfg.Without, other) {
-			inv.servers[other] = &server{Server: rebuild.Server{ID: other, Addr: m.GetAddr(), Rack: m.GetRack()}}
+			inv.servers[other] = &server{witness: witness{Server: rebuild.Server{ID: other, Addr: m.GetAddr(), Rack: m.GetRack()}}}
 		}
 	}
 	sv := inv.servers[id]
@@ -175,12 +206,11 @@ func (inv *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 	if sv.incarnation != req.GetIncarnation() {
 		inv.cfg.Log.Info("chunkserver registered for the inventory",
 			"server", id.String(), "addr", req.GetAddr(), "in_backup", inv.inBackup[id])
-		sv.reported, sv.chunks = false, chunkList{}
+		sv.reported, sv.chunks, sv.hasDisks = false, chunkList{}, false
 	}
 	sv.Server, sv.incarnation = rebuild.Server{ID: id, Addr: req.GetAddr(), Rack: req.GetRack()}, req.GetIncarnation()
-	sv.class = class
+	sv.class, sv.peer, sv.obeyed = class, peer, max(sv.obeyed, dfs.Index(req.GetObeyed()))
 	sv.streams++
-	inv.highestIndex = max(inv.highestIndex, dfs.Index(req.GetObeyed()))
 	return sv, nil
 }
 
@@ -189,7 +219,7 @@ func (inv *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.Chunk
 	var list chunkList
 	var id dfs.ServerID
 	var incarnation uint64
-	for {
+	for first := true; ; first = false {
 		msg, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
 			break
@@ -201,6 +231,11 @@ func (inv *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.Chunk
 		if err := inv.cfg.CheckIdentity(stream.Context(), id); err != nil {
 			return err
 		}
+		if first {
+			if err := inv.readAccess(stream.Context(), id); err != nil {
+				return err
+			}
+		}
 		if err := list.add(inv.cfg.Scratch, msg.GetChunks()); err != nil {
 			inv.cfg.Log.Warn("cannot store a chunk report; the chunkserver will send it again", "server", id.String(), "error", err)
 			return dfserr.Errorf(err, "chunk report of server %s", id)
@@ -211,12 +246,16 @@ func (inv *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.Chunk
 	defer inv.mu.Unlock()
 	sv := inv.servers[id]
 	if sv == nil || sv.incarnation != incarnation {
-		return dfserr.Errorf(dfserr.ErrUnavailable, "chunk report of server %s without a heartbeat stream", id)
+		return errNoStream(id)
 	}
 	sv.reported, sv.chunks = true, list
 	inv.cfg.Log.Info("chunkserver listed its replicas", "server", id.String(), "chunks", list.count)
-	inv.notifyLocked()
+	inv.changed.Notify()
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
+}
+
+func errNoStream(id dfs.ServerID) error {
+	return dfserr.Errorf(dfserr.ErrUnavailable, "chunk report of server %s without a heartbeat stream", id)
 }
 
 // errRestoring makes a chunkserver retry a call that only a running master can handle.
@@ -239,66 +278,4 @@ func (inv *Inventory) connected(id dfs.ServerID) bool {
 	inv.mu.Lock()
 	defer inv.mu.Unlock()
 	return inv.servers[id] != nil && inv.servers[id].streams > 0
-}
-
-// Missing lists the chunkservers that have yet to report, or returns "" if there are none.
-func (inv *Inventory) Missing() string {
-	inv.mu.Lock()
-	defer inv.mu.Unlock()
-	return inv.missingLocked()
-}
-
-func (inv *Inventory) missingLocked() string {
-	var names []string
-	for _, sv := range inv.servers {
-		if sv.streams == 0 || !sv.reported {
-			names = append(names, fmt.Sprintf("%s at %s", sv.ID, sv.Addr))
-		}
-	}
-	slices.Sort(names)
-	return strings.Join(names, ", ")
-}
-
-// remind logs which chunkservers the restore waits for, and what to do if they do not return.
-func (inv *Inventory) remind(ctx context.Context, missing string) {
-	if inv.cfg.OtherMasters != nil {
-		if others := inv.cfg.OtherMasters(ctx); len(others) > 0 {
-			inv.cfg.Log.Warn("restore is waiting for chunkservers, which may be connected to another running master; "+
-				"restore only one master: stop the others and join them again later", "missing", missing, "others", others)
-			return
-		}
-	}
-	inv.cfg.Log.Warn("restore is waiting for chunkservers, whose replicas may be newer than the backup; "+
-		"if one is permanently lost, stop this master and run 'dfs admin restore' again with --without and its id", "missing", missing)
-}
-
-// await waits until all chunkservers have reported, and returns their reports and the highest
-// master index that any of them has seen.
-func (inv *Inventory) await(ctx context.Context) (lists map[dfs.ServerID]chunkList, highestIndex dfs.Index, err error) {
-	settled := time.NewTimer(reconnectTime)
-	defer settled.Stop()
-	tell := time.NewTicker(remindEvery)
-	defer tell.Stop()
-	for early := true; ; {
-		inv.mu.Lock()
-		changed, missing := inv.changed.Next(), inv.missingLocked()
-		if missing == "" && !early {
-			lists, highestIndex = map[dfs.ServerID]chunkList{}, inv.highestIndex
-			for id, sv := range inv.servers {
-				lists[id] = sv.chunks
-			}
-			inv.mu.Unlock()
-			return lists, highestIndex, nil
-		}
-		inv.mu.Unlock()
-		select {
-		case <-changed:
-		case <-settled.C:
-			early = false
-		case <-tell.C:
-			inv.remind(ctx, missing)
-		case <-ctx.Done():
-			return nil, 0, ctx.Err()
-		}
-	}
 }

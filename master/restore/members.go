@@ -12,7 +12,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/datadir"
-	"dfs/master/internal/rebuild"
 	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -31,23 +30,10 @@ const (
 type restoringMembers struct {
 	dfsv1.UnimplementedMembersServer
 	*pki.Authority
-	inventory    *Inventory
-	deployment   dfs.Deployment
-	chunkservers map[string]*dfsv1.MemberRecord // those in the backup, by name
-	token        auth.Token
-	tokenPath    string
-}
-
-// load reads a backup's members into s and admissions, and makes the guard enforce the latter.
-func (s *restoringMembers) load(backup rebuild.Pairs, admissions *pki.Admissions) error {
-	err := rebuild.BackupMembers(backup, func(role, name string, m *dfsv1.MemberRecord) {
-		admissions.Add(role, name, m)
-		if auth.Role(role) == auth.Chunkserver {
-			s.chunkservers[name] = m
-		}
-	})
-	s.Guard.Expel(admissions.Lowest)
-	return err
+	inventory  *Inventory
+	deployment dfs.Deployment
+	token      auth.Token
+	tokenPath  string
 }
 
 // createToken creates the token for Join, and writes it into dir.
@@ -65,8 +51,8 @@ func (s *restoringMembers) advice() string {
 	return "a chunkserver that has its data but no certificate can join with the token in the master's " + s.tokenPath
 }
 
-// Join issues a chunkserver's certificate with the admission number that it has in the backup. Like
-// a renewal, that changes no state, so the certificate stays valid if the restore is repeated.
+// Join issues a chunkserver's certificate with its latest known admission number. Like a
+// renewal, that changes no state, so the certificate stays valid if the restore is repeated.
 func (s *restoringMembers) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
 	valid := subtle.ConstantTimeCompare(r.GetSecret(), s.token.Secret[:]) == 1 && time.Now().Before(s.token.Ends)
 	if !valid || auth.Role(r.GetRole()) != auth.Chunkserver || r.GetReplace() != "" {
@@ -76,9 +62,9 @@ func (s *restoringMembers) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfs
 	if err != nil {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "%v", err)
 	}
-	known := s.chunkservers[id.String()]
+	known := s.inventory.member(id)
 	if known.GetExpelled() {
-		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "chunkserver %s was expelled before the backup: repeat the restore with its id in --without", id)
+		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "chunkserver %s was expelled: repeat the restore with its id in --without", id)
 	}
 	if s.inventory.connected(id) {
 		return nil, dfserr.Errorf(dfserr.ErrServerConflict, "chunkserver %s is running, so it needs no new certificate", id)
@@ -88,7 +74,7 @@ func (s *restoringMembers) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfs
 	if err != nil {
 		return nil, err
 	}
-	s.inventory.cfg.Log.Info("member joined", "member", who.String(), "from", rpc.CallerAddr(ctx), "in_backup", known != nil)
+	s.inventory.cfg.Log.Info("member joined", "member", who.String(), "from", rpc.CallerAddr(ctx), "known", known != nil)
 	reply.Deployment = string(s.deployment)
 	return reply, nil
 }

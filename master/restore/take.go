@@ -20,16 +20,37 @@ const roundChunks = 1 << 16
 // Take waits for all chunkservers, queries each replica, and returns the plan for the new state.
 // The plan reads from the Scratch.
 func (inv *Inventory) Take(ctx context.Context) (*rebuild.Restoration, error) {
-	lists, highestIndex, err := inv.await(ctx)
-	if err != nil {
-		return nil, err
+	for {
+		witnesses, err := inv.await(ctx)
+		if err != nil {
+			return nil, err
+		}
+		r, err := inv.compare(ctx, witnesses)
+		if err != nil {
+			return nil, err
+		}
+		confirmed, err := inv.confirm(ctx, witnesses)
+		if err != nil {
+			return nil, err
+		}
+		if confirmed {
+			inv.finishPlan(r, witnesses)
+			return r, nil
+		}
+		inv.cfg.Log.Warn("a chunkserver has arrived, restarted or lost a disk during the inventory; repeating it")
+	}
+}
+
+// compare returns what the replicas and fragments of some servers mean for the backup.
+func (inv *Inventory) compare(ctx context.Context, witnesses map[dfs.ServerID]witness) (*rebuild.Restoration, error) {
+	lists := map[dfs.ServerID]chunkList{}
+	for id, w := range witnesses {
+		lists[id] = w.chunks
 	}
 	reported, err := newMerge(inv.cfg.Scratch, lists)
 	if err != nil {
 		return nil, err
 	}
-	r := &rebuild.Restoration{Backup: inv.cfg.Index, Racks: map[dfs.ServerID]string{}, Classes: map[dfs.ServerID]string{}}
-	r.ChooseNumbers(max(inv.cfg.Index, highestIndex), inv.nextInode, max(inv.nextChunk, reported.highest+1), time.Now())
 	stripes, err := inv.surveyStripes(ctx, lists)
 	if err != nil {
 		return nil, err
@@ -38,19 +59,27 @@ func (inv *Inventory) Take(ctx context.Context) (*rebuild.Restoration, error) {
 	if err := c.run(ctx, reported); err != nil {
 		return nil, err
 	}
-	r.Find, r.Unknown = c.found.find, c.unknown
+	inv.cfg.Log.Info("chunkserver inventory finished", "chunks_in_backup", c.known,
+		"without_replicas", c.known-c.found.count, "not_in_backup", len(c.unknown))
+	stripes.logTotals()
+	return &rebuild.Restoration{Backup: inv.cfg.Index, Find: c.found.find, Unknown: c.unknown, NextChunk: reported.highest + 1}, nil
+}
+
+// finishPlan adds the servers, the access and the numbers to a plan that compare has made.
+func (inv *Inventory) finishPlan(r *rebuild.Restoration, witnesses map[dfs.ServerID]witness) {
 	inv.mu.Lock()
-	for id, sv := range inv.servers {
-		r.Racks[id], r.Classes[id] = sv.Rack, sv.class
+	r.Access = inv.cfg.Access.Clone() // a server that was given up may still bring its record
+	inv.mu.Unlock()
+	inv.logAccess(r.Access.Newest)
+	r.Racks, r.Classes = map[dfs.ServerID]string{}, map[dfs.ServerID]string{}
+	known := max(inv.cfg.Index, dfs.Index(r.Access.Newest.GetIndex()))
+	for id, w := range witnesses {
+		r.Racks[id], r.Classes[id], known = w.Rack, w.class, max(known, w.obeyed)
 		if !inv.inBackup[id] {
-			r.Servers = append(r.Servers, sv.Server)
+			r.Servers = append(r.Servers, w.Server)
 		}
 	}
-	inv.mu.Unlock()
-	inv.cfg.Log.Info("chunkserver inventory finished", "chunks_in_backup", c.known,
-		"without_replicas", c.known-c.found.count, "not_in_backup", len(r.Unknown))
-	stripes.logTotals()
-	return r, nil
+	r.ChooseNumbers(known, inv.nextInode, max(inv.nextChunk, r.NextChunk), time.Now())
 }
 
 // comparison joins the chunk reports with the chunks of the backup.

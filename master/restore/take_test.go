@@ -196,7 +196,7 @@ func TestAskInBatches(t *testing.T) {
 func inventoryOf(pool *rpc.Pool, id dfs.ServerID, addr string) *Inventory {
 	return &Inventory{
 		cfg:     Config{Pool: pool, Log: hclog.NewNullLogger()},
-		servers: map[dfs.ServerID]*server{id: {Server: rebuild.Server{ID: id, Addr: addr}}},
+		servers: map[dfs.ServerID]*server{id: {witness: witness{Server: rebuild.Server{ID: id, Addr: addr}}}},
 	}
 }
 

@@ -77,6 +77,7 @@ const (
 	noBackup
 	backupsUnencrypted
 	backupBeside
+	accessUnrecorded
 	groupsUnlimited
 )
 
@@ -361,6 +362,11 @@ func Findings() []Finding {
 			"backup-on-master-disk", Warning, "DfsBackupOnMasterDisk", "1h",
 			"The backups are on the master's own disk, and would be lost with it.",
 			"Mount another disk at backup_dir, preferably from another machine.",
+		},
+		accessUnrecorded: {
+			"access-unrecorded", Warning, "DfsAccessUnrecorded", "5m",
+			"The chunkservers lack a complete record of who has access, which a restore of the masters needs.",
+			"Start the chunkservers, and read their logs. If the cluster has too many gateway keys, remove some.",
 		},
 		groupsUnlimited: {
 			"client-groups", Warning, "DfsClientGroupsUnlimited", "1h",

@@ -95,6 +95,7 @@ func TestEveryFinding(t *testing.T) {
 		noBackup:           func(c *staged) { c.Backup = &client.BackupReport{} },
 		backupsUnencrypted: func(c *staged) { c.Backup.Unencrypted = 2 },
 		backupBeside:       func(c *staged) { c.Backup.Beside = true },
+		accessUnrecorded:   func(c *staged) { c.Backup.AccessFailure = "a restore could undo the latest revocations" },
 		groupsUnlimited:    func(c *staged) { c.AnyGroup = []client.Member{{Name: "ws"}} },
 	}
 	manual, err := os.ReadFile("../../../docs/troubleshooting/README.md")

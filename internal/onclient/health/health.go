@@ -160,6 +160,7 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	if p, ok := Backups(r, now); ok {
 		v.insert(p)
 	}
+	v.accessRecord(r)
 	v.anyGroup(r)
 	v.masters(masters)
 	v.auditLogs(masters)

@@ -183,3 +183,11 @@ func Backups(r *client.ClusterReport, now time.Time) (_ Problem, found bool) {
 	}
 	return v.Problems[0], true
 }
+
+// accessRecord reports what a restore would not know about revocations and keys.
+func (v *Verdict) accessRecord(r *client.ClusterReport) {
+	if r.Backup != nil && r.Backup.AccessFailure != "" {
+		v.add(accessUnrecorded, 1, r.Backup.AccessFailure, "",
+			Step{"Make sure that the chunkservers run, and can write to their disks. Until then, only a new backup has these changes.", "dfs admin servers"})
+	}
+}

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"math/bits"
 	"slices"
-	"strings"
 	"time"
 
 	"dfs/internal/dfs"
@@ -67,6 +66,8 @@ type Restoration struct {
 	Servers []Server
 	// Racks and Classes describe all servers that have taken part in the inventory.
 	Racks, Classes map[dfs.ServerID]string
+	// Access says who keeps access. If it is nil, the backup does.
+	Access *Access
 
 	racks    int                    // the number of different racks; 0 until it is needed
 	anyClass bool                   // followMove has given a chunk a class
@@ -141,22 +142,6 @@ func BackupCounters(backup Pairs, checkLevel func(uint32) error) (nextInode dfs.
 	return nextInode, nextChunk, servers, err
 }
 
-// BackupMembers calls fn with the members that a backup knows, by role and name.
-func BackupMembers(backup Pairs, fn func(role, name string, m *dfsv1.MemberRecord)) error {
-	return backup(func(key, value []byte) error {
-		suffix, ok := bytes.CutPrefix(key, schema.KeyMembers)
-		if !ok {
-			return nil
-		}
-		v, err := schema.Decode(key, value)
-		if m, ok := v.(*dfsv1.MemberRecord); ok {
-			role, name, _ := strings.Cut(string(suffix), "/")
-			fn(role, name, m)
-		}
-		return err
-	})
-}
-
 // BackupMasters returns the addresses of the masters that a backup knows.
 func BackupMasters(backup Pairs) (addrs []string, err error) {
 	err = backup(func(key, value []byte) error {
@@ -203,6 +188,7 @@ type restorer struct {
 	*Restoration
 	truncated map[dfs.InodeID]*truncatedFile
 	kept      map[string]any // what snapshots need (snapshots.go)
+	replaced  map[string]any // the result of Access.values, whose pairs are in extra
 	extra     []pair         // new pairs to merge in, in key order
 	moved     []pair         // pairs of uploads under their new inode numbers; merged in like extra
 	emit      func(key, value []byte) error
@@ -232,16 +218,18 @@ func (r *Restoration) State(backup Pairs, preserve Preserve) (Pairs, error) {
 	}
 	extra, foundErr := r.found()
 	old, err := newPairs(kept)
-	if err := cmp.Or(foundErr, err); err != nil {
+	replaced := r.Access.values()
+	access, accessErr := accessPairs(replaced)
+	if err := cmp.Or(foundErr, err, accessErr); err != nil {
 		return nil, err
 	}
-	extra = append(extra, old...)
+	extra = slices.Concat(extra, old, access)
 	sortPairs(extra)
 	return func(emit func(key, value []byte) error) error {
 		for _, c := range truncated {
 			c.chunks = 0
 		}
-		pass := &restorer{Restoration: r, truncated: truncated, kept: kept, extra: extra, emit: emit, stripes: r.newStripeChanges()}
+		pass := &restorer{Restoration: r, truncated: truncated, kept: kept, replaced: replaced, extra: extra, emit: emit, stripes: r.newStripeChanges()}
 		if err := backup(pass.pair); err != nil {
 			return err
 		}
@@ -429,6 +417,9 @@ func (r *restorer) flush(before []byte) error {
 
 // pair copies one pair of the backup, and adjusts it where necessary.
 func (r *restorer) pair(key, value []byte) error {
+	if key[0] == schema.KindSetting && r.replaced[string(key)] != nil {
+		return nil
+	}
 	if err := r.queueStripes(key); err != nil {
 		return err
 	}
@@ -485,6 +476,10 @@ func (r *restorer) pair(key, value []byte) error {
 				m.Stopped, m.Unfinished = "this cluster's metadata was restored from a backup", true
 				m.Session, m.Target, m.Version = 0, 0, uint64(r.Index)
 			}
+		case *dfsv1.KeyRecord:
+			keep = r.Access.keeps(v)
+		case *dfsv1.TokenRecord:
+			r.Access.limitToken(key, v, r.Now.UnixNano())
 		case *dfsv1.ClusterRecord:
 			r.raiseLevel(v)
 			if len(r.protected) > 0 {

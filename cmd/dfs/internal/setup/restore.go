@@ -35,6 +35,7 @@ func RestoreCommand(env *cli.Env) *cobra.Command {
 		Long: `Restore a backup into the empty directory of a stopped master. The command takes the same options, environment variables and configuration file as 'dfs master'.
 Restore on one master only, even if the cluster had three. The other masters join again afterwards, with empty directories.
 Then start the master. It serves clients only after all chunkservers have reported their replicas, which may be newer than the backup. Names, attributes and files of up to 4 KiB return to their state in the backup; data in chunks keeps its latest writes. The master puts uploads that were in progress during the backup, and chunks created since, into a directory lost+found-<time>.
+Members, tokens and keys that have lost their access since the backup stay out, and backup_recipients keeps its latest value. Programs that have files open for writing get errors.
 Until the master has all reports, nothing else in the cluster changes. You can repeat the restore, or abandon it by emptying the directory.
 An encrypted backup needs --identity. If the key is missing or wrong, or the backup is damaged, the command changes nothing.
 
@@ -71,15 +72,15 @@ Example:
 				"If the cluster had other masters, do not restore or start them: they join again later.\n", settings.Dir,
 				h.Cluster, h.Time.In(env.Zone).Format(time.DateTime))
 			if !h.Encrypted {
-				cli.PrintWrapped(env.Out, "This backup is not encrypted, and the cluster returns to its settings. "+
-					"If new backups must be encrypted, put backup_recipients into the master's configuration before you start it.\n")
+				cli.PrintWrapped(env.Out, "This backup is not encrypted. If backup_recipients was set later, the master learns that from the "+
+					"chunkservers, and 'dfs admin settings' shows it.\n")
 			}
 			return nil
 		},
 	}
 	l.AddFlags(c.Flags())
 	c.Flags().StringSliceVar(&without, "without", nil,
-		"ids of permanently lost chunkservers; the master does not wait for them, and data that only they have is lost")
+		"ids of chunkservers that are permanently lost, or have lost a disk; the master does not wait for them, and data that only they have is lost")
 	c.Flags().StringVarP(&identity, "identity", "i", "", "file with the private key of an encrypted backup, or - for standard input")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
