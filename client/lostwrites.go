@@ -15,14 +15,14 @@ import (
 // This file has what tells a job, or the programs of a file server, that a power failure of the
 // chunkservers has taken their unsynced writes (docs/design/power-failures.md).
 
-// ConfirmWrites returns ErrUnsyncedLost if a power failure has taken writes of this client, also to
-// closed files, and no Sync has reported that. It suits the end of a job that does not sync its
-// files. It costs no call unless the client has heard of a power failure, so it makes nothing
-// durable.
+// ConfirmWrites returns ErrUnsyncedLost if a power failure or a restore of the masters has taken
+// writes of this client, also to closed files, and no Sync has reported that. It suits the end of a
+// job that does not sync its files. It costs no call unless the client has heard of such an event,
+// so it makes nothing durable.
 func (c *Client) ConfirmWrites(ctx context.Context) error {
 	lost, err := c.files.ConfirmAll(ctx)
 	if lost > 0 {
-		return dfserr.Errorf(dfserr.ErrUnsyncedLost, "a power failure of the servers has damaged %d of the written files", lost)
+		return dfserr.Errorf(dfserr.ErrUnsyncedLost, "a power failure or a restore of the servers has damaged %d of the written files", lost)
 	}
 	return err
 }

@@ -140,7 +140,7 @@ func (l LowLevelFile) CloseAsync(ctx context.Context, modifiedAt func() time.Tim
 // locks on the file have passed to another client. If the locks are lost, its context ends and the
 // error is ErrLocksLost.
 func (l LowLevelFile) UnderLocks(ctx context.Context, change func(context.Context) error) error {
-	if err := l.f.open.Loss(); err != nil {
+	if err := l.f.open.CheckRestore(ctx); err != nil {
 		return pathErr("write", l.f.name, err)
 	}
 	return pathErr("write", l.f.name, l.f.open.Locks.Change(ctx, change))

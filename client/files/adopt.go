@@ -16,7 +16,7 @@ func (f *File) Adopt(ctx context.Context, source *dfsv1.Ref, first int64, count 
 	}
 	defer release()
 	var reply *dfsv1.AdoptChunksReply
-	a, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, false,
+	a, err := f.byInode(ctx, false,
 		func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
 			reply, err = m.AdoptChunks(ctx, &dfsv1.AdoptChunksRequest{Header: h, Inode: uint64(f.id), Source: source, First: first, Count: count})
 			return reply, err

@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"maps"
 
@@ -131,7 +132,7 @@ func (f *File) addChunk(ctx context.Context, index int64) (*dfsv1.AddChunkReply,
 		f.oweSync(index - 1)
 	}
 	if err == nil {
-		err = f.syncOwed(ctx)
+		err = cmp.Or(f.syncOwed(ctx), f.restoreError())
 	}
 	if err != nil {
 		return nil, err
@@ -148,7 +149,7 @@ func (f *File) askToAdd(ctx context.Context, index int64) (reply *dfsv1.AddChunk
 	if appended > 0 {
 		defer f.announced.Store(true) // An earlier withdrawal could overtake the call.
 	}
-	_, err = f.t.Pending.ByInode(ctx, f.Caller, f.id, true,
+	_, err = f.byInode(ctx, true,
 		func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
 			reply, err = m.AddChunk(ctx, &dfsv1.AddChunkRequest{
 				Header: h, Inode: uint64(f.id), Index: index, NearServer: uint64(f.t.Masters.NearForPlacing()), Behind: stream, ObeysLimit: true,
@@ -227,13 +228,16 @@ func (f *File) askToWrite(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfsv
 		return nil, err
 	}
 	f.learnLimit(reply.GetWriteLimit())
-	return reply, f.syncOwed(ctx)
+	return reply, cmp.Or(f.syncOwed(ctx), f.restoreError())
 }
 
 // acked records an acknowledged mutation that ends at off in the chunk.
 func (f *File) acked(index int64, w *chunkio.Writer, off int64, res chunkio.Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.predatesRestore() { // Newer handles must not inherit the chunk.
+		return
+	}
 	f.ackedLocked(index, w, res)
 	if k := f.chunks[index]; k.writer == w && k.reach.advance(res.Version) {
 		k.reach.acked = max(k.reach.acked, off)

@@ -36,10 +36,20 @@ func (f *File) Confirm(ctx context.Context) error {
 	if err := f.Loss(); err != nil {
 		return err
 	}
-	if err := f.t.verify(ctx, f.id); err != nil {
+	if err := f.verify(ctx); err != nil {
 		return err
 	}
 	return f.confirmKnown()
+}
+
+// verify is Table.verify that also rules out a restore, which needs no unsynced writes to do harm.
+func (f *File) verify(ctx context.Context) error {
+	if f.writes {
+		if err := f.t.explainStamp(ctx); err != nil {
+			return err
+		}
+	}
+	return f.t.verify(ctx, f.id)
 }
 
 // confirmKnown is the part of Confirm that needs no server.
@@ -128,7 +138,7 @@ func (f *File) loseHandle() {
 // the file as it finds it, and gets no error. A read handle syncs only to confirm earlier writes.
 func (f *File) ReportLoss(ctx context.Context, synced error) error {
 	if synced == nil || f.Loss() != nil { // Otherwise the servers may be away.
-		synced = cmp.Or(synced, f.t.verify(ctx, f.id))
+		synced = cmp.Or(synced, f.verify(ctx))
 	}
 	if synced != nil && ctx.Err() != nil { // No program may get the error.
 		return synced
@@ -145,29 +155,30 @@ func (f *File) ReportLoss(ctx context.Context, synced error) error {
 }
 
 // TakeLosses calls report with each loss that no flush has reported, if its program matches. It
-// leaves out the files that have been removed.
+// leaves out the files that have been removed, unless a restore may have done that.
 func (t *Table) TakeLosses(ctx context.Context, match func(Program) bool, report func(dfs.InodeID, Program)) {
 	for _, id := range t.losses.all() {
-		list := slices.DeleteFunc(t.losses.awaiting(id, byFlush), func(l *loss) bool { return !match(l.Program) })
-		if len(list) > 0 && t.isRemoved(ctx, id) {
-			t.losses.forget(id)
-			continue
+		if slices.ContainsFunc(t.losses.awaiting(id, byFlush), func(l *loss) bool { return match(l.Program) }) && t.isRemoved(ctx, id) {
+			t.losses.reported(id, t.losses.awaiting(id, bySync|byFlush), bySync|byFlush)
 		}
+		list := slices.DeleteFunc(t.losses.awaiting(id, byFlush|byEndOfJob), func(l *loss) bool { return !match(l.Program) })
 		for _, l := range list {
 			report(id, l.Program)
 		}
-		t.losses.reported(id, list, byFlush)
+		t.losses.reported(id, list, byFlush|byEndOfJob)
 	}
 }
 
 // ConfirmAll verifies all files. It returns the number of those that still exist, and have a loss
-// that no sync has reported.
+// that no sync has reported. Each file that a restore has damaged or removed counts once.
 func (t *Table) ConfirmAll(ctx context.Context) (lost int, _ error) {
 	if err := t.verifyAll(ctx); err != nil {
 		return 0, err
 	}
 	for _, id := range t.losses.all() {
-		if len(t.losses.awaiting(id, bySync)) > 0 && !t.isRemoved(ctx, id) {
+		restored := t.losses.awaiting(id, byEndOfJob)
+		t.losses.reported(id, restored, byEndOfJob)
+		if len(restored) > 0 || len(t.losses.awaiting(id, bySync)) > 0 && !t.isRemoved(ctx, id) {
 			lost++
 		}
 	}

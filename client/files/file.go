@@ -36,6 +36,8 @@ type File struct {
 
 	program       atomic.Pointer[Program] // nil if the client itself writes
 	powerFailedAt uint64                  // guarded by mu: the latest power failure before the open
+	since         atomic.Uint64           // an index as of which the handle is valid (restored.go); 0 until it is attached
+	wrote         atomic.Bool             // it may have changed the file
 
 	closeTime time.Time // guarded by mu: the modification time that Close records; zero means now
 
@@ -207,6 +209,7 @@ func (f *File) attach(p *pending.File, a *metacache.Attr) {
 	defer f.mu.Unlock()
 	f.handles[f] = struct{}{}
 	f.powerFailedAt = f.t.Masters.PowerFailedAt()
+	f.since.Store(f.t.Masters.Seen())
 	f.learnLayoutLocked(a)
 }
 
@@ -277,6 +280,7 @@ func (f *File) change(ctx context.Context, do func(context.Context) error) error
 
 // underLocks runs a change of the file's bytes, guarded by any locks that the client holds on it.
 func (f *File) underLocks(ctx context.Context, do func(context.Context) error) error {
+	f.wrote.Store(true)
 	if err := f.completeOpen(ctx); err != nil {
 		return err
 	}
@@ -311,7 +315,7 @@ func (f *File) Close(ctx context.Context, ok bool, r *dfsv1.RenameRequest) (rena
 	f.cancelOpen()
 	if !f.isWriter() {
 		f.release(ctx)
-		return false, nil, nil
+		return false, nil, f.checkRestoreAtClose(ctx)
 	}
 	return f.closeWriter(ctx, r)
 }

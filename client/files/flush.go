@@ -51,6 +51,9 @@ func (t *Table) Flush(ctx context.Context) error {
 	if err := t.Pending.Await(ctx, masters.Flushed); err != nil {
 		return err
 	}
+	if err := t.catchUpForFlush(ctx); err != nil {
+		return err
+	}
 	var g errgroup.Group
 	g.SetLimit(syncsAtOnce)
 	for _, user := range t.Pending.Users() {

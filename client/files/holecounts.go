@@ -87,7 +87,7 @@ func (f *File) reportCounts(ctx context.Context) ([]*dfsv1.HoleCount, error) {
 		if !more {
 			return counts, nil
 		}
-		_, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, true,
+		_, err := f.byInode(ctx, true,
 			func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
 				return m.CommitLength(ctx, &dfsv1.CommitLengthRequest{Header: h, Inode: uint64(f.id), Counts: counts})
 			})

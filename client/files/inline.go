@@ -40,7 +40,7 @@ func (f *File) writeInline(ctx context.Context, p []byte, off int64, appends boo
 		return off, nil
 	}
 	var reply *dfsv1.WriteInlineReply
-	_, err := f.t.Pending.ByInode(f.t.changing(ctx, f.id), f.Caller, f.id, false,
+	_, err := f.byInode(f.t.changing(ctx, f.id), false,
 		func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
 			reply, err = m.WriteInline(ctx, &dfsv1.WriteInlineRequest{Header: h, Inode: uint64(f.id), Offset: off, Data: p, Append: appends})
 			return reply, err

@@ -35,6 +35,9 @@ func (f *File) beginRecord(ctx context.Context, last bool) (modified, needed boo
 			return f.modified, false, err
 		}
 	}
+	if f.restoreError() != nil { // Any unrecorded writes are those of newer handles.
+		return false, false, nil
+	}
 	if modified = f.modified; !modified && !(f.tailOpen && last) {
 		return false, false, nil
 	}
@@ -72,7 +75,7 @@ func (f *File) record(ctx context.Context, modifiedAt func() time.Time) error {
 	defer f.Locks.Fence(ctx)
 	modified, needed, err := f.beginRecord(ctx, false) // a later change of the mtime must follow any record in progress
 	if !needed {
-		return cmp.Or(err, f.Failure())
+		return cmp.Or(err, f.Failure(), f.checkRestoreAtClose(ctx))
 	}
 	p := f.pause(false)
 	at := modifiedAt()
@@ -169,7 +172,7 @@ func (f *File) replaceSetTime(ctx context.Context) error {
 	if err := f.Await(ctx, masters.Flushed); err != nil { // a record ends the wait for a small file's first bytes
 		return err
 	}
-	_, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, true,
+	_, err := f.byInode(ctx, true,
 		func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
 			return m.CommitLength(ctx, &dfsv1.CommitLengthRequest{Header: h, Inode: uint64(f.id), Modified: true})
 		})
@@ -203,7 +206,7 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 		}
 		f.release(ctx)
 		if !modified {
-			err = nil
+			err = f.checkRestoreAtClose(ctx)
 		}
 		return false, nil, err
 	}
@@ -230,7 +233,7 @@ func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed
 	}
 	renamed = r != nil && refusal == nil && err == nil
 	if !modified {
-		err = nil
+		err = f.restoreError()
 	} else {
 		err = cmp.Or(err, f.Loss())
 	}
@@ -291,7 +294,7 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 			}
 			end, counts, closing = written{}, nil, false
 		}
-		_, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, true,
+		_, err := f.byInode(ctx, true,
 			func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
 				reply, err := m.CommitLength(ctx, &dfsv1.CommitLengthRequest{
 					Header: h, Inode: uint64(f.id), Length: end.off, Chunk: uint64(end.chunk),

@@ -36,6 +36,10 @@ type report uint64
 const (
 	bySync report = 1 << iota
 	byFlush
+	// byEndOfJob is a flush or ConfirmAll, even if the file no longer exists. Only a restore needs it.
+	byEndOfJob
+
+	byAny = bySync | byFlush | byEndOfJob
 )
 
 // reportsOfALoss returns the reports that a new loss awaits.
@@ -77,6 +81,18 @@ func (l *losses) awaiting(id dfs.InodeID, by report) (list []*loss) {
 	return list
 }
 
+// awaitsEndOfJob reports whether any loss of a user awaits that report.
+func (l *losses) awaitsEndOfJob(uid uint32) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, list := range l.files {
+		if slices.ContainsFunc(list, func(one *loss) bool { return one.UID == uid && one.awaited&byEndOfJob != 0 }) {
+			return true
+		}
+	}
+	return false
+}
+
 // reported records that some losses of a file have got reports.
 func (l *losses) reported(id dfs.InodeID, list []*loss, by report) {
 	if len(list) == 0 {
@@ -103,7 +119,7 @@ func (l *losses) reported(id dfs.InodeID, list []*loss, by report) {
 
 // forget ends the losses of a file whose content is gone.
 func (l *losses) forget(id dfs.InodeID) {
-	l.reported(id, l.awaiting(id, bySync|byFlush), bySync|byFlush)
+	l.reported(id, l.awaiting(id, byAny), byAny)
 }
 
 // refuses reports whether the losses of ended programs still keep their file from replacing

@@ -120,6 +120,7 @@ func (t *Table) Restore(state *statefile.File) (handles []Restored) {
 	for _, r := range losses { // only now, because this process may die too
 		unsent.Remove(r)
 	}
+	t.Restored() // the client may have a session already
 	return handles
 }
 
@@ -137,6 +138,8 @@ func (t *Table) restore(r statefile.Record) Restored {
 	// Without chunks the file counts as inline, so the first read asks the leader for its layout.
 	f := t.open(o, &metacache.Attr{ID: id, Inode: namespace.Inode{Mode: h.Type, ChunkSizeLog2: uint32(layout >> 32)}})
 	f.Locks = t.Locks.Reopen(id, &f.abandoned, r.Get(savedBegun))
+	f.since.Store(max(1, t.Masters.InheritedSince()))
+	f.wrote.Store(h.Writes)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.saved, f.unnamed = r, flags&flagUnnamed != 0

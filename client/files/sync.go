@@ -80,8 +80,11 @@ func (in *inode) syncVerified(ctx context.Context, all bool) error {
 	if err := in.t.verify(ctx, in.id); err != nil {
 		return err
 	}
-	r := in.t.atRisk.of(in.id)
+	r, restoredAt := in.t.atRisk.of(in.id), in.t.Masters.RestoredAt()
 	err := in.sync(ctx, all, r)
+	if in.t.Masters.RestoredAt() != restoredAt { // Its errors must not reach newer handles.
+		return errRestored(in.id)
+	}
 	if errors.Is(err, dfserr.ErrUnsyncedLost) {
 		in.t.lose(r)
 	}
@@ -181,6 +184,9 @@ func (in *inode) endRound(written map[int64]openChunk, err error) {
 			if k != nil && k.writer == was.writer && !was.count.doubted {
 				k.syncedSeq = max(k.syncedSeq, was.count.seq)
 			}
+			continue
+		}
+		if k == nil && uint64(was.writer.Location().Version) < in.t.Masters.RestoredAt() {
 			continue
 		}
 		if k == nil { // it may have been evicted meanwhile

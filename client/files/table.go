@@ -146,6 +146,9 @@ func (t *Table) askChunks(ctx context.Context, req *dfsv1.GetChunksRequest) (*df
 		if err == nil && req.GetForWrite() {
 			err = t.Masters.CheckRound(req.GetSession())
 		}
+		if dfserr.IsGone(err) && t.atRisk.of(id).file != nil { // An error has no stamp, and a restore may be its cause.
+			err = cmp.Or(t.catchUp(ctx), err)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -30,6 +30,9 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 	if err := f.completeOpen(ctx); err != nil { // before grow, which the writes that it waits for may need
 		return err
 	}
+	if err := f.t.catchUp(ctx); err != nil {
+		return err
+	}
 	if err := f.Await(ctx, masters.Logged); err != nil {
 		return err
 	}

@@ -39,6 +39,9 @@ func (t *Table) verify(ctx context.Context, id dfs.InodeID) error {
 			// tries again.
 			t.Tasks.Go(func() { _ = t.verifyAll(t.Tasks.Life) })
 		}
+		if err := t.explainStamp(ctx); err != nil {
+			return err
+		}
 		unlock, err := t.verifying.Lock(ctx, id)
 		if err != nil {
 			return err
@@ -81,7 +84,8 @@ type earlierWrites struct{ *File }
 // Intact implements chunkio.EarlierWrites.
 func (f earlierWrites) Intact() (checkedAt uint64, wake <-chan struct{}, err error) {
 	checkedAt = f.t.Masters.PowerFailedAt()
-	inDoubt := f.t.atRisk.inDoubt(f.id) // first, because a loss marks the handles before it ends the doubt
+	// This comes first, because a loss marks the handles before it ends the doubt.
+	inDoubt := f.t.Masters.MayBeRestored() || f.t.atRisk.inDoubt(f.id)
 	switch {
 	case f.Loss() != nil:
 		return 0, nil, f.Loss()
@@ -101,7 +105,10 @@ func (in *inode) verifySoon() <-chan struct{} {
 		}
 	}
 	in.t.Tasks.Go(func() {
-		err := in.t.verify(in.t.Tasks.Life, in.id)
+		err := in.t.explainStamp(in.t.Tasks.Life)
+		if err == nil {
+			err = in.t.verify(in.t.Tasks.Life, in.id)
+		}
 		in.verified.Store(nil)
 		if err == nil {
 			close(done)
@@ -115,7 +122,10 @@ func (in *inode) verifySoon() <-chan struct{} {
 func (t *Table) syncRisk(ctx context.Context, r risk) error {
 	err := t.syncChunks(ctx, r.id, r.since)
 	if err == nil && r.inDoubt() {
-		err = unlessGone(t.askPrimaries(ctx, r))
+		if err = t.askPrimaries(ctx, r); dfserr.IsGone(err) {
+			t.vanished(r)
+			err = nil
+		}
 	}
 	if err == nil {
 		t.atRisk.synced(r, everyChunk)
@@ -140,8 +150,11 @@ func (t *Table) askPrimaries(ctx context.Context, r risk) error {
 		}
 		for ; len(writes) > 0 && writes[0].index < first+count; writes = writes[1:] {
 			w := writes[0]
-			// A chunk is missing after a truncation, or after a loss that the leader has listed.
-			if l, ok := located[w.chunk]; ok && !w.requiredBy(l, reply.GetAttr()) {
+			// A chunk is missing after a truncation, after a loss that the leader has listed, or
+			// because the restored masters do not know it.
+			if l, ok := located[w.chunk]; !ok && w.since < t.Masters.RestoredAt() {
+				return cmp.Or(g.Wait(), errLostWrites(r.id))
+			} else if ok && !w.requiredBy(l, reply.GetAttr()) {
 				g.Go(func() error { return unlessGone(t.Chunks.SyncAcked(ctx, l, w.last)) })
 			}
 		}

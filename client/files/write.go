@@ -237,6 +237,7 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 		return false, nil
 	}
 	f.wantsWriteBack.Store(true)
+	f.wrote.Store(true)
 	f.outdated()
 	defer f.outdated()
 	f.t.Contents.Writing(f.id, f, off)

@@ -87,5 +87,7 @@ func (f *File) zeroChunks(ctx context.Context, off, end int64) error {
 func (f *File) zeroed(index int64, w *chunkio.Writer, res chunkio.Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.ackedLocked(index, w, res)
+	if !f.predatesRestore() { // as in acked
+		f.ackedLocked(index, w, res)
+	}
 }

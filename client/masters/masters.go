@@ -162,6 +162,8 @@ type Conn struct {
 	cluster       atomic.Uint64          // cluster id from the first master that reported one
 	seen          async.Highest          // highest Raft index in any reply; later reads must reflect it
 	powerFailedAt async.Highest          // the latest power failure in any reply
+	restoredAt    async.Highest          // see RestoredAt
+	noRestoreUpTo async.Highest          // restoredAt covers the power failures up to this index
 	failed        atomic.Pointer[error]  // why the latest attempt got no answer; nil if it got one
 	reporting     atomic.Bool            // reportUnreachable is running
 	voters        atomic.Pointer[voters] // from the leader's latest reply to Witness

@@ -28,6 +28,8 @@ type Session struct {
 	renewals chan chan<- bool // takes the requests of Renew to the stream
 	record   statefile.Record // guarded by Conn.mu
 
+	streamBroken atomic.Bool // a stream has ended, and no later one has been answered
+
 	until     atomic.Pointer[boottime.Instant] // written under Conn.mu: the earliest time at which it can expire
 	confirmed context.Context                  // guarded by Conn.mu: ends at until, or when the session is lost
 	unconfirm context.CancelFunc               // guarded by Conn.mu: ends confirmed
@@ -88,6 +90,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	if want := m.cfg.ClusterID; want != 0 && dfs.ClusterID(reply.GetClusterId()) != want {
 		return nil, dfserr.Errorf(dfserr.ErrWrongCluster, "the masters belong to cluster %s, not %s", dfs.ClusterID(reply.GetClusterId()), want)
 	}
+	m.learnRestore(reply)
 	m.near.Store(nearOf(reply))
 	if m.cfg.Rack != "" && reply.GetNearRack() == "" {
 		m.cfg.Logger.Warn("no chunkserver is in this machine's rack: check its name against 'dfs admin report'", "rack", m.cfg.Rack)

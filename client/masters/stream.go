@@ -66,6 +66,7 @@ func (m *Conn) keepAlive(ctx context.Context, s *Session) {
 	for {
 		held := m.login.held()
 		err := m.renew(ctx, s, p)
+		s.streamBroken.Store(true)
 		if ctx.Err() != nil {
 			return
 		}
@@ -416,6 +417,8 @@ func (st *stream) answer(r *dfsv1.KeepAliveReply) error {
 	st.late.Stop()
 	st.m.silentSince.Store(nil)
 	st.answered()
+	st.s.streamBroken.Store(false)
+	st.m.noRestoreUpTo.Raise(r.GetPowerFailedAt()) // a restore would have ended the session
 	st.m.learn(r)
 	if near := r.GetNearQuota(); len(near) > 0 {
 		st.m.holder.NearQuota(dfs.Recast[dfs.InodeID](near))

@@ -264,7 +264,9 @@ func (o op) raiseLevel(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "raise the level to %d: there is no cluster", r.GetLevel())
 	}
 	if r.GetLevel() > c.GetLevel() {
-		o.t.dirty.set(schema.KeyCluster, &dfsv1.ClusterRecord{ClusterId: c.GetClusterId(), FormattedAtNs: c.GetFormattedAtNs(), Level: r.GetLevel()})
+		o.t.dirty.set(schema.KeyCluster, &dfsv1.ClusterRecord{
+			ClusterId: c.GetClusterId(), FormattedAtNs: c.GetFormattedAtNs(), Level: r.GetLevel(), RestoredAt: c.GetRestoredAt(),
+		})
 	}
 	if c.GetLevel() < LevelServerIndex && r.GetLevel() >= LevelServerIndex {
 		err = o.t.beginServerIndex()

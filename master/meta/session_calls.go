@@ -49,7 +49,7 @@ func (s *Service) OpenSession(ctx context.Context, r *dfsv1.OpenSessionRequest) 
 	near := cmp.Or(dfs.ServerID(r.GetNearServer()), s.replicas.Fleet.ServerOn(rpc.CallerHost(ctx)))
 	reply := &dfsv1.OpenSessionReply{
 		Session: res.GetSession(), TtlMs: s.sessionTTL.Milliseconds(), ClusterId: uint64(s.Cluster), Index: res.GetIndex(),
-		NearServer: uint64(near), NearRack: s.replicas.Fleet.Rack(near), Masters: s.MasterAddrs(),
+		NearServer: uint64(near), NearRack: s.replicas.Fleet.Rack(near), Masters: s.MasterAddrs(), RestoredAt: s.replicas.RestoredAt,
 	}
 	if near == 0 && r.GetRack() != "" {
 		if reply.RackServers = s.replicas.Fleet.InRack(r.GetRack()); len(reply.GetRackServers()) > 0 {

@@ -481,6 +481,7 @@ func (r *restorer) pair(key, value []byte) error {
 		case *dfsv1.TokenRecord:
 			r.Access.limitToken(key, v, r.Now.UnixNano())
 		case *dfsv1.ClusterRecord:
+			v.RestoredAt = uint64(r.Index)
 			r.raiseLevel(v)
 			if len(r.protected) > 0 {
 				v.Level = max(v.GetLevel(), schema.LevelRestoredIn)

@@ -75,10 +75,11 @@ type Env struct {
 	Calls   *chunkcalls.Caller
 	// Locks has a lock for each chunk. A goroutine holds it while it changes the chunk's
 	// configuration or deletes its replicas.
-	Locks   async.KeyedLocks[dfs.ChunkID]
-	BeganAt dfs.Index       // the applied index at the start of the term
-	Level   uint32          // the apply level of the term
-	Context context.Context // ends with the term
+	Locks      async.KeyedLocks[dfs.ChunkID]
+	BeganAt    dfs.Index       // the applied index at the start of the term
+	RestoredAt uint64          // as in ClusterRecord
+	Level      uint32          // the apply level of the term
+	Context    context.Context // ends with the term
 
 	settings      atomic.Pointer[settings.Values]
 	powerFailedAt async.Highest
@@ -111,6 +112,10 @@ func New(ctx context.Context, cfg Config, meta records.Metadata) (*Env, error) {
 	if e.Level, err = v.Level(); err != nil {
 		return nil, err
 	}
+	if e.RestoredAt, err = v.RestoredAt(); err != nil {
+		return nil, err
+	}
+	e.powerFailedAt.Raise(e.RestoredAt) // so that every reply makes a client check its writes
 	e.BeganAt = v.Index()
 	e.Calls = chunkcalls.New(cfg.Pool, cfg.Permits, e.Fleet, e.Records, e.Settings)
 	return e, nil

@@ -3468,7 +3468,8 @@ type ClusterRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	FormattedAtNs int64                  `protobuf:"varint,2,opt,name=formatted_at_ns,json=formattedAtNs,proto3" json:"formatted_at_ns,omitempty"`
-	Level         uint32                 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"` // the current apply level (docs/design/metadata.md)
+	Level         uint32                 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`                              // the current apply level (docs/design/metadata.md)
+	RestoredAt    uint64                 `protobuf:"varint,60,opt,name=restored_at,json=restoredAt,proto3" json:"restored_at,omitempty"` // the index at which release 0.9.0 or a later one last restored the state; 0 if never
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3520,6 +3521,13 @@ func (x *ClusterRecord) GetFormattedAtNs() int64 {
 func (x *ClusterRecord) GetLevel() uint32 {
 	if x != nil {
 		return x.Level
+	}
+	return 0
+}
+
+func (x *ClusterRecord) GetRestoredAt() uint64 {
+	if x != nil {
+		return x.RestoredAt
 	}
 	return 0
 }
@@ -4247,12 +4255,14 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\fcoded_chunks\x18\r \x01(\x03R\vcodedChunks\x12\x1f\n" +
 	"\vcoded_bytes\x18\x0e \x01(\x03R\n" +
 	"codedBytes\x12%\n" +
-	"\x0efragment_bytes\x18\x0f \x01(\x03R\rfragmentBytes\"l\n" +
+	"\x0efragment_bytes\x18\x0f \x01(\x03R\rfragmentBytes\"\x8d\x01\n" +
 	"\rClusterRecord\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12&\n" +
 	"\x0fformatted_at_ns\x18\x02 \x01(\x03R\rformattedAtNs\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"\xd6\x03\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\x12\x1f\n" +
+	"\vrestored_at\x18< \x01(\x04R\n" +
+	"restoredAt\"\xd6\x03\n" +
 	"\vTokenRecord\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x17\n" +
