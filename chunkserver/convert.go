@@ -85,7 +85,8 @@ func (s *Server) decodeChunk(ctx context.Context, req *dfsv1.DecodeChunkRequest)
 	return &dfsv1.DecodeChunkReply{}, err
 }
 
-// RenewReplica durably raises the version of a stray, and keeps its pins.
+// RenewReplica durably raises the version of a stray, and keeps its pins. It also marks the
+// fragments of a stripe that is being decoded.
 func (h *handlers) RenewReplica(ctx context.Context, req *dfsv1.RenewReplicaRequest) (*dfsv1.RenewReplicaReply, error) {
 	c, err := h.srv.chunks.acquire(dfs.ChunkID(req.GetChunk()))
 	if err != nil {
@@ -98,6 +99,9 @@ func (h *handlers) RenewReplica(ctx context.Context, req *dfsv1.RenewReplicaRequ
 	defer c.unlock()
 	version := dfs.Version(req.GetVersion())
 	rep, state, err := c.inspect(version)
+	if req.GetFormer() { // No snapshot pins a fragment, so a pin can serve as the mark.
+		state.Pins = []dfs.Index{dfs.Index(version)}
+	}
 	if err == nil {
 		err = rep.SetVersion(version, state.Pins...)
 	}

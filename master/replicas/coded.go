@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"dfs/internal/dfs"
@@ -64,6 +65,9 @@ func (rs *Replicas) fragmentRemnants(id dfs.ChunkID, r *chunks.Record) []Remnant
 // mayBeRead reports whether enough of a coded chunk's remnants are available that it can be read,
 // at least in part, or will be after repair.
 func mayBeRead(r *chunks.Record, all []Remnant) bool {
+	if r.Coded.Withheld() {
+		return false
+	}
 	n := 0
 	for _, m := range all {
 		if m.available() && m.defect < repairer.DefectMissing {
@@ -82,12 +86,35 @@ func (rs *Replicas) revertToStray(ctx context.Context, id dfs.ChunkID, r *chunks
 	}
 	best, end, refusal := rs.bestOf(ctx, id, strays)
 	if !coder.Covers(end, &r.Coded.Stripe) {
+		if fragments := rs.withheldFragments(id, r); len(fragments) > 0 && refusal == "" {
+			return rs.revertToStripe(ctx, r, fragments, plan)
+		}
 		return nil, cmp.Or(refusal, tooFewFragments(id, r)), nil
 	}
 	if !plan {
 		err = rs.Coder.Revert(ctx, id, best.ID)
 	}
 	return best, "", err
+}
+
+// withheldFragments returns the available fragments of a stripe that a restore has withheld.
+func (rs *Replicas) withheldFragments(id dfs.ChunkID, r *chunks.Record) []Remnant {
+	if r.Coded == nil || !r.Coded.Withheld() {
+		return nil
+	}
+	return slices.DeleteFunc(rs.remnants(id, r), func(m Remnant) bool { return !m.available() })
+}
+
+// revertToStripe makes a chunk continue with those fragments.
+func (rs *Replicas) revertToStripe(ctx context.Context, r *chunks.Record, fragments []Remnant, plan bool) (taken *Remnant, refusal string, err error) {
+	var servers []dfs.ServerID
+	for _, m := range fragments {
+		servers = append(servers, m.ID)
+	}
+	if !plan {
+		err = rs.Coder.AcceptStripe(ctx, r.Coded.ID, servers)
+	}
+	return &fragments[0], "", err
 }
 
 // tooFewFragments explains why a revert cannot help a coded chunk that cannot be read.

@@ -110,5 +110,6 @@ func (rs *Replicas) Remains(id dfs.ChunkID, r *chunks.Record) (all []Remnant, re
 	slices.SortStableFunc(all, func(a, b Remnant) int { return cmp.Compare(a.defect, b.defect) })
 	all = records.Preferring(all, Remnant.available)
 	hasStray := r.Coded != nil && !mayBeRead(r, all) && slices.ContainsFunc(rs.remnants(id, &chunks.Record{}), Remnant.available)
+	hasStray = hasStray || len(rs.withheldFragments(id, r)) > 0
 	return all, hasStray || rs.needsRevert(id, r, all) || damagedFragment(r, all) != nil || rs.mayEmpty(id, r, all) && !rs.canContinue(id, r, all)
 }

@@ -140,6 +140,8 @@ func (s *stripeSurvey) choose(id dfs.ChunkID, rec *chunks.Record, replicas []*df
 		where = append(where, "inode", uint64(rec.Inode), "offset", rec.Index<<rec.ChunkSizeLog2)
 	}
 	switch {
+	case (&chunks.Coding{Servers: f.Replicas}).Withheld():
+		s.warn(&s.unreadable, "a coded chunk lacks fragments or may have newer replicas, and stays unreadable; 'dfs admin fsck /' names its file", where...)
 	case f.Stale:
 		s.warn(&s.unreadable, "too few fragments of a coded chunk were found; 'dfs admin fsck /' names its file", where...)
 	case s.anyLost && s.discarded[f.Stripe.ID]:

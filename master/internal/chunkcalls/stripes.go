@@ -61,6 +61,15 @@ func (ca *Caller) RenewReplica(ctx context.Context, server dfs.ServerID, id dfs.
 	})
 }
 
+// MarkFormer has a server record in its fragment that the stripe is being decoded. Release 0.8.0
+// records nothing.
+func (ca *Caller) MarkFormer(ctx context.Context, server dfs.ServerID, stripe dfs.ChunkID, version dfs.Version) error {
+	return ca.convert(ctx, server, 0, func(ctx context.Context, c dfsv1.ChunkClient) error {
+		_, err := c.RenewReplica(ctx, &dfsv1.RenewReplicaRequest{Chunk: uint64(stripe), Version: uint64(version), Former: true})
+		return err
+	})
+}
+
 // Sources returns the addresses of servers, with permits for reader to read their logs with an id.
 func (ca *Caller) Sources(id dfs.ChunkID, reader dfs.ServerID, servers []dfs.ServerID) []*dfsv1.ServerAddr {
 	config := &dfsv1.ChunkConfig{}

@@ -14,6 +14,7 @@
 //   - The replicas of a coded chunk are deleted only after all its fragments have been confirmed
 //     again since the second commit.
 //   - A server that no longer answers for a chunk is fenced before the chunk can be written.
+//   - So many fragments have the mark of a decode by then that the others cannot pass for current.
 //
 // # Locks and goroutines
 //

@@ -171,6 +171,11 @@ func (c *Coder) decode(ctx context.Context, id dfs.ChunkID, r *chunks.Record, ta
 		return err
 	}
 	if stored, corrupt, err = c.storeReplicas(ctx, id, r, targets, refused); err == nil {
+		if err = c.markFormer(ctx, r); c.isAccepted(id) { // what is left of such a stripe may be unwritable
+			err = nil
+		}
+	}
+	if err == nil {
 		err = c.finishDecode(ctx, id, r, stored, class)
 	}
 	release()

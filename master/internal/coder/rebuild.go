@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"dfs/internal/dfs"
+	"dfs/master/chunks"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -17,6 +18,18 @@ func (c *Coder) Rebuild(ctx context.Context, stripe dfs.ChunkID, expect dfs.Vers
 	if err != nil {
 		return err
 	}
+	r, err := c.Records.Chunk(s.Fragments.Chunk)
+	if err == nil && r.Coded != nil && r.Coded.Withheld() {
+		err = c.checkCurrent(ctx, s.Fragments.Chunk, r.Coded)
+	}
+	if err != nil {
+		return err
+	}
+	return c.rebuild(ctx, stripe, &s, index, target, share)
+}
+
+// rebuild is Rebuild for the stripe's record s, even if the stripe is withheld.
+func (c *Coder) rebuild(ctx context.Context, stripe dfs.ChunkID, s *chunks.Record, index int, target dfs.ServerID, share dfs.Share) error {
 	id := s.Fragments.Chunk
 	r, err := c.Records.Chunk(id)
 	if err != nil {
@@ -27,7 +40,7 @@ func (c *Coder) Rebuild(ctx context.Context, stripe dfs.ChunkID, expect dfs.Vers
 		return err
 	}
 	process := c.processes(target)[0]
-	version, err := c.renew(ctx, stripe, expect)
+	version, err := c.renew(ctx, stripe, s.Version)
 	if err != nil {
 		release()
 		return err

@@ -60,6 +60,7 @@ func (c *Coder) rescue(ctx context.Context, id dfs.ChunkID, server dfs.ServerID,
 	if err := c.Calls.RenewReplica(ctx, server, id, r.Version); err != nil {
 		return err
 	}
+	_ = c.markFormer(ctx, &r) // the stripe has lost too many fragments to insist
 	if err = c.checkTargets(holder...); err == nil {
 		err = c.finishDecode(ctx, id, &r, []dfs.ServerID{server}, r.Class)
 	}
@@ -100,7 +101,7 @@ func lastOf(state *dfsv1.ReplicaState) chunks.Mutation {
 // A mutation that the stripe lacks was never acknowledged if it is from before the encode. If it is
 // from afterwards, a restore has brought the stripe's record back. Any absent server may then have
 // a still later one. The stray must also fit the file's length and snapshots, which only a restore
-// can adjust.
+// can adjust. A replica from before the encode is no more current than a withheld stripe.
 func (c *Coder) checkNewest(ctx context.Context, id dfs.ChunkID, s *chunks.Coding, state *dfsv1.ReplicaState) error {
 	stripe, err := c.Records.Chunk(s.ID)
 	if err != nil {
@@ -108,9 +109,10 @@ func (c *Coder) checkNewest(ctx context.Context, id dfs.ChunkID, s *chunks.Codin
 	}
 	last, encodedAt := lastOf(state), dfs.Version(stripe.Birth)
 	fits := last == s.Last
-	if last.Version > encodedAt {
+	if last.Version > encodedAt || s.Withheld() {
 		absent := func(sv cluster.Server) bool { return sv.State != cluster.Live || !sv.Reported }
-		fits = !slices.ContainsFunc(c.Fleet.Servers(), absent) && !flaw.Any(state, flaw.Stale) &&
+		later := last.Version > encodedAt || fits && dfs.Version(state.GetVersion()) > encodedAt
+		fits = later && !slices.ContainsFunc(c.Fleet.Servers(), absent) && !flaw.Any(state, flaw.Stale) &&
 			len(state.GetPins()) == 0 && dfs.Version(state.GetCutVersion()) == s.TruncateVersion
 	}
 	fits = fits && state.GetLength() == s.Length

@@ -50,16 +50,20 @@ func (c *Coder) mayRescueLater(server dfs.ServerID, err error) bool {
 	return known && s.State != cluster.Dead
 }
 
+// isAccepted reports whether an administrator has ordered the decode in progress.
+func (c *Coder) isAccepted(id dfs.ChunkID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.decodes[id].accepted
+}
+
 // allowedLoss returns how many bytes the decode in progress may give up, and which servers. By
 // itself it gives up nothing while a stray, a failed disk or an absent one may have the bytes, and
 // never a whole fragment. The chunkservers give up a block only after all other servers of the
 // stripe have answered.
 func (c *Coder) allowedLoss(id dfs.ChunkID, r *chunks.Record) (bytes int64, servers []uint64) {
-	c.mu.Lock()
-	accepted := c.decodes[id].accepted
-	c.mu.Unlock()
 	states := c.Fleet.States()
-	if accepted {
+	if c.isAccepted(id) {
 		for _, id := range r.Coded.Servers {
 			if s, known := states[id]; !known || s.State == cluster.Dead {
 				servers = append(servers, uint64(id))

@@ -3,10 +3,13 @@
 // chunk also depends on its record and its other replicas, and package repairer judges that.
 package flaw
 
-import dfsv1 "dfs/proto/dfs/v1"
+import (
+	"dfs/internal/dfs"
+	dfsv1 "dfs/proto/dfs/v1"
+)
 
 // Set is a set of flaws of one replica or fragment.
-type Set uint8
+type Set uint16
 
 const (
 	NotValid   Set = 1 << iota // it is corrupt, is still catching up, or has an unknown state
@@ -17,6 +20,7 @@ const (
 	Torn                       // recovery has cut off a torn tail, and it has not caught up since
 	Discarded                  // it is garbage, and stays only until its space is needed
 	Uncompared                 // its server has not compared it with the other replicas since it started
+	Former                     // it is a fragment of a stripe that may have been decoded
 )
 
 // Of returns the flaws of a log. A nil log has only NotValid.
@@ -34,6 +38,7 @@ func Of(log *dfsv1.ReplicaState) (s Set) {
 	add(Torn, log.GetTorn())
 	add(Discarded, log.GetDiscarded())
 	add(Uncompared, log.GetUncompared())
+	add(Former, dfs.ChunkID(log.GetChunk()).IsStripe() && len(log.GetPins()) > 0)
 	return s
 }
 

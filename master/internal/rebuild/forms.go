@@ -22,6 +22,7 @@ type FoundStripe struct {
 	chunks.Stripe             // only the ID is set if no header is readable
 	Chunk         dfs.ChunkID // 0 in that case
 	Discarded     bool        // a server had marked its fragment as garbage
+	marked        bool        // a fragment has the mark of a decode
 	fragments     []fragment
 }
 
@@ -68,7 +69,7 @@ func NewFoundStripe(id dfs.ChunkID, states []*dfsv1.ReplicaState) FoundStripe {
 		if h := s.GetFragment(); int(h.GetIndex()) < len(found.CRCs) && proto.Equal(h.GetStripe(), common) {
 			f.index, f.intact = int(h.GetIndex()), intact(s)
 		}
-		found.fragments = append(found.fragments, f)
+		found.fragments, found.marked = append(found.fragments, f), found.marked || flaw.Any(s, flaw.Former)
 	}
 	return found
 }
@@ -81,7 +82,8 @@ func describes(m *dfsv1.Stripe, id dfs.ChunkID) bool {
 }
 
 // AsRecorded reports whether the stripe is as its record lists it, as far as the present servers
-// can tell: each of those has its own fragment intact, and no other server has one.
+// can tell: each of those has its own fragment intact, and no other server has one. They also
+// prove that it was not decoded.
 func (s *FoundStripe) AsRecorded(servers []dfs.ServerID, present Present) bool {
 	expected := 0
 	for _, server := range servers {
@@ -89,7 +91,8 @@ func (s *FoundStripe) AsRecorded(servers []dfs.ServerID, present Present) bool {
 			expected++
 		}
 	}
-	return len(s.fragments) == expected && !slices.ContainsFunc(s.fragments, func(f fragment) bool {
+	current := !s.marked && chunks.ProvesNoDecode(s.Code, expected)
+	return current && len(s.fragments) == expected && !slices.ContainsFunc(s.fragments, func(f fragment) bool {
 		return !f.intact || slices.Index(servers, f.server) != f.index
 	})
 }
@@ -100,9 +103,21 @@ type candidate struct {
 	intact    int         // the number of different fragments that were found intact
 	found     int         // the same, but with damaged ones
 	encodedAt dfs.Version // a replica with a higher version is from after the encode
+	marked    bool        // as in FoundStripe
 }
 
 func (c *candidate) readable() bool { return c.intact >= c.Code.Data }
+
+// current reports whether the fragments prove that the chunk was not decoded.
+func (c *candidate) current() bool { return !c.marked && chunks.ProvesNoDecode(c.Code, c.found) }
+
+// withhold lists no server for any fragment.
+func (c *candidate) withhold() {
+	c.Servers, c.found = make([]dfs.ServerID, c.Code.Fragments()), 0
+	for i := range c.Servers {
+		c.Servers[i] = dfs.NoServer(i)
+	}
+}
 
 // arrange lists a server for each fragment. recorded is the list in the backup, if it has one.
 //
@@ -111,7 +126,7 @@ func (c *candidate) readable() bool { return c.intact >= c.Code.Data }
 // server only if that is present and has no other. Otherwise it gets dfs.NoServer. If its real
 // server returns, repair finds a stray there, and asks for its index.
 func (s *FoundStripe) arrange(recorded []dfs.ServerID, present Present) candidate {
-	c := candidate{Coding: chunks.Coding{Stripe: s.Stripe, Servers: make([]dfs.ServerID, s.Code.Fragments())}}
+	c := candidate{Coding: chunks.Coding{Stripe: s.Stripe, Servers: make([]dfs.ServerID, s.Code.Fragments())}, marked: s.marked}
 	for i := range c.Servers {
 		listed := dfs.NoServer(i)
 		if i < len(recorded) && present(recorded[i]) {
@@ -192,10 +207,22 @@ func Choose(rec *chunks.Record, replicas []*dfsv1.ReplicaState, stripes []FoundS
 	if len(replicas) > 0 && replicasWin(rec, replicas, &c) {
 		return replicated, true
 	}
+	if !c.current() && !slices.ContainsFunc(replicas, c.confirmedBy) {
+		c.withhold()
+	}
 	return Found{
 		Stripe: &c.Stripe, Replicas: c.Servers, Length: c.Length, Written: true,
 		WrittenAt: c.Last.Version, TruncatedAt: c.TruncateVersion, Stale: c.found < c.Code.Data,
 	}, true
+}
+
+// confirmedBy reports whether a replica is from a decode of the stripe, and was not written since.
+func (c *candidate) confirmedBy(s *dfsv1.ReplicaState) bool {
+	return lastMutation(s) == c.Last && dfs.Version(s.GetVersion()) > c.encodedAt && !flaw.Any(s, flaw.Stale)
+}
+
+func lastMutation(s *dfsv1.ReplicaState) chunks.Mutation {
+	return chunks.Mutation{Version: dfs.Version(s.GetLastVersion()), Seq: dfs.Seq(s.GetSeq())}
 }
 
 // replicasWin reports whether a chunk continues with its replicas instead of its best stripe.
@@ -205,7 +232,7 @@ func Choose(rec *chunks.Record, replicas []*dfsv1.ReplicaState, stripes []FoundS
 func replicasWin(rec *chunks.Record, replicas []*dfsv1.ReplicaState, c *candidate) bool {
 	var same []*dfsv1.ReplicaState
 	for _, s := range replicas {
-		last := chunks.Mutation{Version: dfs.Version(s.GetLastVersion()), Seq: dfs.Seq(s.GetSeq())}
+		last := lastMutation(s)
 		switch order := compareMutations(last, c.Last); {
 		case last.Seq == 0:
 		case order > 0:
@@ -223,7 +250,7 @@ func replicasWin(rec *chunks.Record, replicas []*dfsv1.ReplicaState, c *candidat
 		}
 	}
 	switch {
-	case len(same) == 0:
+	case len(same) == 0, c.marked && !later: // replicas from before the encode prove no more than the stripe
 		return false
 	case !c.readable(), layered:
 		return true

@@ -4315,9 +4315,11 @@ func (x *DecodeChunkReply) GetLostBlocks() bool {
 }
 
 type RenewReplicaRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Chunk   uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	// From release 0.9.0: chunk is a stripe that is being decoded. The fragment records that as a pin.
+	Former        bool `protobuf:"varint,60,opt,name=former,proto3" json:"former,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4364,6 +4366,13 @@ func (x *RenewReplicaRequest) GetVersion() uint64 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *RenewReplicaRequest) GetFormer() bool {
+	if x != nil {
+		return x.Former
+	}
+	return false
 }
 
 type RenewReplicaReply struct {
@@ -4883,10 +4892,11 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\bgiven_up\x18\x03 \x03(\x04R\agivenUp\"3\n" +
 	"\x10DecodeChunkReply\x12\x1f\n" +
 	"\vlost_blocks\x18\x01 \x01(\bR\n" +
-	"lostBlocks\"E\n" +
+	"lostBlocks\"]\n" +
 	"\x13RenewReplicaRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"\x13\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
+	"\x06former\x18< \x01(\bR\x06former\"\x13\n" +
 	"\x11RenewReplicaReply*W\n" +
 	"\fMutationKind\x12\x18\n" +
 	"\x14MUTATION_UNSPECIFIED\x10\x00\x12\t\n" +
