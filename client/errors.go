@@ -55,7 +55,7 @@ var (
 	ErrNoAccess       = dfserr.ErrNoAccess       // the cluster does not know this member, or does not allow this; the text says what to do
 	ErrUnknownSession = dfserr.ErrUnknownSession // the session has ended; an operation in flight may have taken effect
 	ErrBehindLost     = dfserr.ErrBehindLost     // write-back was lost: unsynced work that had returned did not take effect
-	ErrUnsyncedLost   = dfserr.ErrUnsyncedLost   // writes that had returned were lost before a sync, usually in a power failure
+	ErrUnsyncedLost   = dfserr.ErrUnsyncedLost   // writes that had returned were lost before a sync, in a power failure; or the masters were restored
 	ErrWrongCluster   = dfserr.ErrWrongCluster   // the cluster does not match Config.ClusterID
 )
 

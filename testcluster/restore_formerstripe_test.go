@@ -50,10 +50,10 @@ func TestRestoreFindsOnlyAFormerStripe(t *testing.T) {
 					return
 				}
 				for _, id := range lost { // That accepts the loss of the servers, and not that of the writes.
-					_ = r.c.Admin().RemoveChunkserver(r.ctx, id, client.RemoveChunkserverOptions{})
+					check(r.t, r.c.Admin().RemoveChunkserver(r.ctx, id, client.RemoveChunkserverOptions{}))
 				}
 				r.backUp()
-				r.restore(lost...)
+				r.restore()
 				time.Sleep(10 * time.Minute)
 				check(r.t, second(r.c.Admin().RevertFile(r.ctx, "/c/f", client.RevertOptions{DryRun: true})))
 				r.wantNamed()
@@ -61,7 +61,7 @@ func TestRestoreFindsOnlyAFormerStripe(t *testing.T) {
 				r.want["/c/f"] = earlier
 				r.verify()
 				r.backUp()
-				r.restore(lost...)
+				r.restore()
 				r.verify()
 			})
 		})

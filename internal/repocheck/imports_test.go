@@ -70,7 +70,7 @@ func mayImport() map[string][]string {
 		"master/internal/retained":  {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/snapdiff":  {"master/internal/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/invariant": {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/internal/flaw":      {"proto/…"},
+		"master/internal/flaw":      {"proto/…", "internal/dfs"},
 		"master/internal/rebuild":   {"master/internal/flaw", "master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/fsm":                {"master/internal/schema", "master/internal/invariant", "internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/trash", "internal/wording"},
 		"master/cluster":            {"internal/dfs", "internal/dfserr", "internal/wording"},

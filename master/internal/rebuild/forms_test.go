@@ -76,11 +76,11 @@ func TestChooseForm(t *testing.T) {
 		"coded after the backup":       {stripes: whole, want: first.ID},
 		"coded and deleted":            {stripes: []FoundStripe{discarded}, want: first.ID},
 		"as in the backup":             {rec: codedAs(first, 1, 2, 3, 4), want: first.ID},
-		"as in the backup, 2 lost":     {rec: codedAs(first, 1, 2, 90, 91), want: first.ID},
+		"as in the backup, 1 lost":     {rec: codedAs(first, 1, 2, 3, 91), want: first.ID},
 		"as in the backup, 3 lost":     {rec: codedAs(first, 1, 92, 90, 91), want: first.ID, unreadable: true},
 		"written since":                {rec: codedAs(first, 1, 2, 3, 4), replicas: replicasOn(15, 15, 1), want: replicas},
 		"written under one version":    {replicas: with(replicasOn(10, 10, 1), func(s *dfsv1.ReplicaState) { s.Seq++ }), stripes: whole, want: replicas},
-		"coded again":                  {rec: codedAs(first, 1, 2, 3, 4), stripes: []FoundStripe{foundOn(newer, 5, 6, 0, 0)}, want: newer.ID},
+		"coded again":                  {rec: codedAs(first, 1, 2, 3, 4), stripes: []FoundStripe{foundOn(newer, 5, 6, 7, 0)}, want: newer.ID},
 		"a remnant of a newer stripe":  {replicas: replicasOn(15, 15, 1, 2, 3), stripes: append(whole, foundOn(newer, 5)), want: newer.ID, unreadable: true},
 		"nothing left but older bytes": {rec: codedAs(newer, 1, 2, 3, 4), replicas: replicasOn(10, 10, 5), stripes: []FoundStripe{foundOn(newer)}, want: newer.ID, unreadable: true},
 		"nothing left but equal bytes": {rec: codedAs(first, 1, 2, 3, 4), replicas: replicasOn(10, 10, 5), stripes: []FoundStripe{foundOn(first)}, want: replicas},
@@ -131,12 +131,12 @@ func TestServersOfFragments(t *testing.T) {
 	}{
 		"unchanged":            {[]dfs.ServerID{4, 3, 2, 1}, fragmentsOn(s, 4, 3, 2, 1), []dfs.ServerID{4, 3, 2, 1}, true},
 		"a server is lost":     {[]dfs.ServerID{1, 90, 3, 4}, fragmentsOn(s, 1, 0, 3, 4), []dfs.ServerID{1, 90, 3, 4}, true},
-		"new, with two absent": {nil, fragmentsOn(s, 0, 2, 0, 4), []dfs.ServerID{none(0), 2, none(2), 4}, false},
+		"new, with one absent": {nil, fragmentsOn(s, 1, 2, 0, 4), []dfs.ServerID{1, 2, none(2), 4}, false},
 		"rebuilt elsewhere":    {[]dfs.ServerID{1, 90, 3, 4}, fragmentsOn(s, 1, 7, 3, 4), []dfs.ServerID{1, 7, 3, 4}, false},
 		"swapped":              {[]dfs.ServerID{1, 2, 3, 4}, fragmentsOn(s, 2, 1, 3, 4), []dfs.ServerID{2, 1, 3, 4}, false},
 		"a disk was replaced":  {[]dfs.ServerID{1, 2, 3, 4}, fragmentsOn(s, 1, 0, 3, 4), []dfs.ServerID{1, 2, 3, 4}, false},
 		"a lost server may have another fragment": {
-			[]dfs.ServerID{1, 2, 90, 4}, fragmentsOn(s, 1, 0, 0, 4), []dfs.ServerID{1, 2, none(2), 4}, false,
+			[]dfs.ServerID{1, 2, 90, 4}, fragmentsOn(s, 1, 7, 0, 4), []dfs.ServerID{1, 7, none(2), 4}, false,
 		},
 		"a listed server has another fragment": {
 			[]dfs.ServerID{1, 2, 3, 4}, fragmentsOn(s, 2, 0, 3, 4), []dfs.ServerID{2, none(1), 3, 4}, false,

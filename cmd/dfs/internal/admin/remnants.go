@@ -125,6 +125,7 @@ type survivors struct {
 	owned, stateLost, revertible bool
 	stray                        bool // some coded chunk has too few fragments, but a replica
 	emptied                      bool // a revert would leave some chunk without data
+	withheld                     bool // a restore has listed no fragment of some coded chunk
 }
 
 // add takes in one finding. The remnants of a coded chunk help only if there are enough of them.
@@ -138,6 +139,7 @@ func (s *survivors) add(f finding) {
 	}
 	needed := max(1, f.code.Data)
 	s.remnants, s.owned = true, s.owned || !f.Ownerless
+	s.withheld = s.withheld || f.Revertible && f.isCoded() && f.count(func(r remnant) bool { return r.unknown }) == f.code.Data+f.code.Parity
 	if f.Revertible && f.count(func(r remnant) bool { return r.State == "live" && r.Worth != "lost" }) < needed {
 		s.stray, s.emptied = s.stray || f.isCoded(), s.emptied || !f.isCoded()
 	}
@@ -224,7 +226,9 @@ func advise(sh *shell.Shell, found []finding) {
 		sh.Printf("  If no replica can be recovered, accept the loss and keep the rest of the snapshots: dfs admin revert --give-up %s\n",
 			strings.Join(s.hopeless, " "))
 	}
-	if s.stray {
+	if s.withheld {
+		sh.Printf("  The restore may have missed later writes. To accept their loss and use what is left: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
+	} else if s.stray {
 		sh.Printf("  A chunkserver has a replica. If a restore has missed it, repeat the restore. To use it as it is: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
 	} else if s.emptied {
 		sh.Printf("  If no replica can be recovered, accept the loss, which shortens the file or leaves zeros in it: dfs admin revert %s\n", wording.QuoteOperand(last.Path))
