@@ -52,6 +52,7 @@ func TestRestoreFindsOnlyAFormerStripe(t *testing.T) {
 				for _, id := range lost { // That accepts the loss of the servers, and not that of the writes.
 					check(r.t, r.c.Admin().RemoveChunkserver(r.ctx, id, client.RemoveChunkserverOptions{}))
 				}
+				time.Sleep(5 * time.Second) // the other servers hear of it
 				r.backUp()
 				r.restore()
 				time.Sleep(10 * time.Minute)
