@@ -138,8 +138,8 @@ var lateDiskFiles = map[string]struct {
 	"one replica, not yet": {0, 100_000, 1, 0},
 }
 
-// withLateDisks runs a test for each of lateDiskFiles, after the writer's session has expired.
-func withLateDisks(t *testing.T, test func(s *lateDiskSite, c *client.Client, data []byte)) {
+// withEachLateFile runs a test for each of lateDiskFiles, after the writer's session has expired.
+func withEachLateFile(t *testing.T, test func(s *lateDiskSite, c *client.Client, data []byte)) {
 	for name, file := range lateDiskFiles {
 		t.Run(name, func(t *testing.T) {
 			withLateDiskSite(t, func(s *lateDiskSite) {
@@ -162,7 +162,7 @@ func withLateDisks(t *testing.T, test func(s *lateDiskSite, c *client.Client, da
 
 // The leader took the absent replicas for empty ones, and closed the tail.
 func TestLateDisksCutNothing(t *testing.T) {
-	withLateDisks(t, func(s *lateDiskSite, c *client.Client, data []byte) {
+	withEachLateFile(t, func(s *lateDiskSite, c *client.Client, data []byte) {
 		check(s.t, second(c.CreateSnapshot(s.ctx, "/", "s")))
 		if report, err := c.Admin().ClusterReport(s.ctx); err != nil || report.Missing+report.Waiting == 0 {
 			s.t.Errorf("the report counts no unreadable chunk: %v", err)
@@ -176,7 +176,7 @@ func TestLateDisksCutNothing(t *testing.T) {
 
 func TestRevertEndsTheWaitForADisk(t *testing.T) {
 	suite.Long(t)
-	withLateDisks(t, func(s *lateDiskSite, c *client.Client, data []byte) {
+	withEachLateFile(t, func(s *lateDiskSite, c *client.Client, data []byte) {
 		var refusals []string
 		err := c.Admin().RevertTree(s.ctx, "/", client.RevertOptions{}, func(_ string, r client.Reverted) error {
 			refusals = append(refusals, r.Refusal)

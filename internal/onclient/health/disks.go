@@ -37,7 +37,8 @@ func (v *Verdict) addDamage(r *client.ClusterReport, f finding, extent int64, wh
 	if len(disks) > 0 {
 		what, advice = what+", and "+abbreviate(disks), append([]Step{{Text: AbsentDiskHint}}, advice...)
 		if f == chunksUnreadable {
-			advice = append(advice, Step{Text: "If a disk will not return, 'dfs admin revert FILE' ends the wait of a file that was being written. For other files, replace the disk first."})
+			hint += "; if a disk will not return, 'dfs admin revert FILE' ends the wait for it"
+			advice = append(advice, Step{Text: "If a disk will not return, revert each file that was being written by its name. For other files, replace the disk first."})
 		}
 	}
 	v.add(f, extent, what, hint, advice...)
