@@ -129,8 +129,8 @@ type BackupReport struct {
 	Beside bool `json:"on_masters_disk,omitempty"`
 	// Unencrypted counts the plain backups in Dir, if the setting backup_recipients has keys.
 	Unencrypted int64 `json:"unencrypted,omitempty"`
-	// AccessFailure says why a restore could undo a revocation or end valid keys. It is empty if the
-	// chunkservers have a complete record of who has access.
+	// AccessFailure says why a restore could undo a revocation or end valid keys. It is empty if
+	// the chunkservers have a complete record of who has access.
 	AccessFailure string `json:"access_failure,omitempty"`
 }
 

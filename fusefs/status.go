@@ -48,7 +48,7 @@ func Status(dir string) ([]byte, error) {
 // Flush returns when all completed operations on the mount that contains path are durable in the
 // cluster. It returns ErrUnsupported if that is not a dfs mount, or one that does not support
 // flushing. It fails while the mount refuses to open files that TakeLostFiles would return, and
-// once if a power failure of the servers has taken writes of this user.
+// once if a power failure of the servers or a restore has taken writes of this user.
 func Flush(path string) error {
 	_, err := unix.Getxattr(path, flushName, nil)
 	if wire.UnknownAttribute(err) {

@@ -433,6 +433,13 @@ groups:
         annotations:
           summary: "The backups are on the master's own disk, and would be lost with it."
           description: "Mount another disk at backup_dir, preferably from another machine."
+      - alert: DfsAccessUnrecorded
+        expr: max(dfs_master_health_finding{finding="access-unrecorded"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The chunkservers lack a complete record of who has access, which a restore of the masters needs."
+          description: "Start the chunkservers, and read their logs. If the cluster has too many gateway keys, remove some."
       - alert: DfsClientGroupsUnlimited
         expr: max(dfs_master_health_finding{finding="client-groups"}) > 0
         for: 1h

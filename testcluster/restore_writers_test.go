@@ -29,7 +29,8 @@ type keptOpen struct {
 
 const keptOpenEnd = dfs.MinChunkSize + 200_000
 
-// withKeptOpen runs a scenario for a client that caches, as a mount does, and for one that does not.
+// withKeptOpen runs a scenario for a client that caches, as a mount does, and for one that does
+// not.
 func withKeptOpen(t *testing.T, scenario func(k *keptOpen)) {
 	for name, caches := range map[string]bool{"plain": false, "caching": true} {
 		t.Run(name, func(t *testing.T) {
@@ -160,8 +161,8 @@ func TestInlineWriterAcrossARestore(t *testing.T) {
 	})
 }
 
-// A shell ignores the error of a close, so a flush must report the loss too, even of a file that the
-// restore has removed.
+// A shell ignores the error of a close, so a flush must report the loss too, even of a file that
+// the restore has removed.
 func TestFlushAfterARestore(t *testing.T) {
 	for name, prepare := range map[string]func(ctx context.Context, t *testing.T, c *client.Client) (afterwards func()){
 		"open": func(ctx context.Context, t *testing.T, c *client.Client) func() {

@@ -36,7 +36,8 @@ type report uint64
 const (
 	bySync report = 1 << iota
 	byFlush
-	// byEndOfJob is a flush or ConfirmAll, even if the file no longer exists. Only a restore needs it.
+	// byEndOfJob is a flush or ConfirmAll, even if the file no longer exists. Only a restore needs
+	// it.
 	byEndOfJob
 
 	byAny = bySync | byFlush | byEndOfJob

@@ -125,7 +125,7 @@ func mayImport() map[string][]string {
 
 		"master/internal/access": {"master/term", "master/cluster", "master/fsm", "master/pki", "master/internal/schema", "proto/…", "internal/…"},
 
-		"master/authz":   {"master/term", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
+		"master/authz": {"master/term", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
 		"master/meta": {
 			"master/term", "master/authz", "master/gc", "master/audit", "master/chunks", "master/coherence", "master/fsm", "master/intents",
 			"master/locks", "master/lockwait", "master/pki", "master/replicas", "master/session", "proto/…", "master/internal/schema", "master/internal/listing", "internal/…",

@@ -25,7 +25,7 @@ func FlushCommand(env *cli.Env) *cobra.Command {
 
 Use this command instead of sync(1), which reaches a dfs mount only on Linux 7.4 or later, and only if root has mounted it.
 
-If a crash of the mount or a power failure of the servers has lost writes, the command fails and names your files, or all files for root. After a crash, programs can then use these files again.`,
+If a crash of the mount, a power failure of the servers or a restore has lost writes, the command fails and names your files, or all files for root. After a crash, programs can then use these files again.`,
 		Args: cobra.ArbitraryArgs, DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, paths []string) error {
 			if len(paths) == 0 {
@@ -57,7 +57,7 @@ func flushAndNameLosses(path string) error {
 	for i, name := range lost {
 		lost[i] = wording.Quote(name)
 	}
-	return errors.Join(err, fmt.Errorf("a crash of the mount or a power failure of the servers has lost writes to %s; check each file, or write it again", strings.Join(lost, ", ")))
+	return errors.Join(err, fmt.Errorf("a crash of the mount, a power failure of the servers or a restore has lost writes to %s; check each file, or write it again", strings.Join(lost, ", ")))
 }
 
 // flushMount flushes the mount that contains path, and prints a notice periodically while it waits.
