@@ -112,6 +112,9 @@ type Config struct {
 	Faults rpc.FaultFunc
 	// Software is the version shown to others.
 	Software string
+	// BootID is that of the machine's kernel. Chunkservers that report it share the master's clock;
+	// empty: only their addresses tell.
+	BootID string
 	// Logger receives messages. [none]
 	Logger hclog.Logger
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/master/cluster"
 )
 
 // A boot id is evidence only beside another, so the masters must remember what it has shown.
@@ -29,4 +30,22 @@ func TestNewLeaderKnowsTheMachines(t *testing.T) {
 			t.Errorf("the servers at %s and %s are on the machines %q and %q", a.Addr, b.Addr, a.Machine, b.Machine)
 		}
 	})
+}
+
+// Containers confirmed their host's wrong clock, so that its downtime counted towards ages.
+func TestContainersHaveOneVoteOnTheTime(t *testing.T) {
+	for bootID, alone := range map[string]bool{"the master's": true, "another": false} {
+		inBubble(t, func(t *testing.T, w *world) {
+			w.m.Kill()
+			time.Sleep(time.Hour)
+			w.start()
+			l, err := w.m.lead()
+			w.check(l, err)
+			hear := w.m.group.ChunkserverClock(cluster.Hello{Server: 1, Addr: "container:7410", MachineID: bootID}, "container")
+			hear(time.Now().UnixNano())
+			if downtime := l.Clocks.Downtime(); (len(downtime) > 0) != alone {
+				t.Errorf("beside a chunkserver with %s boot id, ages leave out %v", bootID, downtime)
+			}
+		}, func(c *Config) { c.BootID = "the master's" })
+	}
 }

@@ -207,7 +207,7 @@ func (m *Master) start(ctx context.Context) error {
 		Log: m.log, Dir: m.dir, DB: m.db, FSM: m.fsm, Space: m.space, Pool: m.pool, Authority: m.authority,
 		Addr: m.Addr(), Listen: m.cfg.Listen, RaftListen: m.cfg.RaftListen, Seeds: m.cfg.Masters,
 		Deployment: m.cfg.Deployment, Software: m.cfg.Software, Clock: m.cfg.Clock, Leads: m.Leads, Fail: m.fail, AuditLog: m.auditState,
-		LiveServers: m.liveServers, Directories: m.cfg.Directories,
+		LiveServers: m.liveServers, Directories: m.cfg.Directories, BootID: m.cfg.BootID,
 	})
 	if err := m.group.CheckRefused(); err != nil {
 		return err

@@ -104,9 +104,12 @@ func (l *Leader) RunClocks(ctx context.Context) {
 }
 
 // ChunkserverClock returns the function that takes the times in a chunkserver's heartbeats.
-func (n *Node) ChunkserverClock(id dfs.ServerID, addr string) func(timeNs int64) {
-	name, machine := id.String(), voterOf(addr, n.PublicAddr())
-	return func(timeNs int64) { n.Clocks.Hear(name, machine, timeNs) }
+// Containers share the clock of their machine, so they have one vote between them.
+func (n *Node) ChunkserverClock(h cluster.Hello, machine string) func(timeNs int64) {
+	if voterOf(h.Addr, n.PublicAddr()) == term.OwnMachine || n.BootID != "" && h.MachineID == n.BootID {
+		machine = term.OwnMachine
+	}
+	return func(timeNs int64) { n.Clocks.Hear(h.Server.String(), machine, timeNs) }
 }
 
 // exchangeTime records the time of an accepted announcement, and returns the reply.

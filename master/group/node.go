@@ -35,6 +35,7 @@ type Config struct {
 	Seeds              []string // the configured addresses of other masters
 	Deployment         dfs.Deployment
 	Software           string
+	BootID             string // as in master.Config
 	Clock              func() time.Time
 	Directories        []dfs.Directory
 

@@ -61,7 +61,7 @@ type Config struct {
 	// cluster.
 	WrongCluster func(error)
 	// ClockOf, if not nil, returns the function that takes the times in a server's heartbeats.
-	ClockOf func(id dfs.ServerID, addr string) func(timeNs int64)
+	ClockOf func(h cluster.Hello, machine string) func(timeNs int64)
 	// Repaired counts the bytes of completed copies. It outlives the term.
 	Repaired *atomic.Int64
 }

@@ -332,7 +332,8 @@ func (rc *Receiver) heartbeats(
 	disks := rc.diskEvent(id, first)
 	hearTime := func(int64) {}
 	if rc.ClockOf != nil {
-		hearTime = rc.ClockOf(id, h.Addr)
+		server, _ := rc.Fleet.Lookup(id)
+		hearTime = rc.ClockOf(h, server.Machine)
 	}
 	hearTime(first.GetTimeNs())
 	reg.SetLoad(first.GetLoad())

@@ -212,7 +212,7 @@ func NewMaster(env *cli.Env, s *config.Master, log hclog.Logger) (Server, error)
 		Existing: s.Existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir,
 		Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.Configured, Directories: dirs, CheckBackupDir: disks.use,
 		CacheBytes: int64(s.CacheSize), HeapBytes: int64(s.HeapBudget),
-		UID: env.IDs.UID, GID: env.IDs.GID, Software: env.Version, Logger: log,
+		UID: env.IDs.UID, GID: env.IDs.GID, Software: env.Version, BootID: vfs.BootID(), Logger: log,
 	})
 	if err != nil {
 		return nil, err
