@@ -82,12 +82,13 @@ func (in *Inherited) MayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool
 	})
 }
 
-// HasWitness reports whether a member of a chunk would have reported unsynced data from before this
-// term.
-func (in *Inherited) HasWitness(r *chunks.Record) bool {
+// CrashedUnwitnessed reports whether a server's process may have crashed before this term with
+// unsynced data of a chunk, which no member has reported. MayLackUnsynced covers a power failure.
+func (in *Inherited) CrashedUnwitnessed(server dfs.ServerID, r *chunks.Record) bool {
 	in.fleet.mu.Lock()
 	defer in.fleet.mu.Unlock()
-	return slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return in.isWitnessLocked(s, r) })
+	return in.arrivals[server] != afterPowerLoss &&
+		!slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return in.isWitnessLocked(s, r) })
 }
 
 func (in *Inherited) isWitnessLocked(server dfs.ServerID, r *chunks.Record) bool {

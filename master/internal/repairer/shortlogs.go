@@ -52,7 +52,7 @@ func (ds *Defects) mayLackTail(id dfs.ChunkID, r *chunks.Record, server dfs.Serv
 	if !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return s != server && ds.StateOf(id, s, r) == 0 }) {
 		return false
 	}
-	if _, unsynced := ds.Fleet.Leases.Used(id); !unsynced && (r.Birth > ds.BeganAt || ds.Fleet.Inherited.HasWitness(r)) {
+	if _, unsynced := ds.Fleet.Leases.Used(id); !unsynced && (r.Birth > ds.BeganAt || !ds.Fleet.Inherited.CrashedUnwitnessed(server, r)) {
 		return false
 	}
 	v, err := ds.Meta.View()
