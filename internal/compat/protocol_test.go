@@ -73,11 +73,13 @@ func noteEnums(now facts, enums protoreflect.EnumDescriptors) {
 // newCommandFields has the fields of commands that the last release lacks, and what keeps each out
 // of the log while a master of that release may still have to apply it.
 var newCommandFields = map[protoreflect.FullName]string{
-	"dfs.v1.RenameRequest.guard":         "term.withoutGuards removes it",
-	"dfs.v1.Command.keep_orphans":        "gc.RecordKept proposes it only from fsm.LevelKeptForUnheard on",
-	"dfs.v1.EndSessionCommand.keep":      "meta.endSession sets it only from fsm.LevelKeptOrphans on",
-	"dfs.v1.Schedule.history":            "snapshots.ScheduleSnapshots refuses it below fsm.LevelHistory",
-	"dfs.v1.TakeSnapshotCommand.history": "only a Schedule with history sets it",
+	"dfs.v1.RenameRequest.guard":             "term.withoutGuards removes it",
+	"dfs.v1.ServerCommand.machine":           "reports.recordMachine sets it only from fsm.LevelMachines on",
+	"dfs.v1.ServerEventCommand.absent_disks": "reports.diskEvent sets it only from fsm.LevelAbsentDisks on",
+	"dfs.v1.Command.keep_orphans":            "gc.RecordKept proposes it only from fsm.LevelKeptForUnheard on",
+	"dfs.v1.EndSessionCommand.keep":          "meta.endSession sets it only from fsm.LevelKeptOrphans on",
+	"dfs.v1.Schedule.history":                "snapshots.ScheduleSnapshots refuses it below fsm.LevelHistory",
+	"dfs.v1.TakeSnapshotCommand.history":     "only a Schedule with history sets it",
 }
 
 // TestNewFieldsAwaitTheLevel: a master stops at a field that it does not know. Commands contain the

@@ -129,6 +129,7 @@ func mayImport() map[string][]string {
 		"master/meta": {
 			"master/term", "master/authz", "master/gc", "master/audit", "master/chunks", "master/coherence", "master/fsm", "master/intents",
 			"master/locks", "master/lockwait", "master/pki", "master/replicas", "master/session", "proto/…", "master/internal/schema", "master/internal/listing", "internal/…",
+			"master/internal/configs",
 		},
 		"master/expiry": {"master/term", "master/meta", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
 		"master/internal/policy": {
@@ -142,7 +143,7 @@ func mayImport() map[string][]string {
 		},
 		"master/admin": {
 			"master/snapdir", "master/term", "master/authz", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
-			"master/repair", "master/replicas", "master/internal/repairer", "master/settings", "proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "internal/…",
+			"master/repair", "master/replicas", "master/internal/repairer", "master/internal/records", "master/settings", "proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "internal/…",
 		},
 		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/access", "master/internal/rebuild", "master/internal/schema", "master/internal/flaw", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},

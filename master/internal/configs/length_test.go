@@ -25,7 +25,7 @@ func TestLength(t *testing.T) {
 		"too long":        {says(dfs.MaxChunkSize + 1), 0, dfserr.ErrBusy},
 		"ownerless":       {ownerless, 0, dfserr.ErrNotExist},
 		"coded":           {coded, replicatest.Length, nil},
-		"lost by all":     {lostByAll, 0, nil},
+		"lost by all":     {lostByAll, 0, ErrLost},
 		"stopped primary": {stop(1), replicatest.Length, nil},
 		"one call hangs":  {func(r *rig) { r.Hook("Stat", replicatest.Once(replicatest.Until(nil))) }, replicatest.Length, nil},
 		"the primary waits for its lease": {func(r *rig) {
