@@ -91,8 +91,8 @@ func (c *Collector) unheardHolders(inode dfs.InodeID, o namespace.Orphan) int {
 		return 0
 	}
 	unheard := c.unrecorded.holders(o)
-	// An earlier leader may have recorded nothing. That must keep neither abandoned uploads, nor the
-	// files that were removed just before the election.
+	// An earlier leader may have recorded nothing. That must keep neither abandoned uploads, nor
+	// the files that were removed just before the election.
 	old := c.Now().Sub(time.Unix(0, o.UnlinkedAt)) >= c.sessions.TTL()
 	if old && o.Linkable == 0 && o.KeptFor == 0 && !c.sessions.IsOpenOrKept(inode) {
 		return max(1, unheard)
