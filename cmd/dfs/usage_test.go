@@ -76,7 +76,7 @@ func TestWrongUsage(t *testing.T) {
 		c.Flags().AddFlagSet(c.InheritedFlags())
 		c.Flags().VisitAll(func(f *pflag.Flag) {
 			if f.Value.Type() == "string" && !strings.Contains(f.Usage, "(DFS_GATEWAY_") &&
-				!slices.Contains([]string{"pprof", "rack", "deployment", "backup-dir", "backup-recipients", "audit-log", "tls-dir", "http-listen", "cluster", "encrypted-dirs"}, f.Name) &&
+				!slices.Contains([]string{"pprof", "rack", "machine", "deployment", "backup-dir", "backup-recipients", "audit-log", "tls-dir", "http-listen", "cluster", "encrypted-dirs"}, f.Name) &&
 				(f.Name != "advertise" || c.Flags().Lookup("config") == nil) && !strings.Contains(f.Usage, "of other masters") { // which may be empty
 				refused(with("--"+f.Name+"=", "x"), want, "an empty option")
 				if c.Args != nil && c.Args(c, nil) == nil {
