@@ -124,6 +124,22 @@ func TestRestoreWaitsForLateDisks(t *testing.T) {
 	}
 }
 
+// The disks are back before the inventory ends, but it has got answers without them.
+func TestRestoreAsksAgainAfterLateDisks(t *testing.T) {
+	withLateDisks(t, func(l *lateDisks) {
+		l.onStat.Store(new(func() {
+			l.reboot(false)
+			time.Sleep(20 * time.Second)
+			l.reboot(true)
+		}))
+		if !l.restore() {
+			l.t.Fatal("the restore has not ended")
+		}
+		check(l.t, l.StartMaster(l.ctx))
+		wantContent(l.ctx, l.t, l.dial(l.ctx, l.t), "/f", l.want)
+	})
+}
+
 // The operator can give up the disks of a chunkserver that runs.
 func TestRestoreWithoutLostDisks(t *testing.T) {
 	withLateDisks(t, func(l *lateDisks) {
