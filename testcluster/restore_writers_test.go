@@ -207,6 +207,29 @@ func TestFlushAfterARestore(t *testing.T) {
 	}
 }
 
+// A closed file that has lost unsynced writes must be readable on the client that wrote it. Only
+// the next sync reports the loss, because no handle could.
+func TestClosedFileAfterARestore(t *testing.T) {
+	withKeptOpen(t, func(k *keptOpen) {
+		check(k.t, k.f.Close())
+		unsynced, err := k.c.OpenFile(k.ctx, "/f", os.O_WRONLY, 0)
+		check(k.t, err)
+		check(k.t, errors.Join(second(unsynced.WriteAt([]byte("more"), keptOpenEnd)), unsynced.Close()))
+		k.restore()
+		wantContent(k.ctx, k.t, k.c, "/f", k.first)
+		check(k.t, k.c.WriteFile(k.ctx, "/good", []byte("good"), 0o644))
+		k.wantLost("the rename over another file", k.c.Rename(k.ctx, "/f", "/good"))
+		sync := func() error {
+			f, err := k.c.OpenFile(k.ctx, "/f", os.O_RDONLY, 0)
+			check(k.t, err)
+			defer f.Close()
+			return f.Sync(k.ctx)
+		}
+		k.wantLost("the first sync", sync())
+		check(k.t, sync())
+	})
+}
+
 // A command such as 'dfs put' does not sync its files.
 func TestJobAcrossARestore(t *testing.T) {
 	withKeptOpen(t, func(k *keptOpen) {

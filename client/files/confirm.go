@@ -84,7 +84,7 @@ func (f *File) Loss() error {
 
 // MayHaveLost reports whether Confirm could wait or fail for any handle of a file. It never blocks.
 func (t *Table) MayHaveLost(id dfs.InodeID) bool {
-	return t.atRisk.inDoubt(id) || len(t.losses.awaiting(id, bySync)) > 0 || len(t.lostHandles(id)) > 0
+	return t.atRisk.inDoubt(id) || len(t.losses.awaiting(id, byAnySync)) > 0 || len(t.lostHandles(id)) > 0
 }
 
 func (t *Table) lostHandles(id dfs.InodeID) []*File {
@@ -143,14 +143,14 @@ func (f *File) ReportLoss(ctx context.Context, synced error) error {
 	if synced != nil && ctx.Err() != nil { // No program may get the error.
 		return synced
 	}
-	unreported, caller := f.t.losses.awaiting(f.id, bySync), f.writingFor()
+	unreported, caller := f.t.losses.awaiting(f.id, byAnySync), f.writingFor()
 	own := slices.DeleteFunc(slices.Clone(unreported), func(l *loss) bool { return !caller.answersFor(l.Program) })
 	if f.t.anyRuns(own) {
 		f.loseHandles(errLostWrites(f.id), everyHandle)
 	} else if f.t.anyRuns(unreported) || len(own) > 0 && !f.writes {
 		f.loseHandle()
 	}
-	f.t.losses.reported(f.id, own, bySync)
+	f.t.losses.reported(f.id, own, byAnySync)
 	return cmp.Or(f.Loss(), synced)
 }
 
@@ -159,7 +159,7 @@ func (f *File) ReportLoss(ctx context.Context, synced error) error {
 func (t *Table) TakeLosses(ctx context.Context, match func(Program) bool, report func(dfs.InodeID, Program)) {
 	for _, id := range t.losses.all() {
 		if slices.ContainsFunc(t.losses.awaiting(id, byFlush), func(l *loss) bool { return match(l.Program) }) && t.isRemoved(ctx, id) {
-			t.losses.reported(id, t.losses.awaiting(id, bySync|byFlush), bySync|byFlush)
+			t.losses.reported(id, t.losses.awaiting(id, byAnySync|byFlush), byAnySync|byFlush)
 		}
 		list := slices.DeleteFunc(t.losses.awaiting(id, byFlush|byEndOfJob), func(l *loss) bool { return !match(l.Program) })
 		for _, l := range list {
@@ -178,7 +178,7 @@ func (t *Table) ConfirmAll(ctx context.Context) (lost int, _ error) {
 	for _, id := range t.losses.all() {
 		restored := t.losses.awaiting(id, byEndOfJob)
 		t.losses.reported(id, restored, byEndOfJob)
-		if len(restored) > 0 || len(t.losses.awaiting(id, bySync)) > 0 && !t.isRemoved(ctx, id) {
+		if len(restored) > 0 || len(t.losses.awaiting(id, byAnySync)) > 0 && !t.isRemoved(ctx, id) {
 			lost++
 		}
 	}

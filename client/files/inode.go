@@ -82,7 +82,7 @@ func (in *inode) Lost(err error) {
 	for _, f := range in.handlesWith(func(f *File) bool { return f.writes && f.writingFor().ID != 0 }) {
 		writers = append(writers, f.writingFor())
 	}
-	in.t.losses.add(in.id, writers, in.t.reportsOfALoss())
+	in.t.losses.add(in.id, writers, in.t.reportsOfALoss(bySync))
 	in.loseHandles(err, everyHandle)
 }
 

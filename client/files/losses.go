@@ -39,16 +39,19 @@ const (
 	// byEndOfJob is a flush or ConfirmAll, even if the file no longer exists. Only a restore needs
 	// it.
 	byEndOfJob
+	// byLaterSync is bySync for a loss to a restore, which lets new handles use the file meanwhile.
+	byLaterSync
 
-	byAny = bySync | byFlush | byEndOfJob
+	byAnySync = bySync | byLaterSync
+	byAny     = byAnySync | byFlush | byEndOfJob
 )
 
-// reportsOfALoss returns the reports that a new loss awaits.
-func (t *Table) reportsOfALoss() report {
+// reportsOfALoss returns the reports that a new loss awaits, given the one by a sync.
+func (t *Table) reportsOfALoss(sync report) report {
 	if t.Caches {
-		return bySync | byFlush
+		return sync | byFlush
 	}
-	return bySync // Other clients have no Flush.
+	return sync // Other clients have no Flush.
 }
 
 // add records the loss of some programs' writes.

@@ -74,7 +74,7 @@ func (t *Table) mayReplace(ctx context.Context, id dfs.InodeID) error {
 	if err := t.verify(ctx, id); err != nil {
 		return err
 	}
-	if list := t.losses.awaiting(id, bySync); t.anyRuns(list) || t.losses.refuses(list) {
+	if list := t.losses.awaiting(id, byAnySync); t.anyRuns(list) || t.losses.refuses(list) {
 		return dfserr.Errorf(dfserr.ErrUnsyncedLost, "inode %d is incomplete, and would replace another file", id)
 	}
 	return nil

@@ -216,9 +216,12 @@ func (t *Table) loseLocked(r risk) {
 	t.Tree.Drop(r.id)
 	t.Contents.Drop(r.id)
 	t.Forget(r.id)
-	unharmed := t.unharmed(ctx, r.id)
+	unharmed, awaited := t.unharmed(ctx, r.id), t.reportsOfALoss(bySync)
+	if r.predates(t.Masters) {
+		awaited = t.reportsOfALoss(byLaterSync)
+	}
 	t.atRisk.remove(r.id, func(writers []Program) {
-		t.losses.add(r.id, slices.DeleteFunc(writers, func(p Program) bool { return slices.Contains(unharmed, p) }), t.reportsOfALoss())
+		t.losses.add(r.id, slices.DeleteFunc(writers, func(p Program) bool { return slices.Contains(unharmed, p) }), awaited)
 	})
 }
 

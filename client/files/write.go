@@ -196,7 +196,9 @@ func (f *File) finish(fr *frame, data []byte) {
 	err := f.follow(ctx, fr, data)
 	f.outdated()
 	if errors.Is(err, dfserr.ErrUnsyncedLost) && f.Loss() != nil { // The write joins a known loss, which spares later handles.
-		f.t.losses.add(f.id, []Program{f.writingFor()}, bySync)
+		if !f.predatesRestore() { // After a restore, all new handles work.
+			f.t.losses.add(f.id, []Program{f.writingFor()}, bySync)
+		}
 		err = nil
 	}
 	fr.write.Finish(err)
