@@ -88,7 +88,7 @@ func (m *Membership) Save(path string) error {
 	if m.Deployment != "" {
 		head += deploymentLine + string(m.Deployment) + "\n" + leftLine + strings.Join(m.formerMasters, ",") + "\n"
 	}
-	if err := writeDurably(path, append([]byte(head), text...)); err != nil {
+	if err := writePrivate(path, append([]byte(head), text...)); err != nil {
 		return err
 	}
 	m.path = path
@@ -145,32 +145,12 @@ func (m *Membership) Relocate(masters []string) error {
 	return os.Remove(old)
 }
 
-// writeDurably atomically replaces a file with a synced one that only its owner may read. Unlike
-// vfs.WriteFile it uses a unique temporary name, because no lock keeps other processes out.
-func writeDurably(path string, text []byte) error {
-	dir := filepath.Dir(path)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+// writePrivate replaces a file with a synced one that only its owner may read.
+func writePrivate(path string, text []byte) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dir, ".new-*") // it is readable by its owner only
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(platform.SyncDir(d), d.Close())
+	return platform.ReplaceFile(path, text, 0o600)
 }
 
 // MakePublicDir creates a directory and any missing parents with mode 0755, regardless of the

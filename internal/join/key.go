@@ -55,7 +55,7 @@ func newKeptKey(path string) (*Key, error) {
 	}
 	text, err := x509.MarshalECPrivateKey(k.private)
 	if err == nil {
-		err = writeDurably(path, text)
+		err = writePrivate(path, text)
 	}
 	return k, err
 }

@@ -19,6 +19,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/hosts"
 	"dfs/internal/join"
+	"dfs/internal/platform"
 	"dfs/internal/wording"
 )
 
@@ -221,7 +222,7 @@ func (env *Env) SetCurrent(masters []string) error {
 	}
 	this := strings.Join(masters, ",")
 	recorded = slices.DeleteFunc(recorded, func(other string) bool { return other == this })
-	if err := WriteFileAtomic(env.CurrentFile(), []byte(strings.Join(append([]string{this}, recorded...), "\n")+"\n")); err != nil {
+	if err := platform.ReplaceFile(env.CurrentFile(), []byte(strings.Join(append([]string{this}, recorded...), "\n")+"\n"), 0o644); err != nil {
 		return err
 	}
 	if err := os.Remove(env.endedFile()); !errors.Is(err, fs.ErrNotExist) {
@@ -259,12 +260,12 @@ func (env *Env) DropCurrent(ctx context.Context, masters []string) {
 		rest = append(rest, this)
 	}
 	if i == 0 {
-		err = WriteFileAtomic(env.endedFile(), []byte(this+"\n"))
+		err = platform.ReplaceFile(env.endedFile(), []byte(this+"\n"), 0o644)
 	}
 	if len(rest) == 0 {
 		err = errors.Join(err, os.Remove(env.CurrentFile()))
 	} else {
-		err = errors.Join(err, WriteFileAtomic(env.CurrentFile(), []byte(strings.Join(rest, "\n")+"\n")))
+		err = errors.Join(err, platform.ReplaceFile(env.CurrentFile(), []byte(strings.Join(rest, "\n")+"\n"), 0o644))
 	}
 	if err != nil {
 		env.Debugf("cannot update the list of clusters: %v", err)
@@ -291,31 +292,6 @@ func (env *Env) MakeHome(ctx context.Context, fsys *client.Client) error {
 	home := "/user/" + env.User
 	if err := fsys.MkdirAll(ctx, home, 0o755); err != nil && !errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("cannot create the home directory %s: %w", home, Cause(err))
-	}
-	return nil
-}
-
-// WriteFileAtomic replaces a local file in one step.
-func WriteFileAtomic(name string, data []byte) error {
-	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err == nil {
-		err = f.Chmod(0o644)
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	if closeErr := f.Close(); err == nil {
-		err = closeErr
-	}
-	if err == nil {
-		err = os.Rename(f.Name(), name)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
 	}
 	return nil
 }

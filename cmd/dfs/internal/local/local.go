@@ -15,6 +15,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/daemon"
 	"dfs/internal/dfs"
+	"dfs/internal/platform"
 	"dfs/internal/vfs"
 	"dfs/internal/wording"
 )
@@ -174,7 +175,7 @@ func (c *Cluster) save() error {
 	if err != nil {
 		return err
 	}
-	return cli.WriteFileAtomic(c.path(ClusterFileName), append(b, '\n'))
+	return platform.ReplaceFile(c.path(ClusterFileName), append(b, '\n'), 0o644)
 }
 
 func (c *Cluster) node(name string) (*Node, error) {

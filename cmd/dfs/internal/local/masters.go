@@ -15,6 +15,7 @@ import (
 	"dfs/cmd/dfs/internal/daemon"
 	"dfs/internal/async"
 	"dfs/internal/dfs"
+	"dfs/internal/platform"
 	"dfs/master"
 )
 
@@ -44,7 +45,7 @@ func (c *Cluster) joinMaster(ctx context.Context, n *Node) error {
 		if err := os.MkdirAll(c.tlsDir(n.Name), 0o700); err != nil {
 			return err
 		}
-		if err := os.WriteFile(filepath.Join(c.tlsDir(n.Name), config.AuthorityFile), key, 0o600); err != nil {
+		if err := platform.ReplaceFile(filepath.Join(c.tlsDir(n.Name), config.AuthorityFile), key, 0o600); err != nil {
 			return err
 		}
 	}

@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
 	"dfs/cmd/dfs/internal/volume"
 	"dfs/internal/accounts"
 	"dfs/internal/conf"
 	"dfs/internal/join"
+	"dfs/internal/platform"
 	"dfs/internal/wording"
 )
 
@@ -104,7 +104,7 @@ func checkWritableDir(dir string) error {
 		return err
 	}
 	name := filepath.Join(dir, ".try")
-	if err := cli.WriteFileAtomic(name, nil); err != nil {
+	if err := platform.ReplaceFile(name, nil, 0o644); err != nil {
 		return err
 	}
 	return os.Remove(name)
@@ -119,7 +119,7 @@ func WriteConfig(name string, keys [][2]any) error {
 	if err := join.MakePublicDir(filepath.Dir(name)); err != nil {
 		return fmt.Errorf("writing the configuration: %w", err)
 	}
-	if err := cli.WriteFileAtomic(name, []byte(text)); err != nil {
+	if err := platform.ReplaceFile(name, []byte(text), 0o644); err != nil {
 		return fmt.Errorf("writing the configuration: %w", err)
 	}
 	return nil

@@ -16,6 +16,7 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/join"
+	"dfs/internal/platform"
 	"dfs/master"
 )
 
@@ -148,7 +149,7 @@ func (j *joiner) master(ctx context.Context, masters []string, token auth.Token,
 		return err
 	}
 	cluster := member.Holder.Identity().Cluster
-	err = errors.Join(os.WriteFile(filepath.Join(tls, config.AuthorityFile), member.Authority, 0o600), master.Join(data, cluster, key.Server()))
+	err = errors.Join(platform.ReplaceFile(filepath.Join(tls, config.AuthorityFile), member.Authority, 0o600), master.Join(data, cluster, key.Server()))
 	for _, dir := range outputs {
 		err = errors.Join(err, os.MkdirAll(dir, 0o700))
 	}

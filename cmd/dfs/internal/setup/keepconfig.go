@@ -13,6 +13,7 @@ import (
 	"dfs/cmd/dfs/internal/volume"
 	"dfs/internal/conf"
 	"dfs/internal/join"
+	"dfs/internal/platform"
 )
 
 // This file implements `dfs join --keep-config`. The join uses the directories that an existing
@@ -87,7 +88,7 @@ func updateConfig(path string, keys [][2]any) error {
 		for _, k := range keys {
 			data = SetTOMLKey(data, fmt.Sprint(k[0]), k[1])
 		}
-		err = cli.WriteFileAtomic(path, data)
+		err = platform.ReplaceFile(path, data, 0o644)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)

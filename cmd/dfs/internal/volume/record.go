@@ -13,6 +13,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/conf"
+	"dfs/internal/platform"
 )
 
 // Record remembers on which file systems a server's directories have lain. Its file is in tls_dir,
@@ -113,7 +114,7 @@ func (r *Record) Remember(dir string) error {
 	if err := os.MkdirAll(filepath.Dir(r.file), 0o700); err != nil { // A new master has no keys yet.
 		return err
 	}
-	return cli.WriteFileAtomic(r.file, text)
+	return platform.ReplaceFile(r.file, text, 0o644)
 }
 
 // current returns a directory's key in the record, and its location.
