@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"dfs/chunkserver/store"
 	"dfs/internal/async"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
@@ -346,7 +347,10 @@ func (h *heartbeat) handleReply(reply *dfsv1.HeartbeatReply) error {
 	}
 	if !h.disksChecked { // must precede checkMasterIndex, which writes a new index to the disks
 		h.disksChecked = true
-		s.store().MarkStaleDisks(dfs.Index(reply.GetNoted()), reply.GetRejoined())
+		s.store().MarkStaleDisks(store.Expected{
+			Index: dfs.Index(reply.GetNoted()), Rejoined: reply.GetRejoined(),
+			Absent: reply.GetAbsentDisks(), AbsentIndex: dfs.Index(reply.GetAbsentNoted()),
+		})
 		s.store().ReserveForMaster(reply.GetDevice(), reply.GetRoom())
 	}
 	if err := s.checkMasterIndex(h.addr, dfs.Index(reply.GetIndex())); err != nil {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"dfs/internal/auth"
+	"dfs/internal/dfserr"
 	"dfs/master/members"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -28,11 +29,21 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 	if err != nil {
 		return nil, err
 	}
-	reply, err := l.members.Join(ctx, r, l.keys.EndedOn)
-	if err == nil { // It cannot insist, because the newcomer may be the only chunkserver.
-		l.access.Flush(ctx)
+	replaced := false
+	reply, err := l.members.Join(ctx, r, func(member string) ([]string, error) {
+		replaced = true // only then can keys have ended
+		return l.keys.EndedOn(member)
+	})
+	if err != nil {
+		return reply, err
 	}
-	return reply, err
+	// The newcomer gets its certificate in any case, because it may be needed to start chunkservers.
+	if !replaced || auth.Role(r.GetRole()) == auth.Chunkserver {
+		l.access.Flush(ctx)
+	} else if err := l.access.Await(ctx); err != nil {
+		reply.Unrecorded = dfserr.Words(err)
+	}
+	return reply, nil
 }
 
 func (s membersService) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {

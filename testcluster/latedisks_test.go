@@ -247,6 +247,29 @@ func TestLateDisksNeedNoRevert(t *testing.T) {
 	})
 }
 
+// A chunk stayed unreadable unless the disk that returned was its primary's.
+func TestOneLateDiskIsEnough(t *testing.T) {
+	suite.Long(t)
+	for returns := range 3 {
+		t.Run(fmt.Sprint("member ", returns), func(t *testing.T) {
+			withLateDiskSite(t, func(s *lateDiskSite) {
+				w, data := s.writer(), pattern(100_000, 1)
+				f := s.create(w, "/f", 3)
+				check(s.t, errors.Join(second(f.Write(data)), f.Sync(s.ctx), f.Close(), second(w.CreateSnapshot(s.ctx, "/", "s"))))
+				time.Sleep(time.Minute)
+				server := member(s.ctx, s.t, s.Cluster, "/f", returns)
+				s.startWithoutLogs(w, "/f")
+				time.Sleep(2 * time.Minute)
+				s.mount(server)
+				time.Sleep(2 * time.Minute)
+				c := s.dial(s.ctx, s.t)
+				wantContent(s.ctx, s.t, c, "/f", data)
+				wantContent(s.ctx, s.t, c, "/.snapshot/s/f", data)
+			})
+		})
+	}
+}
+
 // A disk that stays away says nothing about later chunks, also after further power failures.
 func TestDeadDiskHoldsUpNoLaterFile(t *testing.T) {
 	withLateDiskSite(t, func(s *lateDiskSite) {

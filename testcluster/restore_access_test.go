@@ -239,6 +239,24 @@ func TestRestoreTakesNoOutdatedAccessRecord(t *testing.T) {
 	})
 }
 
+// A login that replaces another is a revocation too.
+func TestNewLoginWithoutChunkservers(t *testing.T) {
+	withAccessRestore(t, Config{Chunkservers: 3}, func(r *accessRestore) {
+		wantUnrecorded := func(name string, want bool) {
+			t.Helper()
+			m, err := join.Join(r.ctx, r.network(ClientHost(200)), r.Masters(), r.token(client.TokenOptions{Name: name}), "")
+			if check(t, err); (m.Unrecorded != "") != want {
+				t.Errorf("the login of %s has the remark %q", name, m.Unrecorded)
+			}
+		}
+		wantUnrecorded("laptop", false)
+		wantUnrecorded("laptop", false)
+		r.kills(r.ctx, r.t, 0, 1, 2)
+		wantUnrecorded("desktop", false)
+		wantUnrecorded("laptop", true)
+	})
+}
+
 // A command does not report success for an expulsion that a restore would undo.
 func TestExpulsionWithoutChunkservers(t *testing.T) {
 	withAccessRestore(t, Config{Chunkservers: 3}, func(r *accessRestore) {
@@ -256,6 +274,9 @@ func TestExpulsionWithoutChunkservers(t *testing.T) {
 			t.Errorf("the expulsion returns %v", err)
 		}
 		r.wantReader("an expelled machine", laptop, false)
+		time.Sleep(time.Minute)
+		wantReported(true)
+		check(r.t, errors.Join(r.KillMaster(r.ctx), r.StartMaster(r.ctx)))
 		time.Sleep(time.Minute)
 		wantReported(true)
 		r.starts(r.ctx, r.t, 0, 1, 2)

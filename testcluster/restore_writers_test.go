@@ -147,6 +147,20 @@ func TestNewHandleAfterARestore(t *testing.T) {
 	})
 }
 
+// The lock of a new program used to count as one of the failed writer, which then kept it out.
+func TestNewProgramLocksAfterARestore(t *testing.T) {
+	withKeptOpen(t, func(k *keptOpen) {
+		k.f.LowLevel().SetProgram(theWriter)
+		k.restore()
+		k.wantLost("the writer's sync", k.f.Sync(k.ctx))
+		for range 2 {
+			f, err := k.c.OpenFile(k.ctx, "/f", os.O_RDONLY, 0)
+			check(k.t, err)
+			check(k.t, errors.Join(readsFrom(f), second(f.Lock(k.ctx, client.SharedLock)), readsFrom(f)))
+		}
+	})
+}
+
 // A small file returns to its bytes in the backup.
 func TestInlineWriterAcrossARestore(t *testing.T) {
 	withKeptOpen(t, func(k *keptOpen) {

@@ -88,7 +88,7 @@ func TestDiskAsideAtTheStartIsAbsent(t *testing.T) {
 	s, err := Open(t.Context(), []Disk{{Name: "hung"}, {Name: "good", FS: formatted(t, vfstest.NewMem())}}, opts)
 	must(t, err)
 	defer s.Kill()
-	if s.MarkStaleDisks(0, true); s.DisksPresent() {
+	if s.MarkStaleDisks(Expected{Rejoined: true}); s.DisksPresent() {
 		t.Error("all disks count as present")
 	}
 }

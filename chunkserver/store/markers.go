@@ -120,17 +120,24 @@ func (d *disk) startMarker(file string, b []byte, done func(d *disk)) (wait func
 	}
 }
 
-// MarkStaleDisks compares the disks with the index that, as the masters know, was stored on all of
-// them. A disk with a lower index was offline or is an old image. Each replica on it is stale until
-// it has caught up again (SuspectReplicas). rejoined means that an earlier process has registered.
-func (s *Store) MarkStaleDisks(persisted dfs.Index, rejoined bool) {
+// Expected is what the masters know of a server's disks.
+type Expected struct {
+	Index       dfs.Index // all that were present have stored it
+	Absent      []string  // the names of the others
+	AbsentIndex dfs.Index // those have stored it
+	Rejoined    bool      // an earlier process has registered
+}
+
+// MarkStaleDisks compares the disks with the expected index. A disk with a lower one was offline or
+// is an old image. Each replica on it is stale until it has caught up again (SuspectReplicas).
+func (s *Store) MarkStaleDisks(e Expected) {
 	present := len(s.unopened) == 0
 	for _, d := range s.disks {
-		d.bare.Store(d.mayBeBare(persisted, rejoined))
+		d.bare.Store(d.mayBeBare(e))
 		present = present && !d.bare.Load()
-		if at := dfs.Index(d.masterIndex.Load()); d.hadReplicas && at < persisted && !d.stale.Swap(true) {
+		if at := dfs.Index(d.masterIndex.Load()); d.hadReplicas && at < e.Index && !d.stale.Swap(true) {
 			s.logger.Warn("disk is stale (it was offline or is an old image); comparing its replicas with the others",
-				"disk", d.Name, "recorded_index", uint64(at), "expected_index", uint64(persisted))
+				"disk", d.Name, "recorded_index", uint64(at), "expected_index", uint64(e.Index))
 		}
 	}
 	s.disksPresent.Store(present)

@@ -231,7 +231,7 @@ func TestBareDirectoryThatHangsIsNotPresent(t *testing.T) {
 			defer bad.Resume()
 			defer time.AfterFunc(time.Hour, bad.Resume).Stop()
 			began := time.Now()
-			if s.MarkStaleDisks(tc.expected, false); s.DisksPresent() || time.Since(began) > time.Minute {
+			if s.MarkStaleDisks(Expected{Index: tc.expected}); s.DisksPresent() || time.Since(began) > time.Minute {
 				t.Errorf("%s: DisksPresent is %v after %v", name, s.DisksPresent(), time.Since(began))
 			}
 		})

@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"io/fs"
+	"slices"
 
 	"dfs/internal/dfs"
 	"dfs/internal/vfs"
@@ -15,7 +16,7 @@ const unmountedFile = "UNMOUNTED"
 // mayBeBare reports whether the directory has ever been behind the index that the masters expect
 // while no file system was mounted on it. Heartbeats wait for it, so it does no I/O on any other
 // directory.
-func (d *disk) mayBeBare(expected dfs.Index, rejoined bool) bool {
+func (d *disk) mayBeBare(e Expected) bool {
 	if !d.Unmounted {
 		return false
 	}
@@ -23,7 +24,11 @@ func (d *disk) mayBeBare(expected dfs.Index, rejoined bool) bool {
 	if d.bare.Load() && (d.hung() || !d.call(func() { marked = d.markedBare() }) || marked) {
 		return true
 	}
-	if rejoined && !d.hadReplicas {
+	expected := e.Index
+	if d.hadReplicas && slices.Contains(e.Absent, d.Name) {
+		expected = e.AbsentIndex // It may be a directory below the mount point of the disk that has returned.
+	}
+	if e.Rejoined && !d.hadReplicas {
 		expected = max(expected, 1) // the masters know no index of a server that has just joined
 	}
 	if dfs.Index(d.masterIndex.Load()) >= expected {

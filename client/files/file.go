@@ -38,6 +38,7 @@ type File struct {
 	powerFailedAt uint64                  // guarded by mu: the latest power failure before the open
 	since         atomic.Uint64           // an index as of which the handle is valid (restored.go); 0 until it is attached
 	wrote         atomic.Bool             // it may have changed the file
+	outlivedLocks atomic.Bool             // it is lost, and its program was since seen without locks
 
 	closeTime time.Time // guarded by mu: the modification time that Close records; zero means now
 

@@ -60,17 +60,27 @@ func (t *Table) AssumeLocks() { t.hiddenLocks.Store(true) }
 // SQLite's index of its log would lead a new process to the older bytes, and no recovery would take
 // place.
 func (t *Table) keptByLocks(id dfs.InodeID) bool {
-	var programs []uint64
-	for _, f := range t.lostHandles(id) {
-		if p := f.writingFor(); f.writes && p.ID != 0 {
-			programs = append(programs, p.ID)
+	return slices.ContainsFunc(t.lostHandles(id), func(f *File) bool {
+		program := f.writingFor().ID
+		if !f.writes || program == 0 || f.outlivedLocks.Load() {
+			return false
 		}
-	}
-	if len(programs) == 0 || t.hiddenLocks.Load() {
-		return len(programs) > 0
+		if t.mayHoldLocks(program) {
+			return true
+		}
+		f.outlivedLocks.Store(true) // The shared state is gone, and later locks may be a newcomer's.
+		return false
+	})
+}
+
+// mayHoldLocks reports whether the client has, or has lost, locks on a file that a program has
+// open.
+func (t *Table) mayHoldLocks(program uint64) bool {
+	if t.hiddenLocks.Load() {
+		return true
 	}
 	for _, user := range t.Pending.Users() {
-		for _, f := range user.(*inode).handlesWith(func(f *File) bool { return slices.Contains(programs, f.writingFor().ID) }) {
+		for _, f := range user.(*inode).handlesWith(func(f *File) bool { return f.writingFor().ID == program }) {
 			if !f.Locks.None() {
 				return true
 			}

@@ -18,7 +18,6 @@ import (
 // TestSQLiteWithLateDisks: the writer died in a power failure, and its session expired before the
 // disks were mounted. The database then had none of its rows.
 func TestSQLiteWithLateDisks(t *testing.T) {
-	suite.Later(t)
 	suite.NoRace(t)
 	suite.Need(t, "/dev/loop-control", "losetup", "mkfs.ext4", "sqlite3")
 	hosts := newHosts(t, 3, ipv4)

@@ -36,6 +36,9 @@ type Membership struct {
 	// EndedKeys describes the keys of earlier logins under this name that are no longer valid. Save
 	// does not store it.
 	EndedKeys []string
+	// Unrecorded says why a restore of the masters could readmit those logins, or is empty. Save
+	// does not store it.
+	Unrecorded string
 	// Authority is the key of the cluster's CA, in PEM. It is set only when a master has just
 	// joined, and Save does not store it.
 	Authority []byte

@@ -76,7 +76,7 @@ func (k *Key) join(ctx context.Context, network rpc.Network, masters []string, t
 		Authority: reply.GetAuthority(), ReplacedClass: reply.GetClass(), ClockBehind: time.Until(time.Unix(0, reply.GetTimeNs())),
 	}
 	m.Masters = (&Membership{Masters: reply.GetMasters()}).Known(masters)
-	m.EndedKeys = reply.GetEndedKeys()
+	m.EndedKeys, m.Unrecorded = reply.GetEndedKeys(), reply.GetUnrecorded()
 	return m, reply.GetRack(), nil
 }
 

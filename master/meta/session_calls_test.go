@@ -30,7 +30,7 @@ func TestWhatIsOpenCanBeAnnounced(t *testing.T) {
 	if len(list) != dfs.MaxOpen {
 		t.Errorf("%d files can be opened", len(list))
 	}
-	next := &Service{sessions: session.NewTable(time.Minute, func(_, _ []dfs.InodeID) {}), gc: gc.New(nil, nil)}
+	next := &Service{sessions: session.NewTable(time.Minute, func(_, _ []dfs.InodeID) {}), gc: new(gc.Collector)}
 	next.sessions.Load(map[dfs.SessionID]string{1: ""})
 	if err := next.announced(1, list, nil); err != nil {
 		t.Errorf("%d files could be opened, and then: %v", len(list), err)

@@ -71,7 +71,6 @@ type outcome struct {
 	index   uint64    // of the record; 0 before the first round
 	lack    error     // why too few servers have it
 	since   time.Time // when the rounds began to have a lack
-	failed  bool      // it is not only that servers are away
 	leftOut int
 }
 
@@ -131,13 +130,13 @@ func (p *Publisher) await(ctx context.Context, enough func(outcome) bool) (_ out
 	}
 }
 
-// Failure says why a restore could undo a revocation or end valid keys, or returns "". Servers that
-// are merely away do not count until something has changed, because they have an earlier record.
+// Failure says why a restore could undo a revocation or end valid keys, or returns "". A new leader
+// cannot tell which record the absent servers have, so it assumes an outdated one.
 func (p *Publisher) Failure() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch o := p.latest; {
-	case o.lack != nil && time.Since(o.since) >= reportAfter && (o.failed || p.changed.Load() > 0):
+	case o.lack != nil && time.Since(o.since) >= reportAfter:
 		return fmt.Sprintf("a restore could undo the latest revocations: %v", o.lack)
 	case o.leftOut > 0:
 		return fmt.Sprintf("a restore could end the newest %d gateway keys, because the access record holds only %d", o.leftOut, maxKeys)
@@ -180,7 +179,7 @@ func (p *Publisher) round(ctx context.Context) (o outcome, sent bool) {
 	if changed := p.changed.Load(); p.current == nil || p.current.record.GetIndex() < changed {
 		next, err := p.newEdition()
 		if err != nil {
-			return outcome{index: max(1, changed), lack: errors.New(dfserr.Words(err)), failed: true}, false
+			return outcome{index: max(1, changed), lack: errors.New(dfserr.Words(err))}, false
 		}
 		p.current = next
 	}
@@ -204,7 +203,7 @@ func (p *Publisher) round(ctx context.Context) (o outcome, sent bool) {
 			cause = fmt.Sprintf(" (%s: %s)", s.Addr, dfserr.Words(err))
 		}
 	}
-	o = outcome{index: e.record.GetIndex(), failed: cause != "", leftOut: e.leftOut}
+	o = outcome{index: e.record.GetIndex(), leftOut: e.leftOut}
 	if needed := copiesNeeded(slices.DeleteFunc(servers, e.excludes)); len(e.stored) < needed {
 		o.lack = fmt.Errorf("%d of the %d chunkservers that are needed have stored the access record%s", len(e.stored), needed, cause)
 	}

@@ -78,7 +78,9 @@ type Registration struct {
 	HadMaster     bool      // the process has registered with a master before
 	Rejoined      bool      // it is in the metadata, but this process has had no master
 	DiskIndex     dfs.Index // its disk index in the metadata before it registered (see package reports)
-	MayLackWrites bool      // a disk is behind that index, is new, absent or has failed, or the machine lost power
+	AbsentDisks   []string  // the disks that were absent before it registered
+	AbsentIndex   dfs.Index // its disk index before those went absent
+	MayLackWrites bool      // a disk is behind DiskIndex, is new, absent or has failed, or the machine lost power
 	Since         dfs.Index // the applied index when it registered; MayLackWrites does not concern later chunks
 	AbsentSince   dfs.Index // no later chunk is on a disk that it lacks
 

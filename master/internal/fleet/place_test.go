@@ -41,3 +41,26 @@ func TestPlaceReservesSpaceForRecentChunks(t *testing.T) {
 		}
 	}
 }
+
+// In a burst of small files, the space that was reserved for them made the lone machine look full.
+func TestReservedSpaceCostsNoMachine(t *testing.T) {
+	for loneFree, want := range map[int64]bool{dfs.GiB: true, 10 * dfs.MiB: false} {
+		f := fleetOf(t)
+		for i, machine := range []string{"lone", "shared", "shared", "shared"} {
+			id, free := dfs.ServerID(i+1), int64(dfs.TiB)
+			if machine == "lone" {
+				free = loneFree
+			}
+			err := f.Register(cluster.Hello{Server: id, Incarnation: 1, Addr: id.String(), Machine: machine},
+				cluster.Beat{Disks: []cluster.Disk{{Capacity: dfs.TiB, Free: free}}}, &Registration{KeepsDeleted: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		for chunk := range dfs.ChunkID(100) {
+			if got := f.Place(chunk+1, "", 3, 0, dfs.DefaultChunkSize).Servers; len(got) != 3 || slices.Contains(got, 1) != want {
+				t.Fatalf("with %d bytes free on server 1, chunk %d is on %v", loneFree, chunk+1, got)
+			}
+		}
+	}
+}

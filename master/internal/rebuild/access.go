@@ -110,19 +110,18 @@ func (a *Access) values() map[string]any {
 	for name, m := range a.Members {
 		values[string(schema.KeyMembers)+name] = m
 	}
-	if a.recipients != nil {
-		values[string(recipientsKey())] = a.restoredRecipients()
+	if latest := cmp.Or(a.recipients.GetBackupRecipients(), a.inBackup); latest.GetValue() != "" {
+		values[string(recipientsKey())] = a.keptAgainstConfiguration(latest)
 	}
 	return values
 }
 
-// restoredRecipients returns the newest setting. The master's configuration may be as old as the
-// backup, and its first start must not take that for an edit.
-func (a *Access) restoredRecipients() *dfsv1.SettingRecord {
-	setting := proto.CloneOf(a.recipients.GetBackupRecipients())
-	setting.SetBy = cmp.Or(setting.GetSetBy(), "restore")
-	if a.configured == a.inBackup.GetConfigured() {
-		setting.Configured, setting.ConfiguredIn = a.configured, a.inBackup.GetConfiguredIn()
+// keptAgainstConfiguration returns a setting that the master's first start does not change. Its
+// configuration may be outdated, because a group of masters ignores that.
+func (a *Access) keptAgainstConfiguration(latest *dfsv1.SettingRecord) *dfsv1.SettingRecord {
+	setting := proto.CloneOf(latest)
+	if setting.GetConfigured() != a.configured {
+		setting.Configured, setting.SetBy = a.configured, cmp.Or(setting.GetSetBy(), "restore")
 	}
 	return setting
 }

@@ -45,12 +45,18 @@ func TestOlderRecordEndsNothing(t *testing.T) {
 }
 
 // The master's first start compares its configuration with SettingRecord.configured.
-func TestOutdatedConfigurationIsNoEdit(t *testing.T) {
-	for configured, want := range map[string]string{"old": "old", "new": "new", "edited": "new"} {
-		a := accessOf(&dfsv1.AccessRecord{Index: 11, BackupRecipients: &dfsv1.SettingRecord{Value: "new", Configured: "new"}})
-		a.inBackup, a.configured = &dfsv1.SettingRecord{Value: "old", Configured: "old"}, configured
-		if got := a.restoredRecipients(); got.GetValue() != "new" || got.GetConfigured() != want || got.GetSetBy() == "" {
-			t.Errorf("with %q in the configuration, the setting is %v", configured, got)
+// A group of masters ignores its configuration, and does not record it.
+func TestConfigurationIsNoEdit(t *testing.T) {
+	for name, test := range map[string]struct{ inBackup, later *dfsv1.SettingRecord }{
+		"edited since the backup": {&dfsv1.SettingRecord{Value: "none", Configured: "none"}, &dfsv1.SettingRecord{Value: "key", Configured: "key"}},
+		"set in a group since":    {nil, &dfsv1.SettingRecord{Value: "key", SetBy: "admin"}},
+		"set in a group before":   {&dfsv1.SettingRecord{Value: "key", SetBy: "admin"}, nil},
+	} {
+		a := accessOf(&dfsv1.AccessRecord{Index: 11, BackupRecipients: test.later})
+		a.inBackup, a.configured = test.inBackup, "none"
+		got, _ := a.values()[string(recipientsKey())].(*dfsv1.SettingRecord)
+		if got.GetValue() != "key" || got.GetConfigured() != "none" || got.GetSetBy() == "" {
+			t.Errorf("%s: the setting is %v", name, got)
 		}
 	}
 }

@@ -77,6 +77,7 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		rc.defects.RecordPowerLoss(hello.Server)
 	}
 	reg := &fleet.Registration{KeepsDeleted: first.GetKeepsDeleted(), Host: rpc.CallerHost(ctx), Rebooted: rebooted, DiskIndex: dfs.Index(known.GetNoted())}
+	reg.AbsentDisks, reg.AbsentIndex = known.GetAbsentDisks(), dfs.Index(known.GetAbsentNoted())
 	reg.CannotRenew = !first.GetRenewsReplicas()
 	reg.HadMaster = len(first.GetMembers()) > 0 // a process learns the member list only from a master
 	reg.Rejoined = known.GetAddr() != "" && !reg.HadMaster
@@ -436,6 +437,8 @@ func (rc *Receiver) heartbeatReply(id dfs.ServerID, reg *fleet.Registration, num
 		IntervalMs:     rc.HeartbeatInterval.Milliseconds(),
 		MinReplicas:    uint32(rc.Settings().MinReplicas),
 		Noted:          uint64(reg.DiskIndex),
+		AbsentDisks:    reg.AbsentDisks,
+		AbsentNoted:    uint64(reg.AbsentIndex),
 		Rejoined:       reg.Rejoined,
 		Device:         rc.Device,
 		Room:           rc.MinFreeBytes,

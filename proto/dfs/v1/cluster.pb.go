@@ -1452,6 +1452,8 @@ type HeartbeatReply struct {
 	SlowDisks      []string      `protobuf:"bytes,34,rep,name=slow_disks,json=slowDisks,proto3" json:"slow_disks,omitempty"`                 // the directories of this server's disks that have a verdict
 	SlowLinks      []uint64      `protobuf:"varint,35,rep,packed,name=slow_links,json=slowLinks,proto3" json:"slow_links,omitempty"`         // the servers that are avoided for their links
 	PowerFailedAt  uint64        `protobuf:"varint,36,opt,name=power_failed_at,json=powerFailedAt,proto3" json:"power_failed_at,omitempty"`  // as in AttrReply; the server passes it on to its clients
+	AbsentDisks    []string      `protobuf:"bytes,37,rep,name=absent_disks,json=absentDisks,proto3" json:"absent_disks,omitempty"`           // as in ServerRecord, before the server registered
+	AbsentNoted    uint64        `protobuf:"varint,38,opt,name=absent_noted,json=absentNoted,proto3" json:"absent_noted,omitempty"`          // likewise
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1664,6 +1666,20 @@ func (x *HeartbeatReply) GetSlowLinks() []uint64 {
 func (x *HeartbeatReply) GetPowerFailedAt() uint64 {
 	if x != nil {
 		return x.PowerFailedAt
+	}
+	return 0
+}
+
+func (x *HeartbeatReply) GetAbsentDisks() []string {
+	if x != nil {
+		return x.AbsentDisks
+	}
+	return nil
+}
+
+func (x *HeartbeatReply) GetAbsentNoted() uint64 {
+	if x != nil {
+		return x.AbsentNoted
 	}
 	return 0
 }
@@ -2245,7 +2261,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x05least\x18\x03 \x01(\x04R\x05least\"5\n" +
 	"\tPermitKey\x12\x16\n" +
 	"\x06period\x18\x01 \x01(\x04R\x06period\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\"\xf6\x06\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"\xbc\a\n" +
 	"\x0eHeartbeatReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x16\n" +
@@ -2280,7 +2296,9 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"slow_disks\x18\" \x03(\tR\tslowDisks\x12\x1d\n" +
 	"\n" +
 	"slow_links\x18# \x03(\x04R\tslowLinks\x12&\n" +
-	"\x0fpower_failed_at\x18$ \x01(\x04R\rpowerFailedAt\"\xca\x01\n" +
+	"\x0fpower_failed_at\x18$ \x01(\x04R\rpowerFailedAt\x12!\n" +
+	"\fabsent_disks\x18% \x03(\tR\vabsentDisks\x12!\n" +
+	"\fabsent_noted\x18& \x01(\x04R\vabsentNoted\"\xca\x01\n" +
 	"\vChunkReport\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x16\n" +

@@ -116,6 +116,7 @@ type JoinReply struct {
 	// token is not consumed.
 	Refusal       string   `protobuf:"bytes,5,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	EndedKeys     []string `protobuf:"bytes,9,rep,name=ended_keys,json=endedKeys,proto3" json:"ended_keys,omitempty"` // lines that describe the keys which were created under this name, and are no longer valid
+	Unrecorded    string   `protobuf:"bytes,22,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`               // why a restore of the masters could readmit the login that this one has replaced
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -227,6 +228,13 @@ func (x *JoinReply) GetEndedKeys() []string {
 	return nil
 }
 
+func (x *JoinReply) GetUnrecorded() string {
+	if x != nil {
+		return x.Unrecorded
+	}
+	return ""
+}
+
 type RenewRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	PublicKey []byte                 `protobuf:"bytes,1,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
@@ -292,7 +300,7 @@ const file_dfs_v1_members_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"public_key\x18\x04 \x01(\fR\tpublicKey\x12\x18\n" +
-	"\areplace\x18\x05 \x01(\tR\areplace\"\xab\x02\n" +
+	"\areplace\x18\x05 \x01(\tR\areplace\"\xcb\x02\n" +
 	"\tJoinReply\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x17\n" +
@@ -307,7 +315,10 @@ const file_dfs_v1_members_proto_rawDesc = "" +
 	"deployment\x12\x18\n" +
 	"\arefusal\x18\x05 \x01(\tR\arefusal\x12\x1d\n" +
 	"\n" +
-	"ended_keys\x18\t \x03(\tR\tendedKeys\"C\n" +
+	"ended_keys\x18\t \x03(\tR\tendedKeys\x12\x1e\n" +
+	"\n" +
+	"unrecorded\x18\x16 \x01(\tR\n" +
+	"unrecorded\"C\n" +
 	"\fRenewRequest\x12\x1d\n" +
 	"\n" +
 	"public_key\x18\x01 \x01(\fR\tpublicKey\x12\x14\n" +

@@ -39,8 +39,7 @@ func runExpel(ctx context.Context, sh *shell.Shell, args []string) error {
 	if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name }); i >= 0 {
 		prefix = members[i].NamePrefix
 	} else if !sh.Opts.On("f") {
-		return fmt.Errorf("there is no %s named %s; 'dfs admin members' lists the members. "+
-			"Use -f to expel the name anyway, for example a member that joined after the backup from which the master was restored", role, name)
+		return fmt.Errorf("there is no %s named %s; 'dfs admin members' lists the members. Use -f to expel the name anyway", role, name)
 	}
 	if err := sh.FS.Cluster.RevokeMember(ctx, role, name); err != nil {
 		return err

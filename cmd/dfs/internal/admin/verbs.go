@@ -95,7 +95,7 @@ Expelling a machine also locks out its users, and revokes the tokens that it cre
 
 Example:
   dfs admin expel client ws1`,
-			Flags: []shell.Flag{{Name: "f", Help: "expel the name even if it is not listed; a restored master does not know members that joined after the backup"}},
+			Flags: []shell.Flag{{Name: "f", Help: "expel the name even if it is not listed; a master that was restored without an access record lacks newer members"}},
 			Min:   2, Max: 2, PrintsJSON: true, Run: runExpel,
 		},
 		{

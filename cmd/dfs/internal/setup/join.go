@@ -271,6 +271,9 @@ If the cluster has no administrator left, 'dfs login --ca-key FILE ADDRESS NAME'
 			if err := env.StoreLogin(member, !keepCurrent); err != nil {
 				return err
 			}
+			if member.Unrecorded != "" {
+				return fmt.Errorf("logged in, replacing an earlier login: %s", member.Unrecorded)
+			}
 			who := member.Holder.Identity()
 			_, until := member.Holder.Validity()
 			if asJSON {
