@@ -224,6 +224,9 @@ type Choice struct {
 	// OneRack is true if all existing and chosen replicas are in one rack, because no server in the
 	// other racks can take the chunk.
 	OneRack bool
+	// Crowded is true if a machine has more than its share of the replicas, because no server on
+	// the other machines can take the chunk.
+	Crowded bool
 	// OverBound is the number of chosen servers that exceed the load bound, because no other server
 	// satisfied the more important rules.
 	OverBound int
@@ -248,6 +251,7 @@ func (p *Placer) Choose(req Request) Choice {
 		for i < 0 && req.PerMachine == 0 && !req.OnlyClass && 0 < c.perMachine && c.perMachine < copies {
 			c.perMachine++
 			i = c.next()
+			c.crowded = c.crowded || i >= 0
 		}
 		if i < 0 {
 			break
@@ -278,6 +282,7 @@ type chooser struct {
 
 	perMachine int   // 0: no limit
 	machines   []int // with a limit: the machine of each replica so far
+	crowded    bool  // the limit had to be raised
 }
 
 // add records that node i holds a replica.
@@ -440,7 +445,7 @@ func (c *chooser) within(i int) bool {
 
 // choice builds the result.
 func (c *chooser) choice() Choice {
-	out := Choice{Short: max(0, c.req.Replicas-len(c.picked)), OverBound: c.overBound}
+	out := Choice{Short: max(0, c.req.Replicas-len(c.picked)), OverBound: c.overBound, Crowded: c.crowded}
 	for _, i := range c.picked {
 		out.Replicas = append(out.Replicas, c.p.nodes[i].ID)
 	}

@@ -51,4 +51,25 @@ func (co *Coordinator) checkAbsentDisks(ctx context.Context, id dfs.ChunkID, r *
 	return false, dfserr.Errorf(refusal, "chunk %s: %s", id, absentDiskAdvice)
 }
 
+// lateSuccessor returns a member that should replace a primary without a log. Its own log is stale
+// only because its disk was late, so an activation can restore the others from it.
+func (co *Coordinator) lateSuccessor(ctx context.Context, c complaint, r *chunks.Record) (_ dfs.ServerID, ok bool) {
+	if c.server != r.Replicas[0] || c.reporter != c.server {
+		return 0, false
+	}
+	for _, s := range r.Replicas[1:] {
+		server, _ := co.Fleet.Lookup(s)
+		known, err := co.Records.Server(s)
+		if err != nil || !records.WasOnlyLate(known) || !records.UpToDate(s, r) || !co.Fleet.Alive(s) ||
+			!co.Fleet.KnowsStaleDisks(s, server.Incarnation) || co.Fleet.MayHideLogs(s, r.LogsSince()) {
+			continue
+		}
+		if log, err := co.Calls.Stat(ctx, s, c.chunk); err == nil && !flaw.Any(log, flaw.Unusable) {
+			_, err := co.Calls.Stat(ctx, c.server, c.chunk)
+			return s, records.IsGone(err)
+		}
+	}
+	return 0, false
+}
+
 const absentDiskAdvice = "its data may be on disks that are not mounted or have failed; see 'dfs admin health'"

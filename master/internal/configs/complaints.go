@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
+	"dfs/master/internal/records"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -286,6 +287,9 @@ func (co *Coordinator) excludeReplica(ctx context.Context, c complaint, r chunks
 	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !co.Fleet.Alive(s) })
 	now, err := co.settle(ctx, c, r, left)
 	if errors.Is(err, dfserr.ErrNoReplica) {
+		if late, ok := co.lateSuccessor(ctx, c, &r); ok {
+			return co.settle(ctx, c, r, records.Preferring(r.Replicas, func(s dfs.ServerID) bool { return s == late }))
+		}
 		if co.keptLogThrottle.Allow(c.chunk, c.server) {
 			co.Log.Warn("keeping replica that was reported as failed: no other reachable replica is as complete",
 				"chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)

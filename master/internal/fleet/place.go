@@ -115,7 +115,7 @@ const maxClassReserve = 2 * dfs.GiB
 func (f *Fleet) chooseLocked(req placement.Request, need int) []dfs.ServerID {
 	p := &f.placing
 	if ring := p.placer.Ring(); ring.Classes() == 1 || !ring.HasClass(req.Class) {
-		return p.choose(req, need).Replicas
+		return f.chooseApartLocked(req, need)
 	}
 	req.OnlyClass = true
 	own := p.choose(req, 0)
@@ -132,7 +132,24 @@ func (f *Fleet) chooseLocked(req placement.Request, need int) []dfs.ServerID {
 	if req.OnlyClass = false; len(req.Existing) > 0 {
 		req.Near = 0
 	}
-	return slices.Concat(req.Existing, p.choose(req, need-len(req.Existing)).Replicas)
+	return slices.Concat(req.Existing, f.chooseApartLocked(req, need-len(req.Existing)))
+}
+
+// chooseApartLocked is choose, but ignores the space that is reserved for recent chunks if that
+// spreads the replicas over machines or racks. A burst of small files reserves more than a disk has.
+func (f *Fleet) chooseApartLocked(req placement.Request, need int) []dfs.ServerID {
+	got := f.placing.choose(req, need)
+	if !got.Crowded && !got.OneRack {
+		return got.Replicas
+	}
+	size := req.NeedBytes
+	req.NeedBytes = 0
+	other := f.placing.placer.Choose(req)
+	isFull := func(id dfs.ServerID) bool { return f.census.servers[id].Full(size) }
+	if btoi(other.Crowded)+btoi(other.OneRack) < btoi(got.Crowded)+btoi(got.OneRack) && other.Short <= got.Short && !slices.ContainsFunc(other.Replicas, isFull) {
+		return other.Replicas
+	}
+	return got.Replicas
 }
 
 // choose relaxes the request step by step until it has enough servers. It ignores partitions only

@@ -47,12 +47,12 @@ func TestReservedSpaceCostsNoMachine(t *testing.T) {
 	for loneFree, want := range map[int64]bool{dfs.GiB: true, 10 * dfs.MiB: false} {
 		f := fleetOf(t)
 		for i, machine := range []string{"lone", "shared", "shared", "shared"} {
-			id, free := dfs.ServerID(i+1), int64(dfs.TiB)
+			id, free := dfs.ServerID(i+1), int64(1<<40)
 			if machine == "lone" {
 				free = loneFree
 			}
-			err := f.Register(cluster.Hello{Server: id, Incarnation: 1, Addr: id.String(), Machine: machine},
-				cluster.Beat{Disks: []cluster.Disk{{Capacity: dfs.TiB, Free: free}}}, &Registration{KeepsDeleted: true})
+			err := f.Register(cluster.Hello{Server: id, Incarnation: 1, Addr: machine + ":" + id.String()},
+				cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: free}}}, &Registration{KeepsDeleted: true})
 			if err != nil {
 				t.Fatal(err)
 			}
