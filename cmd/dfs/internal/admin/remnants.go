@@ -172,6 +172,8 @@ func (s *survivors) advice(inSnapshot bool) string {
 		return "No replica has these bytes as they were in the snapshot. They count as missing until the snapshot is deleted."
 	case !s.remnants:
 		return ""
+	case !s.recoverable && len(s.disks) > 0:
+		return "To do: bring those disks back. Only if they are dead, restore the file from a backup, or remove it."
 	case !s.recoverable && s.stray:
 		return nowhere
 	case !s.recoverable && inSnapshot && s.owned:
@@ -243,7 +245,8 @@ func advise(sh *shell.Shell, found []finding) {
 func adviseForTree(sh *shell.Shell, dir string, found []finding) {
 	files := map[string]bool{}
 	for _, f := range found {
-		if f.Revertible && f.Snapshot == 0 && strings.HasPrefix(f.Path, "/") {
+		awaitsDisk := slices.ContainsFunc(f.Left, func(r remnant) bool { return len(r.disks) > 0 }) // it must be named
+		if f.Revertible && !awaitsDisk && f.Snapshot == 0 && strings.HasPrefix(f.Path, "/") {
 			files[f.Path] = true
 		}
 	}
