@@ -231,8 +231,8 @@ func (a Admin) Members(ctx context.Context) (members []Member, err error) {
 
 // RevokeMember immediately revokes the certificates of a member and of its users, the tokens that
 // it has created, and the tokens for its name or its NamePrefix. It works even for a name that the
-// leader does not know, because a restored master may have forgotten the members that joined after the
-// backup. Revoking the last administrator gives ErrInvalid. The command for it is 'dfs admin
+// leader does not know, because a restored master may have forgotten the members that joined after
+// the backup. Revoking the last administrator gives ErrInvalid. The command for it is 'dfs admin
 // expel'.
 func (a Admin) RevokeMember(ctx context.Context, role, name string) error {
 	_, err := ask(ctx, a.c, dfsv1.MasterClient.Expel, &dfsv1.ExpelRequest{Role: role, Name: name})

@@ -37,7 +37,8 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 	if err != nil {
 		return reply, err
 	}
-	// The newcomer gets its certificate in any case, because it may be needed to start chunkservers.
+	// The newcomer gets its certificate in any case, because it may be needed to start
+	// chunkservers.
 	if !replaced || auth.Role(r.GetRole()) == auth.Chunkserver {
 		l.access.Flush(ctx)
 	} else if err := l.access.Await(ctx); err != nil {

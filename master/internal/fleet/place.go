@@ -136,7 +136,8 @@ func (f *Fleet) chooseLocked(req placement.Request, need int) []dfs.ServerID {
 }
 
 // chooseApartLocked is choose, but ignores the space that is reserved for recent chunks if that
-// spreads the replicas over machines or racks. A burst of small files reserves more than a disk has.
+// spreads the replicas over machines or racks. A burst of small files reserves more than a disk
+// has.
 func (f *Fleet) chooseApartLocked(req placement.Request, need int) []dfs.ServerID {
 	got := f.placing.choose(req, need)
 	if !got.Crowded && !got.OneRack {
