@@ -3,6 +3,7 @@ package testcluster
 import (
 	"context"
 	"errors"
+	"os"
 	"testing"
 	"time"
 
@@ -20,6 +21,12 @@ func TestOnlySeedOnFullDisks(t *testing.T) {
 			f, err := w.clientB.Open(ctx, "/home/f")
 			w.must(err)
 			return errors.Join(f.Sync(ctx), f.Close())
+		},
+		"a failed write": func(ctx context.Context, w *witnessCluster) error {
+			f, err := w.clientB.OpenFile(w.ctx, "/home/f", os.O_WRONLY, 0)
+			w.must(err)
+			wantErr(w.t, "the append", errors.Join(second(f.Append(w.ctx, []byte("x"))), f.Close()), dfserr.ErrNoSpace)
+			return nil
 		},
 		"a truncation": func(ctx context.Context, w *witnessCluster) error {
 			wantErr(w.t, "the truncation", w.clientB.Truncate(ctx, "/home/f", 5000), dfserr.ErrNoSpace)
