@@ -206,7 +206,7 @@ func TestRestoreKeepsKeysRevoked(t *testing.T) {
 func TestRestoreKeepsBackupsEncrypted(t *testing.T) {
 	withAccessRestore(t, Config{Chunkservers: 3}, func(r *accessRestore) {
 		r.backUp()
-		key, err := age.GenerateX25519Identity()
+		key, err := age.GenerateHybridIdentity()
 		check(r.t, err)
 		check(r.t, r.admin.SetSettings(r.ctx, map[string]string{"backup_recipients": key.Recipient().String()}))
 		r.restore()
