@@ -270,6 +270,20 @@ func TestOneLateDiskIsEnough(t *testing.T) {
 	}
 }
 
+// The leader tried for ever to mark a chunk with a seed as born, and gave out no lease.
+func TestSeedBesideALatePrimary(t *testing.T) {
+	withLateDiskSite(t, func(s *lateDiskSite) {
+		w, data := s.writer(), pattern(100_000, 1)
+		f := s.create(w, "/f", 3)
+		check(s.t, errors.Join(second(f.Write(data[:200])), f.Sync(s.ctx), second(f.Write(data[200:])), f.Sync(s.ctx)))
+		primary := member(s.ctx, s.t, s.Cluster, "/f", 0)
+		s.startWithoutLogs(w, "/f")
+		s.mount((primary+1)%3, (primary+2)%3)
+		time.Sleep(2 * time.Minute)
+		wantContent(s.ctx, s.t, s.dial(s.ctx, s.t), "/f", data)
+	})
+}
+
 // A disk that stays away says nothing about later chunks, also after further power failures.
 func TestDeadDiskHoldsUpNoLaterFile(t *testing.T) {
 	withLateDiskSite(t, func(s *lateDiskSite) {

@@ -38,7 +38,7 @@ func (co *Coordinator) checkAbsentDisks(ctx context.Context, id dfs.ChunkID, r *
 		wasOnlyLate := hasAllDisks && records.WasOnlyLate(known)
 		switch log, err := co.Calls.Stat(ctx, s, id); {
 		case err == nil && (!flaw.Any(log, flaw.Stale) || wasOnlyLate || len(r.Replicas) == 1):
-			if r.Born || s == r.Replicas[0] {
+			if r.Born || s == r.Replicas[0] || len(r.Seed) > 0 { // with a seed, the primary asks the others anyway
 				return false, nil
 			}
 			return true, co.Records.MarkBorn(ctx, id, r)
