@@ -17,6 +17,17 @@ func TestSalvageKeepsAFormerReplica(t *testing.T) {
 	})
 }
 
+// The absent disk may have the last intact copy of a block, which the new replica would supersede.
+func TestSalvageWaitsForTheDiskOfItsTarget(t *testing.T) {
+	table(t, map[string]int{"corrupt+rotten other": 1, "corrupt+rotten other+lacksDisk": 0}, func(f *fixture) int {
+		c := repair.Command{Kind: repair.Copy, Chunk: f.id, Version: f.record().Version, Source: 1, Target: 2, Salvage: true}
+		f.r.beginLocked(c)
+		err := f.r.orderCopy(f.ctx, c)
+		expect(f, "it fails", err != nil, f.calls("CopyReplica") == 0)
+		return f.calls("CopyReplica")
+	})
+}
+
 func TestCorruptReplicaStaysUntilAnotherHasItsBlocks(t *testing.T) {
 	with(t, "corrupt+rotten corrupt+rotten", func(f *fixture) {
 		c := repair.Command{Kind: repair.Reconfigure, Chunk: f.id, Version: f.record().Version, Replicas: []dfs.ServerID{1}, Salvage: true}

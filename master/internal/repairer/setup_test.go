@@ -138,6 +138,8 @@ func (f *fixture) applyToServer(s *replicatest.Server, trait string) {
 		s.Restart()
 	case "rebooted":
 		register(func(p *replicatest.Profile) { p.Rebooted = true })
+	case "lacksDisk":
+		register(func(p *replicatest.Profile) { p.MayLackWrites = true })
 	case "ssd":
 		register(func(p *replicatest.Profile) { p.Class = trait })
 	case "rackB", "rackC":
