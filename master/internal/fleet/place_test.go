@@ -42,24 +42,34 @@ func TestPlaceReservesSpaceForRecentChunks(t *testing.T) {
 	}
 }
 
-// In a burst of small files, the space that was reserved for them made the lone machine look full.
-func TestReservedSpaceCostsNoMachine(t *testing.T) {
-	for loneFree, want := range map[int64]bool{dfs.GiB: true, 10 * dfs.MiB: false} {
-		f := fleetOf(t)
-		for i, machine := range []string{"lone", "shared", "shared", "shared"} {
-			id, free := dfs.ServerID(i+1), int64(1<<40)
-			if machine == "lone" {
-				free = loneFree
+// In a burst of small files, the space that was reserved for them made the lone machine or rack
+// look full.
+func TestReservedSpaceCostsNoDomain(t *testing.T) {
+	for kind, hello := range map[string]func(id dfs.ServerID, domain string) cluster.Hello{
+		"machine": func(id dfs.ServerID, domain string) cluster.Hello {
+			return cluster.Hello{Server: id, Incarnation: 1, Addr: domain + ":" + id.String()}
+		},
+		"rack": func(id dfs.ServerID, domain string) cluster.Hello {
+			return cluster.Hello{Server: id, Incarnation: 1, Addr: id.String() + ":1", Rack: domain}
+		},
+	} {
+		for loneFree, want := range map[int64]bool{dfs.GiB: true, 10 * dfs.MiB: false} {
+			f := fleetOf(t)
+			for i, domain := range []string{"lone", "shared", "shared", "shared"} {
+				free := int64(1 << 40)
+				if domain == "lone" {
+					free = loneFree
+				}
+				err := f.Register(hello(dfs.ServerID(i+1), domain),
+					cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: free}}}, &Registration{KeepsDeleted: true})
+				if err != nil {
+					t.Fatal(err)
+				}
 			}
-			err := f.Register(cluster.Hello{Server: id, Incarnation: 1, Addr: machine + ":" + id.String()},
-				cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: free}}}, &Registration{KeepsDeleted: true})
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		for chunk := range dfs.ChunkID(100) {
-			if got := f.Place(chunk+1, "", 3, 0, dfs.DefaultChunkSize).Servers; len(got) != 3 || slices.Contains(got, 1) != want {
-				t.Fatalf("with %d bytes free on server 1, chunk %d is on %v", loneFree, chunk+1, got)
+			for chunk := range dfs.ChunkID(100) {
+				if got := f.Place(chunk+1, "", 3, 0, dfs.DefaultChunkSize).Servers; len(got) != 3 || slices.Contains(got, 1) != want {
+					t.Fatalf("with %d bytes free on server 1 in the lone %s, chunk %d is on %v", loneFree, kind, chunk+1, got)
+				}
 			}
 		}
 	}
