@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"runtime"
 	"sync"
 	"testing"
 )
@@ -61,5 +62,30 @@ func TestReserveAtStartCountsWaitingMemtables(t *testing.T) {
 	must(t, err)
 	if want := before + 2*(Options{}).withDefaults().MemtableBytes; after != want {
 		t.Errorf("the reserve is %d bytes, want %d", after, want)
+	}
+}
+
+// Badger does not log that it queues the memtables of a crash, and may flush them after it has
+// opened. Their tables need a reserve and copies of their indexes like any others.
+func TestMemtablesOfACrashAreFollowed(t *testing.T) {
+	dir := t.TempDir()
+	crashed := mustOpen(t, dir, small)
+	must(t, writeNoise(crashed, 1))
+	dir = killed(t, dir)
+	must(t, crashed.Close())
+
+	var h hooks
+	flushed := h.reached(flushesEnded)
+	db := mustOpen(t, dir, h.attach(small))
+	defer db.Close()
+	db.gen.watcher.detach() // Its goroutine would not say when it has nothing to follow.
+	for db.gen.watcher.lookAtFlushes() {
+		runtime.Gosched()
+	}
+	if !isClosed(flushed) {
+		t.Fatal("the watcher has not followed the flush")
+	}
+	if got, want := db.Reserve(), compactionBytes(tablesOf(db.gen.bdb), db.opts); got != want {
+		t.Errorf("after the flush the reserve is %d bytes, want %d", got, want)
 	}
 }
