@@ -287,6 +287,32 @@ func TestExpulsionWithoutChunkservers(t *testing.T) {
 	})
 }
 
+// The same holds for the other calls that take access away.
+func TestRevocationsWithoutChunkservers(t *testing.T) {
+	withAccessRestore(t, Config{Chunkservers: 3}, func(r *accessRestore) {
+		recipient, err := age.GenerateHybridIdentity()
+		check(r.t, err)
+		tokenHash := r.token(client.TokenOptions{Name: "unused"}).SecretHash()
+		check(r.t, r.use(r.logIn(client.TokenOptions{Name: "laptop"}), func(c *client.Client) error {
+			key, _, err := c.AccessKeys().Create(r.ctx, client.KeyOptions{Life: time.Hour})
+			if err != nil {
+				return err
+			}
+			r.kills(r.ctx, r.t, 0, 1, 2)
+			for name, err := range map[string]error{
+				"the revocation of a key":   second(c.AccessKeys().Revoke(r.ctx, key.ID)),
+				"the revocation of a token": second(r.admin.RevokeJoinToken(r.ctx, auth.TokenID(tokenHash[:]))),
+				"a new key for the backups": r.admin.SetSettings(r.ctx, map[string]string{"backup_recipients": recipient.Recipient().String()}),
+			} {
+				if err == nil || !strings.Contains(err.Error(), "is in effect") {
+					t.Errorf("%s returns %v", name, err)
+				}
+			}
+			return nil
+		}))
+	})
+}
+
 // A chunkserver that was expelled after the backup used to take part in the restore, and stay.
 func TestRestoreKeepsChunkserverOut(t *testing.T) {
 	withAccessRestore(t, Config{Chunkservers: 4}, func(r *accessRestore) {

@@ -150,6 +150,20 @@ func TestFoundDataHasAnOwner(t *testing.T) {
 	}
 }
 
+// The leader raises the level after the restore of an earlier release's backup. Clients that return
+// later must still learn of the restore.
+func TestRestoreIsRememberedAtAHigherLevel(t *testing.T) {
+	m := newOldMachine(t)
+	r := restorationOf(t, m)
+	next := restoredFrom(t, m, r)
+	next.must(levelCmd(Level))
+	next.inView(func(v *View) {
+		if at, err := v.RestoredAt(); err != nil || at != uint64(r.Index) {
+			t.Errorf("the state was restored at index %d, want %d: %v", at, r.Index, err)
+		}
+	})
+}
+
 // A file that was truncated after the backup ends at the truncation, whatever the backup says.
 func TestRestoredTruncation(t *testing.T) {
 	m := newMachine(t)
