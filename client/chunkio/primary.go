@@ -54,6 +54,7 @@ func (x *IO) Length(ctx context.Context, l Location) (int64, error) {
 // askPrimary makes a unary call to the primary until it succeeds, through changes of configuration.
 // A caller who may not write cannot have a chunk decoded, so a coded one will get no primary.
 // askPrimary then returns the stripe's length, or the refusal if only a replica has the answer.
+// Likewise, it returns the length of a seed that no primary can store.
 func (x *IO) askPrimary(
 	ctx context.Context, l Location, needsReplica bool, call func(context.Context, dfsv1.ChunkClient, *Location) (int64, dfs.ServerID, error),
 ) (int64, error) {
@@ -80,6 +81,9 @@ func (x *IO) askPrimary(
 		}
 		if lerr != nil {
 			return 0, lerr
+		}
+		if next.Seed != nil && !needsReplica {
+			return int64(len(next.Seed)), nil
 		}
 		if next.Lost {
 			return 0, next.lostError()

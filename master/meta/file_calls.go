@@ -71,9 +71,6 @@ func (s *Service) GetChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*df
 		if err == nil {
 			s.replicas.Fleet.Fill(reply.GetChunks()...)
 		}
-		if c := reply.GetChunks(); err == nil && r.GetAfterFailure() && !reply.GetOnlySeed() && len(c) > 0 && len(c[0].GetSeed()) > 0 {
-			reply.OnlySeed = s.replicas.Configs.UnwrittenSeed(ctx, dfs.ChunkID(c[0].GetChunk())) != nil
-		}
 		if err == nil && !r.GetUnsynced() {
 			reply.Attr, err = s.completeResult(ctx, reply.GetAttr())
 		} else if err == nil && r.GetEndsAppends() {

@@ -55,10 +55,15 @@ func (s *Service) openPast(r *dfsv1.OpenRequest, found *snapdir.Found) (*dfsv1.O
 // GetChunks returns where a file's chunks are.
 func (s *Service) GetChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfsv1.GetChunksReply, error) {
 	reply, err := s.locate(ctx, r)
-	if k := reply.GetChunks(); err == nil && r.GetAfterFailure() && len(k) == 1 {
-		reply.Lost = s.replicas.Repairer.Defects.Lost(ctx, dfs.ChunkID(k[0].GetChunk()))
+	if err != nil || !r.GetAfterFailure() || len(reply.GetChunks()) != 1 {
+		return reply, err
 	}
-	return reply, err
+	id := dfs.ChunkID(reply.GetChunks()[0].GetChunk())
+	reply.Lost = s.replicas.Repairer.Defects.Lost(ctx, id)
+	if !reply.GetOnlySeed() && (!r.GetForWrite() || r.GetOnlySyncs()) {
+		reply.OnlySeed = s.replicas.Configs.UnwrittenSeed(ctx, id) != nil
+	}
+	return reply, nil
 }
 
 // locate finds the chunks of a live file, or of one in a snapshot.

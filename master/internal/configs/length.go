@@ -66,7 +66,7 @@ func (co *Coordinator) exactLength(ctx context.Context, id dfs.ChunkID, hold boo
 		reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{
 			Chunk: uint64(id), Version: uint64(version), Exact: true, HoldAppends: hold, AsOf: uint64(asOf),
 		})
-		if err != nil && !hold && asOf == 0 {
+		if err != nil && !hold {
 			if seed := co.UnwrittenSeed(ctx, id); seed != nil {
 				length = int64(len(seed))
 				return nil

@@ -23,6 +23,9 @@ func (co *Coordinator) Sync(ctx context.Context, id dfs.ChunkID, count *dfsv1.Ho
 			req.RequiredSeq = max(req.GetRequiredSeq(), count.GetSeq())
 		}
 		_, err := c.Sync(ctx, req)
+		if err != nil && count.GetSeq() == 0 && co.UnwrittenSeed(ctx, id) != nil {
+			err = nil // the Raft log has all its bytes
+		}
 		if synced = err == nil; errors.Is(err, dfserr.ErrUnsyncedLost) {
 			return nil // a retry would not help
 		}
