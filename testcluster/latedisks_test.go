@@ -199,6 +199,26 @@ func TestRevertEndsTheWaitForADisk(t *testing.T) {
 	})
 }
 
+// An absent disk counted as one without the replica, which was deleted when it returned.
+func TestGiveUpAwaitsAbsentDisks(t *testing.T) {
+	withLateDiskSite(t, func(s *lateDiskSite) {
+		c, data := s.dial(s.ctx, s.t), pattern(100_000, 1)
+		f := s.create(c, "/f", 3)
+		check(s.t, errors.Join(second(f.Write(data)), f.Sync(s.ctx), f.Close(), second(c.CreateSnapshot(s.ctx, "/", "s"))))
+		chunks, err := c.Admin().Chunks(s.ctx, "/f")
+		check(s.t, errors.Join(err, c.Remove(s.ctx, "/f")))
+		time.Sleep(time.Minute)
+		s.startWithoutLogs(c, "/.snapshot/s/f")
+		time.Sleep(2 * time.Minute)
+		if _, err := c.Admin().GiveUpChunk(s.ctx, chunks[0].Chunk, client.GiveUpOptions{}); !isRefusal(err, "not mounted") {
+			s.t.Errorf("giving the chunk up returns %v", err)
+		}
+		s.mount(0, 1, 2)
+		time.Sleep(time.Minute)
+		wantContent(s.ctx, s.t, c, "/.snapshot/s/f", data)
+	})
+}
+
 // Empty disks may stand in for the right ones by mistake.
 func TestOtherDisksCloseNoTail(t *testing.T) {
 	suite.Long(t)

@@ -41,6 +41,9 @@ func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awai
 	if r.Coded != nil && mayBeRead(&r, all) {
 		return nil, "enough of its fragments are available. 'dfs admin fsck /' says what to do", nil
 	}
+	if slices.ContainsFunc(all, func(m Remnant) bool { return m.available() && rs.Fleet.MayHideLogs(m.ID, r.LogsSince()) }) {
+		return nil, "its data may be on a disk that is not mounted or has failed. Bring that disk back, or replace it first", nil
+	}
 	awaited = slices.DeleteFunc(slices.Clone(all), func(m Remnant) bool { return m.State != cluster.Dead })
 	// The leader remembers only some strays, so every chunkserver is asked.
 	for _, s := range rs.Fleet.Servers() {

@@ -88,7 +88,7 @@ func revertOperand(ctx context.Context, sh *shell.Shell, o shell.Operand, plan b
 	case out.taken == 0 && err == nil:
 		sh.Printf("%s: no chunk needs to be reverted\n", o.Shown)
 	case out.taken > 0 && plan:
-		sh.Printf("Data that only other replicas have would be lost. To revert, run: dfs admin revert %s\n", wording.QuoteOperand(o.Path))
+		sh.Printf("Data that only other replicas have would be lost, also in snapshots. To revert, run: dfs admin revert %s\n", wording.QuoteOperand(o.Path))
 	case out.taken > 0 && o.IsDir():
 		sh.Printf("Reverted %s. To see what the files have lost, run: dfs admin losses\n", wording.Count(out.taken, "chunk"))
 	}
