@@ -1,6 +1,6 @@
 // Package access keeps a record of who has access to the cluster on the chunkservers, so that a
-// restore from an older backup readmits nobody (docs/design/security.md). Package rebuild applies
-// the record to a backup.
+// restore from an older backup undoes no expulsion or revocation (docs/design/security.md). Package
+// rebuild applies the record to a backup.
 //
 // # Invariants
 //
