@@ -35,6 +35,13 @@ func TestFsckNamesCutFiles(t *testing.T) {
 		for name, recorded := range map[string]int64{"whole": 150, "cut": 50, "emptied": 0} {
 			w.abandonedFile(name, recorded)
 		}
+		c := w.abandonedFile("rewritten", 5)
+		count := &dfsv1.HoleCount{Chunk: c.GetChunk(), Version: c.GetVersion(), Seq: 2, ChunkLength: 150}
+		l, err := w.m.lead()
+		w.check(l, err)
+		w.check(l.Propose(w.ctx(), &dfsv1.Command{Op: &dfsv1.Command_CommitLength{CommitLength: &dfsv1.CommitLengthRequest{
+			Inode: c.GetInode(), Chunk: c.GetChunk(), Version: c.GetVersion(), Length: 5, Counts: []*dfsv1.HoleCount{count},
+		}}}))
 		w.newChunk("open", 150)
 
 		stream, err := w.client.Fsck(w.ctx(), &dfsv1.FsckRequest{Caller: &dfsv1.Caller{}, Ref: path("/"), ListCut: true})
@@ -42,14 +49,14 @@ func TestFsckNamesCutFiles(t *testing.T) {
 		for _, want := range []struct {
 			path   string
 			length int64
-		}{{"/cut", 50}, {"/emptied", 0}} {
+		}{{"/cut", 50}, {"/emptied", 0}, {"/rewritten", 5}} {
 			reply, err := stream.Recv()
 			f := reply.GetFinding()
 			if err != nil || f.GetProblem() != "cut" || string(f.GetPath()) != want.path || f.GetLength() != want.length || f.GetStoredLength() != 150 {
 				t.Fatalf("fsck says %v, %v; want %+v", reply, err, want)
 			}
 		}
-		if end, err := stream.Recv(); err != nil || end.GetTotals().GetCutFiles() != 2 {
+		if end, err := stream.Recv(); err != nil || end.GetTotals().GetCutFiles() != 3 {
 			t.Errorf("fsck ends with %v, %v", end, err)
 		}
 	})

@@ -23,10 +23,10 @@ const (
 	lengthsParallel = 32
 )
 
-// mayBeCut reports whether a chunk reaches beyond the end of a closed file, and has had a new
-// version since a writer last recorded it.
+// mayBeCut reports whether a chunk reaches beyond the end of a closed file, and may have been
+// fenced.
 func (c *checkedChunk) mayBeCut(r *chunks.Record) bool {
-	fenced := r.Version != dfs.Version(r.Birth) && r.Counted.Version < r.Version
+	fenced := r.Version != dfs.Version(r.Birth)
 	return fenced && !c.file.open && c.length() < c.file.chunkSize && r.TruncateVersion == 0
 }
 
