@@ -129,6 +129,35 @@ func TestLosses(t *testing.T) {
 	})
 }
 
+// Only the replicas knew the size, but ls showed the recorded one, and so did the list of losses.
+func TestUnknownSize(t *testing.T) {
+	withPowerRig(t, func(r *powerRig) {
+		ctx := r.t.Context()
+		f, err := r.root().CreateFile(ctx, "/d/log", os.O_RDWR, 0o644, client.CreateOptions{ChunkSize: dfs.MiB})
+		r.must(err)
+		_, err = f.Write(make([]byte, 100_000))
+		r.must(err, f.Sync(ctx))
+		chunks, err := r.root().Admin().Chunks(ctx, "/d/log")
+		r.must(err)
+		time.Sleep(dfs.SyncInterval)
+		for i := range r.disks {
+			r.must(r.cluster.KillChunkserver(ctx, i))
+		}
+		r.expectAll(
+			typed{"ls /d", 1, "`/d/log': Cannot determine the exact length"},
+			typed{"ls -C /d", 0, "/d/log"},
+			typed{"ls --json /d", 0, `"length_is_bound":true`},
+		)
+		log := fmt.Sprintf("chunks/%02x/%s", uint8(chunks[0].Chunk), chunks[0].Chunk)
+		for i, d := range r.disks {
+			r.must(d.Remove(log), r.cluster.StartChunkserver(ctx, i))
+		}
+		time.Sleep(time.Minute)
+		r.ok("admin", "revert", "/d/log")
+		r.expect("admin losses", 0, "unknown 0 end /d/log")
+	})
+}
+
 func TestRevertOfADirectory(t *testing.T) {
 	withPowerRig(t, func(r *powerRig) {
 		r.ok("mkdir", "/d/sub", "/healthy")

@@ -61,11 +61,14 @@ func printLoss(sh *shell.Shell, l client.Loss, first bool) {
 	if first {
 		sh.Printf(row, "TIME", "SIZE BEFORE", "SIZE AFTER", "LOST", "PATH")
 	}
-	lost := "end"
-	if l.Inside {
+	lost, before := "end", any(l.OldSize)
+	switch {
+	case l.Inside:
 		lost = "inside"
+	case l.OldSize == l.Size: // only the lost replicas knew where the file ended
+		before = "unknown"
 	}
-	sh.Printf(row, sh.LocalTime(l.At), l.OldSize, l.Size, lost, l.Path)
+	sh.Printf(row, sh.LocalTime(l.At), before, l.Size, lost, l.Path)
 }
 
 func clearLosses(ctx context.Context, sh *shell.Shell, o shell.Operand) error {

@@ -35,7 +35,7 @@ func lsVerbs() []*shell.Verb {
 	}
 	ls := &shell.Verb{
 		Name: "ls", Usage: "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [-e] [<path> ...]", Short: "List files and directories",
-		Long:  "The columns are the permissions (followed by + if there is an ACL), replication factor, owner, group, size in bytes, modification time in the local time zone, and path.",
+		Long:  "The columns are the permissions (followed by + if there is an ACL), replication factor, owner, group, size in bytes, modification time in the local time zone, and path. If the chunkservers that know the size of an open file do not answer, ls shows a lower bound, says so, and exits with status 1.",
 		Flags: flags, PrintsJSON: true, Run: runLs,
 	}
 	lsr := *ls
@@ -248,4 +248,7 @@ func (l *lister) row(item shell.Operand) {
 		cli.Pad(cli.SizeText(size, l.human), l.lenWidth, true),
 		when.In(l.sh.Env.Zone).Format("2006-01-02 15:04"),
 		shown)
+	if err := item.SizeKnown(); err != nil {
+		l.sh.Fail(err)
+	}
 }
