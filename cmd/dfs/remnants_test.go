@@ -78,7 +78,7 @@ func TestRevert(t *testing.T) {
 	for _, c := range []struct{ args, out, errOut string }{
 		{
 			"-plan /g/a.txt",
-			"/g/a.txt: chunk 0 would revert to the replica at h1:7410: stale, or of unknown age\nData that only other replicas have would be lost. To revert, run: dfs admin revert /g/a.txt\n",
+			"/g/a.txt: chunk 0 would revert to the replica at h1:7410: stale, or of unknown age\nData that only other replicas have would be lost, also in snapshots. To revert, run: dfs admin revert /g/a.txt\n",
 			refused,
 		},
 		{
