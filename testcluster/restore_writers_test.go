@@ -147,6 +147,31 @@ func TestNewHandleAfterARestore(t *testing.T) {
 	})
 }
 
+// The acknowledgement is about the chunk that the file has lost, and arrives after the client has
+// forgotten that.
+func TestLateAcknowledgementAfterARestore(t *testing.T) {
+	withKeptOpen(t, func(k *keptOpen) {
+		for i := range 3 {
+			k.Net.CutOneWay(ChunkserverHost(i), ClientHost(0))
+		}
+		done := make(chan error)
+		go func() { done <- second(k.f.WriteAt([]byte("more"), keptOpenEnd)) }()
+		time.Sleep(10 * time.Millisecond)
+		k.restore()
+		again, err := k.c.OpenFile(k.ctx, "/f", os.O_RDWR, 0)
+		check(k.t, err)
+		for i := range 3 {
+			k.Net.Heal(ChunkserverHost(i), ClientHost(0))
+		}
+		k.wantLost("the write", <-done)
+		if again.LowLevel().Unrecorded() {
+			k.t.Error("the new handle has inherited the write")
+		}
+		check(k.t, errors.Join(again.Sync(k.ctx), again.Close()))
+		k.wantRestored()
+	})
+}
+
 // The lock of a new program used to count as one of the failed writer, which then kept it out.
 func TestNewProgramLocksAfterARestore(t *testing.T) {
 	withKeptOpen(t, func(k *keptOpen) {
