@@ -209,7 +209,8 @@ func fsckFindings(sh *shell.Shell, all []finding) {
 			sh.Printf("\n%s:  Replica placement policy is violated for %s. It survives the loss of %v.\n", f.Path, f.Chunk, f.Survives)
 		case client.Cut:
 			sh.Printf("\n%s: CUT to %d bytes, but its replicas have %d\n", f.Path, f.Length, f.StoredLength)
-			sh.Printf("  To do: stop its writers. To get the bytes back, run this on a mount: truncate -s %d FILE\n", f.StoredLength)
+			sh.Printf("  To do: stop its writers. To get the bytes back, run this on a mount: "+
+				"truncate -s %d FILE && dd if=FILE of=FILE bs=1M conv=notrunc,fsync\n", f.StoredLength)
 		case client.Storage:
 			sh.Printf("%s %d bytes, %d block(s) erasure-coded, %d outside their class\n", f.Path, f.Length, f.CodedChunks, f.OutsideClass)
 		default:
