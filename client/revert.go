@@ -90,8 +90,9 @@ type GiveUpOptions struct {
 // GiveUpChunk accepts the loss of a chunk that only snapshots need, and of which no replica can be
 // read. The cluster stops waiting for it, and deletes any replica that returns. Reading that part
 // of the snapshots fails with ErrSnapshotLost, and the rest of them stays readable. awaited are the
-// dead chunkservers that may still have a replica. The error is ErrRefused if the chunk may yet
-// recover or a file has it, and ErrNotExist for an unknown chunk. Repeating the call is harmless.
+// chunkservers that may still have a replica, because they are dead or lack a disk. The error is
+// ErrRefused if the chunk may yet recover or a file has it, and ErrNotExist for an unknown chunk.
+// Repeating the call is harmless.
 func (a Admin) GiveUpChunk(ctx context.Context, chunk ChunkID, o GiveUpOptions) (awaited []Remnant, err error) {
 	if chunk == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "no chunk has the id 0")

@@ -199,8 +199,8 @@ func TestRevertEndsTheWaitForADisk(t *testing.T) {
 	})
 }
 
-// An absent disk counted as one without the replica, which was deleted when it returned.
-func TestGiveUpAwaitsAbsentDisks(t *testing.T) {
+// The plan showed no hope for a chunk whose disks were only unmounted.
+func TestPlanOfGiveUpNamesAbsentDisks(t *testing.T) {
 	withLateDiskSite(t, func(s *lateDiskSite) {
 		c, data := s.dial(s.ctx, s.t), pattern(100_000, 1)
 		f := s.create(c, "/f", 3)
@@ -210,8 +210,8 @@ func TestGiveUpAwaitsAbsentDisks(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.startWithoutLogs(c, "/.snapshot/s/f")
 		time.Sleep(2 * time.Minute)
-		if _, err := c.Admin().GiveUpChunk(s.ctx, chunks[0].Chunk, client.GiveUpOptions{}); !isRefusal(err, "not mounted") {
-			s.t.Errorf("giving the chunk up returns %v", err)
+		if awaited, err := c.Admin().GiveUpChunk(s.ctx, chunks[0].Chunk, client.GiveUpOptions{DryRun: true}); err != nil || len(awaited) != 3 {
+			s.t.Errorf("the plan names %+v: %v", awaited, err)
 		}
 		s.mount(0, 1, 2)
 		time.Sleep(time.Minute)

@@ -14,9 +14,9 @@ import (
 )
 
 // GiveUp is an administrator's order to delete a chunk that only snapshots need, and of which no
-// replica can be read in full or repaired. awaited are the dead chunkservers that may still have
-// one. With plan it deletes nothing. refusal explains why the chunk stays, and what to do. A chunk
-// that has been given up already is no error.
+// replica can be read in full or repaired. awaited are the chunkservers that may still have one,
+// because they are dead or lack a disk. With plan it deletes nothing. refusal explains why the
+// chunk stays, and what to do. A chunk that has been given up already is no error.
 func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awaited []Remnant, refusal string, err error) {
 	if rs.Fleet.SafeMode().On {
 		return nil, JustStarted, nil
@@ -41,10 +41,9 @@ func (rs *Replicas) GiveUp(ctx context.Context, id dfs.ChunkID, plan bool) (awai
 	if r.Coded != nil && mayBeRead(&r, all) {
 		return nil, "enough of its fragments are available. 'dfs admin fsck /' says what to do", nil
 	}
-	if slices.ContainsFunc(all, func(m Remnant) bool { return m.available() && rs.Fleet.MayHideLogs(m.ID, r.LogsSince()) }) {
-		return nil, "its data may be on a disk that is not mounted or has failed. Bring that disk back, or replace it first", nil
-	}
-	awaited = slices.DeleteFunc(slices.Clone(all), func(m Remnant) bool { return m.State != cluster.Dead })
+	awaited = slices.DeleteFunc(slices.Clone(all), func(m Remnant) bool {
+		return m.State != cluster.Dead && !rs.Fleet.MayHideLogs(m.ID, r.LogsSince())
+	})
 	// The leader remembers only some strays, so every chunkserver is asked.
 	for _, s := range rs.Fleet.Servers() {
 		if !slices.ContainsFunc(all, func(m Remnant) bool { return m.ID == s.ID }) {

@@ -25,6 +25,7 @@ type remnant struct {
 	HeardAt time.Time `json:"heard,omitzero"`
 	unknown bool      // a restore could not tell the server
 	disks   []string  // the server's absent disks, on which a lost or stale replica may be intact
+	hidden  bool      // the leader has said that the replica may be on an absent disk
 }
 
 // noteAbsentDisks fills in the disks of the findings' remnants.
@@ -78,7 +79,7 @@ func (r remnant) stateText() string {
 	switch text, known := replicaStateTexts[r.Worth]; {
 	case !known:
 		return r.Worth
-	case r.Worth == "lost" && len(r.disks) > 0:
+	case r.hidden, r.Worth == "lost" && len(r.disks) > 0:
 		return "not found, but may be on an absent disk"
 	case r.Worth == "whole" && r.State != "live":
 		return "may be complete"

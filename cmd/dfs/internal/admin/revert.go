@@ -159,7 +159,9 @@ func giveUp(ctx context.Context, sh *shell.Shell, args []string, plan bool) erro
 		}
 		c := givenUp{Chunk: id.String(), Refusal: refusal, Plan: plan}
 		for _, r := range awaited {
-			c.Awaited = append(c.Awaited, remnantOf(r))
+			m := remnantOf(r)
+			m.hidden = m.State == "live"
+			c.Awaited = append(c.Awaited, m)
 		}
 		if refusal != "" {
 			sh.Fail(fmt.Errorf("chunk %s: %s", id, refusal))
