@@ -97,7 +97,7 @@ func testsOf(files []*ast.File) []test {
 	}
 	soaks := uses.reaching("suite.Soak", "suite.Soaking", "suite.Effort", "suite.Length", "suite.Seed", "suite.Seeds", "suite.SeedRange", "suite.Rand", "rapid.Check")
 	deferred := uses.reaching("suite.Later")
-	downloads := uses.reaching("suite.Downloads", "suite.LastRelease")
+	downloads := uses.reaching("suite.Downloads", "suite.Release", "suite.LastRelease")
 	tests := make([]test, len(names))
 	for i, name := range names {
 		tests[i] = test{name, soaks[name], deferred[name], downloads[name]}
