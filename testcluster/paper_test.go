@@ -123,7 +123,8 @@ func TestPaperWrites(t *testing.T) {
 			})
 		}
 		write(1, dfs.DefaultChunkSize, paperLink, 0.9)
-		write(paperHosts, 2*dfs.DefaultChunkSize, paperHosts*paperLink/float64(paperReplicas), 0.8)
+		// The slowest client decides, and with fewer chunks that depends on the luck of the ring.
+		write(paperHosts, 4*dfs.DefaultChunkSize, paperHosts*paperLink/float64(paperReplicas), 0.8)
 	})
 }
 

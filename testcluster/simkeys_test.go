@@ -10,6 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/auth"
+	"dfs/internal/dfserr"
 )
 
 // keys is the part of the simulation in which a user creates keys, a gateway uses them, and the
@@ -91,7 +92,8 @@ func (k *keys) round(ctx context.Context, s *sim, user *client.Client, g client.
 		allowed(path == keyDir, "stat "+path, err)
 	}
 
-	if _, err = user.AccessKeys().Revoke(ctx, made.ID); !errors.Is(err, fs.ErrNotExist) { // the call may be repeated
+	// The call may be repeated. It also takes effect if no chunkserver can store the access record.
+	if _, err = user.AccessKeys().Revoke(ctx, made.ID); !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, dfserr.ErrNoReplica) {
 		s.must(err)
 	}
 	k.removed = append(k.removed, made.ID, key.ID)
