@@ -108,7 +108,10 @@ func TestRebalance(t *testing.T) {
 		if copiesSeen == 0 {
 			t.Error("no report has listed a copy")
 		}
-		if plan, err := c.Admin().Rebalance(ctx, client.RebalanceOptions{DryRun: true}); err != nil || plan.Replicas != 0 || plan.FullestNow-plan.EmptiestNow > 6 {
+		// A run stops as soon as the servers are within the tolerance, so one replica that the
+		// killed master has left behind, and that is deleted later, can make one more move
+		// worthwhile.
+		if plan, err := c.Admin().Rebalance(ctx, client.RebalanceOptions{DryRun: true}); err != nil || plan.Replicas > 1 || plan.FullestNow-plan.EmptiestNow > 6 {
 			t.Errorf("afterwards: %+v, %v", plan, err)
 		}
 		for path, want := range files {
