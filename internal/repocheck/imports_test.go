@@ -47,6 +47,7 @@ func mayImport() map[string][]string {
 		"internal/conf":        {},
 		"internal/trash":       {"internal/dfs"},
 		"internal/digest":      {},
+		"internal/copymode":    {"internal/namespace"},
 		"internal/erasure":     {"internal/dfs", "internal/dfserr"},
 		"internal/logfile":     {},
 		"internal/nss":         {},
@@ -177,7 +178,7 @@ func mayImport() map[string][]string {
 		"client/internal/fake": {"proto/…", "internal/…"},
 
 		"internal/onclient/aclspec":    {"client", "internal/accounts"},
-		"internal/onclient/concat":     {"client"},
+		"internal/onclient/concat":     {"client", "internal/copymode"},
 		"internal/onclient/hdfspolicy": {"client", "internal/dfs"},
 		"internal/onclient/health":     {"client", "internal/dfs", "internal/rpc", "internal/wording"},
 		"internal/onclient/inuse":      {"client", "internal/accounts", "internal/wording"},
@@ -252,7 +253,7 @@ func mayImport() map[string][]string {
 		"cmd/dfs/internal/synccmd":   {"cmd/dfs/internal/transfer", "cmd/dfs/internal/guard", "cmd/dfs/internal/exclude", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "fusefs", "internal/…"},
 		"cmd/dfs/internal/snapcmd":   {"cmd/dfs/internal/transfer", "cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "cmd/dfs/internal/synccmd", "internal/…"},
 		"cmd/dfs/internal/transfer":  {"cmd/dfs/internal/guard", "cmd/dfs/internal/exclude", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "fusefs", "internal/…"},
-		"cmd/dfs/internal/shell":     {"cmd/dfs/internal/config", "cmd/dfs/internal/cli", "master", "client", "internal/…"},
+		"cmd/dfs/internal/shell":     {"cmd/dfs/internal/config", "cmd/dfs/internal/cli", "master", "client", "fusefs", "internal/…"},
 		"cmd/dfs/internal/config":    {"cmd/dfs/internal/cli", "master/settings", "chunkserver", "internal/…"},
 		"cmd/dfs/internal/cli":       {"client", "internal/…"},
 

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/copymode"
 )
 
 // cutBackTimeout bounds the repair of the target, which runs even after the caller's context ends.
@@ -179,10 +180,17 @@ func lookUp(ctx context.Context, c *client.Client, target string, paths []string
 		default:
 			return nil, BadOperand("the sources " + other + " and " + path + " are the same file")
 		}
+		if i > 0 && accessOf(info).Exposes(accessOf(sources[0].info)) {
+			return nil, BadOperand("more users can read the target " + target + " than the source " + path + "; change the permissions of one of them")
+		}
 		seen[uint64(info.Attr.Inode)] = path
 		sources = append(sources, source{path, info})
 	}
 	return sources[1:], nil
+}
+
+func accessOf(info *client.FileInfo) copymode.Access {
+	return copymode.Access{Mode: info.Mode(), GID: info.Attr.GID, ACL: info.Attr.ACL}
 }
 
 // appendAll writes the sources at the position of to, and makes the bytes and the length durable.
