@@ -96,11 +96,11 @@ func (c *Client) recorded(ctx context.Context, shown *Attr) (*Attr, error) {
 	if shown.Mode.IsDir() || shown.Mode&(0o077|fs.ModeSetuid|fs.ModeSetgid) != 0 {
 		return shown, nil
 	}
-	a, err := c.statRecorded(ctx, shown)
+	reply, err := c.statRecorded(ctx, shown)
 	if err != nil {
 		return nil, err
 	}
-	had, recorded := infoOf("", a).Attr, *shown
+	had, recorded := infoOf("", reply.GetAttr()).Attr, *shown
 	recorded.Mode, recorded.ACL = had.Mode, had.ACL
 	return &recorded, nil
 }
@@ -112,12 +112,13 @@ type refusedByHistory struct{ error }
 func (e refusedByHistory) Unwrap() error { return e.error }
 
 // statRecorded fails if the caller may not restore an inode from history.
-func (c *Client) statRecorded(ctx context.Context, shown *Attr) (*dfsv1.Attr, error) {
-	a, err := c.files.Stat(ctx, &dfsv1.GetAttrRequest{Caller: c.caller, Ref: shown.ref(), Recorded: true, BoundOk: true})
+func (c *Client) statRecorded(ctx context.Context, shown *Attr) (*dfsv1.AttrReply, error) {
+	req := &dfsv1.GetAttrRequest{Caller: c.caller, Ref: shown.ref(), Recorded: true, BoundOk: true, MinIndex: c.masters.Seen()}
+	reply, err := ask(ctx, c, dfsv1.MasterClient.GetAttr, req)
 	if errors.Is(err, ErrPermission) {
 		return nil, refusedByHistory{err}
 	}
-	return a, err
+	return reply, err
 }
 
 // restoreErr is pathErr for an entry of a restore.

@@ -14,13 +14,13 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // This file walks a tree in a snapshot and rebuilds its names. It addresses both trees by inode, so
-// that no symbolic link or rename can redirect it. restoreinode.go rebuilds a single inode.
+// that no symbolic link or rename can redirect it. restoreinode.go rebuilds a single inode, and
+// restoredir.go has what is particular to directories.
 
 // RestoreOptions configures Restore and Undelete. The client calls its functions one at a time.
 type RestoreOptions struct {
@@ -34,6 +34,9 @@ type RestoreOptions struct {
 	Skip func(path string) bool
 	// Kept, if not nil, gets the path of each existing file that stays because Replace is not set.
 	Kept func(path string)
+	// NotRestored, if not nil, gets the path of each directory that lacks a setting or its owner,
+	// or whose entries lack permissions, with a sentence that says what and why.
+	NotRestored func(path, what string)
 	// Failed, if not nil, gets the error for each entry below the top that cannot be restored. If
 	// it returns nil, the restore continues with the other entries. Without Failed, the first error
 	// ends the restore.
@@ -60,7 +63,8 @@ type RestoreTotals struct {
 // Restore rebuilds a file or tree from a snapshot, with owners, modes, times, ACLs, extended
 // attributes, flags, holes and hard links. src is a path through .snapshot, and dst is the path
 // that it gets. If dst is empty, src returns to where it was, along with any missing directories
-// above it. Final symbolic links are not followed.
+// above it, and directories get their quotas and storage policies back. Final symbolic links are
+// not followed.
 //
 // Restore fills directories that exist, so a second call completes an interrupted one. A regular
 // file appears complete and on stable storage, or not at all. If it was deleted, and the caller is
@@ -69,10 +73,11 @@ type RestoreTotals struct {
 // error.
 func (c *Client) Restore(ctx context.Context, src, dst string, o RestoreOptions) (RestoreTotals, error) {
 	r := &restore{
-		attrCopier: attrCopier{c, c}, o: o, slots: make(async.Slots, restoresAtOnce),
+		attrCopier: attrCopier{c, c}, o: o, inPlace: dst == "", slots: make(async.Slots, restoresAtOnce),
 		linked: map[dfs.InodeID]*linkedFile{}, namesLeft: map[dfs.InodeID]int64{},
 	}
 	err := r.run(ctx, src, dst)
+	r.finishDirs(ctx, err)
 	return r.totals, err
 }
 
@@ -102,8 +107,9 @@ const restoresAtOnce = 16
 // restore is one call of Restore.
 type restore struct {
 	attrCopier
-	o     RestoreOptions
-	slots async.Slots
+	o       RestoreOptions
+	slots   async.Slots
+	inPlace bool // the source returns to where it was
 
 	mu        sync.Mutex // guards the fields below, and serialises the functions of o
 	totals    RestoreTotals
@@ -111,6 +117,9 @@ type restore struct {
 	namesLeft map[dfs.InodeID]int64       // of the live files with several names that have lost one
 	flagged   []flagged
 	refused   []refusedEntry
+	limited   []limitedDir
+	foreign   []place // the new directories that belong to the wrong user, parents first
+	failed    bool    // Failed has got an error
 }
 
 // linkedFile is a file with several names in the snapshot.
@@ -128,9 +137,10 @@ type flagged struct {
 
 // place is a name in a live directory.
 type place struct {
-	dir  *dfsv1.Ref
-	name []byte
-	path string // for messages
+	dir    *dfsv1.Ref
+	name   []byte
+	path   string      // for messages
+	denied fs.FileMode // the permissions that the directory fails to hide, and a new entry must lack
 }
 
 func (a *Attr) ref() *dfsv1.Ref {
@@ -204,13 +214,13 @@ func (r *restore) placeOf(ctx context.Context, name string) (place, error) {
 	}
 	name = path.Clean(name)
 	if info, err := r.c.Lstat(ctx, name); err == nil && info.IsDir() { // a confined client cannot reach the parent of its top
-		return place{info.Attr.ref(), []byte("."), name}, nil
+		return place{dir: info.Attr.ref(), name: []byte("."), path: name}, nil
 	}
 	dir, err := r.c.Stat(ctx, path.Dir(name))
 	if err != nil {
 		return place{}, err
 	}
-	return place{dir.Attr.ref(), []byte(path.Base(name)), name}, nil
+	return place{dir: dir.Attr.ref(), name: []byte(path.Base(name)), path: name}, nil
 }
 
 // parents creates the missing directories of a relative path below live, as they are below old.
@@ -237,14 +247,18 @@ func (r *restore) parents(ctx context.Context, old, live, rel string) error {
 // entry restores one name, and everything below it. top says that it is the destination itself.
 func (r *restore) entry(ctx context.Context, from *Attr, at place, top bool) error {
 	live, err := r.existing(ctx, at)
+	if from.Mode.IsDir() {
+		from = from.without(at.denied)
+	}
 	switch {
 	case err != nil:
 	case live != nil && InSnapshot(live.Inode):
 		err = dfserr.Errorf(dfserr.ErrReadOnly, "the destination is in a snapshot")
 	case live != nil && live.Mode.IsDir() && from.Mode.IsDir() && r.o.Replace:
-		return r.fill(ctx, from, r.openToOwner(ctx, live), at.path, r.changedAttributes)
+		return r.fill(ctx, from, r.openToOwner(ctx, from, live), at.path, r.changedAttributes)
 	case live != nil && live.Mode.IsDir() && from.Mode.IsDir():
-		return r.entries(ctx, from, live.ref(), at.path)
+		r.checkOwner(from, live, at.path)
+		return r.entries(ctx, from, live, at.path)
 	case live != nil && !r.o.Replace && top:
 		err = dfserr.ErrExist
 	case live != nil && !r.o.Replace:
@@ -287,27 +301,9 @@ func (r *restore) keep(name string) {
 	})
 }
 
-// mkdir creates a directory with all attributes at once, so that it has them even if the restore is
-// interrupted. Only the owner's permissions are wider, so that the owner can fill it.
-func (r *restore) mkdir(ctx context.Context, from *Attr, at place, replace bool) (*Attr, error) {
-	if from.UID != r.c.caller.GetUid() {
-		if _, err := r.c.statRecorded(ctx, from); err != nil {
-			return nil, err
-		}
-	}
-	made, err := r.create(ctx, at, replace, &dfsv1.CreateRequest{Mode: namespace.TypeDir | 0o700})
-	if err != nil {
-		return nil, err
-	}
-	r.count(func(t *RestoreTotals) { t.Directories++ })
-	open := *from
-	open.Mode |= 0o700
-	return r.attributes(ctx, &open, made)
-}
-
 // fill restores the entries of a directory, and then those of its attributes that finish sets.
 func (r *restore) fill(ctx context.Context, from, live *Attr, name string, finish func(ctx context.Context, from, live *Attr) (*Attr, error)) error {
-	if err := r.entries(ctx, from, live.ref(), name); err != nil {
+	if err := r.entries(ctx, from, live, name); err != nil {
 		return err
 	}
 	r.flagLater(from, live, name)
@@ -316,7 +312,8 @@ func (r *restore) fill(ctx context.Context, from, live *Attr, name string, finis
 }
 
 // entries restores what is in a directory, concurrently as far as there are free slots.
-func (r *restore) entries(ctx context.Context, from *Attr, dir *dfsv1.Ref, name string) error {
+func (r *restore) entries(ctx context.Context, from, live *Attr, name string) error {
+	dir, denied := live.ref(), r.deniedBelow(from, live, name)
 	g, ctx := errgroup.WithContext(ctx)
 	var failed error
 	listed := r.c.ReadDirFunc(Below(ctx, "/", Dir{from.Inode, from.permit}), "/", "", func(e *FileInfo) error {
@@ -324,7 +321,7 @@ func (r *restore) entries(ctx context.Context, from *Attr, dir *dfsv1.Ref, name 
 			return ErrPermission
 		}
 		one := func() error {
-			at := place{dir, []byte(e.name), path.Join(name, e.name)}
+			at := place{dir, []byte(e.name), path.Join(name, e.name), denied}
 			if r.skips(at.path) {
 				return nil
 			}
@@ -351,6 +348,7 @@ func (r *restore) tolerate(ctx context.Context, err error) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.failed = true
 	if err = r.o.Failed(err); err != nil {
 		return stopped{err}
 	}
@@ -368,6 +366,7 @@ func (r *restore) nonDir(ctx context.Context, from, live *Attr, at place) (err e
 	if err != nil {
 		return err
 	}
+	from = from.without(at.denied)
 	file := &linkedFile{}
 	if from.Nlink > 1 {
 		file = r.linkedFile(from.Inode)

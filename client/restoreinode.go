@@ -18,6 +18,7 @@ import (
 	"dfs/client/masters"
 	"dfs/client/metacache"
 	"dfs/client/pending"
+	"dfs/internal/copymode"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/digest"
@@ -66,19 +67,6 @@ func (r *restore) looksUnchanged(shown, live *Attr) bool {
 // time.
 func sameAttributes(from, live *Attr) bool {
 	return from.SameAccess(live) && from.Mtime.Equal(live.Mtime) && from.DefaultACL == live.DefaultACL && from.Xattrs == 0 && live.Xattrs == 0
-}
-
-// openToOwner lets the owner change a directory's entries, and returns the result. If it fails and
-// that matters, those changes fail and say why.
-func (r *restore) openToOwner(ctx context.Context, live *Attr) *Attr {
-	if live.Mode&0o700 == 0o700 {
-		return live
-	}
-	req := &dfsv1.SetAttrRequest{Ref: live.ref(), Mode: new(namespace.PermBits(live.Mode | 0o700))}
-	if opened, err := changeInode(ctx, r.c, dfsv1.MasterClient.SetAttr, req, &req.Header); err == nil {
-		return opened
-	}
-	return live
 }
 
 // changedAttributes is attributes for a directory that existed. It leaves one alone that has them
@@ -313,6 +301,7 @@ func (r attrCopier) modeAndTimes(ctx context.Context, from, live *Attr) (*Attr, 
 	}
 	if live.GID != from.GID {
 		mode &^= fs.ModeSetgid | (0o007&^mode)<<3
+		mode = from.access().Limit(copymode.Access{Mode: mode, GID: live.GID, ACL: from.ACL})
 	}
 	req := &dfsv1.SetAttrRequest{Ref: live.ref(), AtimeNs: nanos(&from.Atime), MtimeNs: nanos(&from.Mtime)}
 	if mode&fs.ModeSymlink == 0 {

@@ -103,8 +103,10 @@ const (
 	LevelAbsentDisks = 30
 	// LevelMachines added ServerCommand.machine, which no older log contains.
 	LevelMachines = 30
+	// LevelKeptSettings keeps the settings of a deleted directory with its snapshots.
+	LevelKeptSettings = 31
 	// Level is the highest apply level that this version supports.
-	Level = 30
+	Level = 31
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
@@ -149,6 +151,8 @@ type rules struct {
 	keeping    bool // a renamed snapshot leaves its schedule, and a token may keep its member's keys
 
 	expiry bool // directories may have expiry rules, and commands maintain Inode.MovedAt
+
+	keepsSettings bool // the old values of a deleted directory get its settings
 
 	mirrors          bool // directories may be the sides of mirrors
 	adoptionKeepsLag bool // only a round lowers the lag of a copy
@@ -195,6 +199,7 @@ func rulesOf(level uint32) rules {
 	r.expiry = level >= LevelExpiry
 	r.finalContent = level >= LevelWitnesses
 	r.accessTimes = level >= LevelAccessTimes
+	r.keepsSettings = level >= LevelKeptSettings
 	r.policies = level >= LevelPolicies
 	r.mirrors = level >= LevelMirrors
 	r.adoptionKeepsLag = level >= LevelAdoptionKeepsLag

@@ -55,6 +55,7 @@ func (t *txn) beforeInodeChange(id dfs.InodeID, n *namespace.Inode) {
 	switch {
 	case !was.IsDir():
 	case n == nil:
+		t.keepSettings(id)
 		t.forgetSnapshotDir(id)
 	case n.Parent != was.Parent:
 		dirs := snapshotDirsIn(t.dirSnapshots(id))

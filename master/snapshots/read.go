@@ -87,10 +87,14 @@ func (s *Service) GetAttr(ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.
 	reply, err := read(ctx, s, r, reading[*dfsv1.AttrReply]{
 		hidden: !r.GetSnapshots(), minIndex: r.GetMinIndex(), live: with(ctx, r, &r.Ref, s.meta.GetAttr),
 		past: func(found *snapdir.Found) (_ *dfsv1.AttrReply, err error) {
+			var settings *dfsv1.DirectorySettings
 			if r.GetRecorded() && !found.IsList() {
 				found.Node, err = found.View.Recorded(fsm.CallerOf(r.GetCaller()), found.Inode)
+				if err == nil && found.Node.IsDir() {
+					settings, err = found.View.LastSettings(found.Inode)
+				}
 			}
-			return &dfsv1.AttrReply{Attr: found.Attr(), Index: uint64(found.View.Index())}, err
+			return &dfsv1.AttrReply{Attr: found.Attr(), Settings: settings, Index: uint64(found.View.Index())}, err
 		},
 	})
 	switch {

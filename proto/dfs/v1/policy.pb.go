@@ -1367,11 +1367,80 @@ func (x *CodingReport) GetRebuilds() int64 {
 	return 0
 }
 
+// DirectorySettings is what a directory has besides its attributes, as far as a restore needs it.
+type DirectorySettings struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Limits         *QuotaLimits           `protobuf:"bytes,1,opt,name=limits,proto3" json:"limits,omitempty"`
+	Policy         *StoragePolicy         `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`
+	Expires        bool                   `protobuf:"varint,3,opt,name=expires,proto3" json:"expires,omitempty"`                                     // it has an expiry rule
+	TakesSnapshots bool                   `protobuf:"varint,4,opt,name=takes_snapshots,json=takesSnapshots,proto3" json:"takes_snapshots,omitempty"` // it has a schedule, or its owner may take snapshots
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *DirectorySettings) Reset() {
+	*x = DirectorySettings{}
+	mi := &file_dfs_v1_policy_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DirectorySettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DirectorySettings) ProtoMessage() {}
+
+func (x *DirectorySettings) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_policy_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DirectorySettings.ProtoReflect.Descriptor instead.
+func (*DirectorySettings) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_policy_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *DirectorySettings) GetLimits() *QuotaLimits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
+func (x *DirectorySettings) GetPolicy() *StoragePolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *DirectorySettings) GetExpires() bool {
+	if x != nil {
+		return x.Expires
+	}
+	return false
+}
+
+func (x *DirectorySettings) GetTakesSnapshots() bool {
+	if x != nil {
+		return x.TakesSnapshots
+	}
+	return false
+}
+
 var File_dfs_v1_policy_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_policy_proto_rawDesc = "" +
 	"\n" +
-	"\x13dfs/v1/policy.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\x9d\x02\n" +
+	"\x13dfs/v1/policy.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x12dfs/v1/quota.proto\"\x9d\x02\n" +
 	"\rStoragePolicy\x12\x14\n" +
 	"\x05class\x18\x01 \x01(\tR\x05class\x12 \n" +
 	"\vreplication\x18\x02 \x01(\rR\vreplication\x12\x19\n" +
@@ -1490,7 +1559,12 @@ const file_dfs_v1_policy_proto_rawDesc = "" +
 	"unreadable\x12\x18\n" +
 	"\aencodes\x18\x06 \x01(\x03R\aencodes\x12\x18\n" +
 	"\adecodes\x18\a \x01(\x03R\adecodes\x12\x1a\n" +
-	"\brebuilds\x18\b \x01(\x03R\brebuildsB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
+	"\brebuilds\x18\b \x01(\x03R\brebuilds\"\xb2\x01\n" +
+	"\x11DirectorySettings\x12+\n" +
+	"\x06limits\x18\x01 \x01(\v2\x13.dfs.v1.QuotaLimitsR\x06limits\x12-\n" +
+	"\x06policy\x18\x02 \x01(\v2\x15.dfs.v1.StoragePolicyR\x06policy\x12\x18\n" +
+	"\aexpires\x18\x03 \x01(\bR\aexpires\x12'\n" +
+	"\x0ftakes_snapshots\x18\x04 \x01(\bR\x0etakesSnapshotsB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
 	file_dfs_v1_policy_proto_rawDescOnce sync.Once
@@ -1505,7 +1579,7 @@ func file_dfs_v1_policy_proto_rawDescGZIP() []byte {
 }
 
 var file_dfs_v1_policy_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dfs_v1_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_dfs_v1_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_dfs_v1_policy_proto_goTypes = []any{
 	(PolicyReason_Kind)(0),      // 0: dfs.v1.PolicyReason.Kind
 	(*StoragePolicy)(nil),       // 1: dfs.v1.StoragePolicy
@@ -1526,34 +1600,38 @@ var file_dfs_v1_policy_proto_goTypes = []any{
 	(*PolicyReport)(nil),        // 16: dfs.v1.PolicyReport
 	(*ClassReport)(nil),         // 17: dfs.v1.ClassReport
 	(*CodingReport)(nil),        // 18: dfs.v1.CodingReport
-	(*Caller)(nil),              // 19: dfs.v1.Caller
-	(*Ref)(nil),                 // 20: dfs.v1.Ref
-	(*Margin)(nil),              // 21: dfs.v1.Margin
+	(*DirectorySettings)(nil),   // 19: dfs.v1.DirectorySettings
+	(*Caller)(nil),              // 20: dfs.v1.Caller
+	(*Ref)(nil),                 // 21: dfs.v1.Ref
+	(*Margin)(nil),              // 22: dfs.v1.Margin
+	(*QuotaLimits)(nil),         // 23: dfs.v1.QuotaLimits
 }
 var file_dfs_v1_policy_proto_depIdxs = []int32{
 	1,  // 0: dfs.v1.PolicyCommand.policy:type_name -> dfs.v1.StoragePolicy
 	1,  // 1: dfs.v1.PolicyInfo.policy:type_name -> dfs.v1.StoragePolicy
-	19, // 2: dfs.v1.SetPolicyRequest.caller:type_name -> dfs.v1.Caller
-	20, // 3: dfs.v1.SetPolicyRequest.ref:type_name -> dfs.v1.Ref
+	20, // 2: dfs.v1.SetPolicyRequest.caller:type_name -> dfs.v1.Caller
+	21, // 3: dfs.v1.SetPolicyRequest.ref:type_name -> dfs.v1.Ref
 	1,  // 4: dfs.v1.SetPolicyRequest.policy:type_name -> dfs.v1.StoragePolicy
-	19, // 5: dfs.v1.GetPolicyRequest.caller:type_name -> dfs.v1.Caller
-	20, // 6: dfs.v1.GetPolicyRequest.ref:type_name -> dfs.v1.Ref
+	20, // 5: dfs.v1.GetPolicyRequest.caller:type_name -> dfs.v1.Caller
+	21, // 6: dfs.v1.GetPolicyRequest.ref:type_name -> dfs.v1.Ref
 	5,  // 7: dfs.v1.GetPolicyReply.info:type_name -> dfs.v1.PolicyInfo
-	19, // 8: dfs.v1.ListPoliciesRequest.caller:type_name -> dfs.v1.Caller
+	20, // 8: dfs.v1.ListPoliciesRequest.caller:type_name -> dfs.v1.Caller
 	5,  // 9: dfs.v1.ListPoliciesReply.policies:type_name -> dfs.v1.PolicyInfo
-	19, // 10: dfs.v1.PolicyStatusRequest.caller:type_name -> dfs.v1.Caller
-	20, // 11: dfs.v1.PolicyStatusRequest.ref:type_name -> dfs.v1.Ref
+	20, // 10: dfs.v1.PolicyStatusRequest.caller:type_name -> dfs.v1.Caller
+	21, // 11: dfs.v1.PolicyStatusRequest.ref:type_name -> dfs.v1.Ref
 	14, // 12: dfs.v1.PolicyStatusReply.trees:type_name -> dfs.v1.PolicyStatus
 	5,  // 13: dfs.v1.PolicyStatus.info:type_name -> dfs.v1.PolicyInfo
 	15, // 14: dfs.v1.PolicyStatus.reasons:type_name -> dfs.v1.PolicyReason
-	21, // 15: dfs.v1.PolicyStatus.margin:type_name -> dfs.v1.Margin
+	22, // 15: dfs.v1.PolicyStatus.margin:type_name -> dfs.v1.Margin
 	0,  // 16: dfs.v1.PolicyReason.kind:type_name -> dfs.v1.PolicyReason.Kind
 	14, // 17: dfs.v1.PolicyReport.blocked:type_name -> dfs.v1.PolicyStatus
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	23, // 18: dfs.v1.DirectorySettings.limits:type_name -> dfs.v1.QuotaLimits
+	1,  // 19: dfs.v1.DirectorySettings.policy:type_name -> dfs.v1.StoragePolicy
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_policy_proto_init() }
@@ -1562,13 +1640,14 @@ func file_dfs_v1_policy_proto_init() {
 		return
 	}
 	file_dfs_v1_common_proto_init()
+	file_dfs_v1_quota_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_policy_proto_rawDesc), len(file_dfs_v1_policy_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1778,6 +1778,7 @@ type OldValue struct {
 	References    uint32                 `protobuf:"varint,3,opt,name=references,proto3" json:"references,omitempty"` // the number of w/ keys for it
 	Pin           uint64                 `protobuf:"varint,4,opt,name=pin,proto3" json:"pin,omitempty"`               // for a c/ key: the newest snapshot that held the value when it was replaced
 	Bytes         int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`           // the file data that it keeps: inline data, or the file's length within the chunk
+	Settings      *DirectorySettings     `protobuf:"bytes,6,opt,name=settings,proto3" json:"settings,omitempty"`      // from apply level 31: those with which the directory of an i/ key was deleted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1845,6 +1846,13 @@ func (x *OldValue) GetBytes() int64 {
 		return x.Bytes
 	}
 	return 0
+}
+
+func (x *OldValue) GetSettings() *DirectorySettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
 }
 
 // GivenUpChunk is the value under f/<chunk>, from apply level 15. It replaces the record of a chunk that an
@@ -4104,7 +4112,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x0enewest_deleted\x18\x05 \x01(\x04R\rnewestDeleted\x12\x1c\n" +
 	"\tschedules\x18\x06 \x01(\x03R\tschedules\x12!\n" +
 	"\freview_after\x18\a \x01(\fR\vreviewAfter\x12\x18\n" +
-	"\amirrors\x18\b \x03(\x04R\amirrors\"~\n" +
+	"\amirrors\x18\b \x03(\x04R\amirrors\"\xb5\x01\n" +
 	"\bOldValue\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\fR\x05value\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x04R\x05since\x12\x1e\n" +
@@ -4112,7 +4120,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"references\x18\x03 \x01(\rR\n" +
 	"references\x12\x10\n" +
 	"\x03pin\x18\x04 \x01(\x04R\x03pin\x12\x14\n" +
-	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\"\"\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x125\n" +
+	"\bsettings\x18\x06 \x01(\v2\x19.dfs.v1.DirectorySettingsR\bsettings\"\"\n" +
 	"\fGivenUpChunk\x12\x12\n" +
 	"\x04pins\x18\x01 \x01(\rR\x04pins\")\n" +
 	"\x11OldValueReference\x12\x14\n" +
@@ -4364,9 +4373,10 @@ var file_dfs_v1_state_proto_goTypes = []any{
 	(*TokenRecord_Joined)(nil), // 43: dfs.v1.TokenRecord.Joined
 	(*Stripe)(nil),             // 44: dfs.v1.Stripe
 	(*MirrorRecord)(nil),       // 45: dfs.v1.MirrorRecord
-	(*QuotaLimits)(nil),        // 46: dfs.v1.QuotaLimits
-	(*StoragePolicy)(nil),      // 47: dfs.v1.StoragePolicy
-	(*DayUsed)(nil),            // 48: dfs.v1.DayUsed
+	(*DirectorySettings)(nil),  // 46: dfs.v1.DirectorySettings
+	(*QuotaLimits)(nil),        // 47: dfs.v1.QuotaLimits
+	(*StoragePolicy)(nil),      // 48: dfs.v1.StoragePolicy
+	(*DayUsed)(nil),            // 49: dfs.v1.DayUsed
 }
 var file_dfs_v1_state_proto_depIdxs = []int32{
 	2,  // 0: dfs.v1.Inode.left:type_name -> dfs.v1.SnapshotRange
@@ -4375,18 +4385,19 @@ var file_dfs_v1_state_proto_depIdxs = []int32{
 	8,  // 3: dfs.v1.UnsyncedFile.chunks:type_name -> dfs.v1.UnsyncedChunk
 	15, // 4: dfs.v1.DirectorySnapshots.schedules:type_name -> dfs.v1.Schedule
 	45, // 5: dfs.v1.DirectorySnapshots.mirror:type_name -> dfs.v1.MirrorRecord
-	24, // 6: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
-	24, // 7: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
-	0,  // 8: dfs.v1.DirectorySums.link:type_name -> dfs.v1.DirectorySums.Link
-	46, // 9: dfs.v1.DirectorySums.limits:type_name -> dfs.v1.QuotaLimits
-	47, // 10: dfs.v1.DirectorySums.policy:type_name -> dfs.v1.StoragePolicy
-	48, // 11: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
-	43, // 12: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	46, // 6: dfs.v1.OldValue.settings:type_name -> dfs.v1.DirectorySettings
+	24, // 7: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
+	24, // 8: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
+	0,  // 9: dfs.v1.DirectorySums.link:type_name -> dfs.v1.DirectorySums.Link
+	47, // 10: dfs.v1.DirectorySums.limits:type_name -> dfs.v1.QuotaLimits
+	48, // 11: dfs.v1.DirectorySums.policy:type_name -> dfs.v1.StoragePolicy
+	49, // 12: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
+	43, // 13: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_state_proto_init() }
