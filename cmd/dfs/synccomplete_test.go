@@ -142,12 +142,12 @@ func TestSyncCompletesWithinQuota(t *testing.T) {
 			r.ok("sync", "file://src", "/q")
 			r.ok(strings.Fields("quota set " + c.quota + " /q")...)
 			c.change(r)
-			r.syncs("failed 0", "--delete", "-t", "1", "file://src", "/q")
+			r.syncs("failed 0", "--delete", "--remove-first", "-t", "1", "file://src", "/q")
 		})
 	}
 }
 
-// The old version is given up only for a new one that fits and can be read, and only by a mirror.
+// The old version is given up only for a new one that fits and can be read, and only on request.
 func TestSyncKeepsOldVersionAtQuota(t *testing.T) {
 	r := newSyncRig(t)
 	r.place("/s/", "", recordedAt)
@@ -155,9 +155,9 @@ func TestSyncKeepsOldVersionAtQuota(t *testing.T) {
 	r.ok("sync", "/s", "/q")
 	r.ok("quota", "set", "--space", "5M", "/q")
 	r.place("/s/f", bytesOf(2*dfs.MiB), recordedAt)
-	r.changesNothing("/q/f", typed{"sync --delete /s /q", 1, "failed 1"})
+	r.changesNothing("/q/f", typed{"sync --remove-first /s /q", 1, "failed 1"})
 	r.place("/s/f", bytesOf(dfs.MiB+1), recordedAt)
-	r.changesNothing("/q/f", typed{"sync /s /q", 1, "failed 1"})
+	r.changesNothing("/q/f", typed{"sync /s /q", 1, "failed 1"}, typed{"sync --delete /s /q", 1, "--remove-first"})
 
 	var opens atomic.Int64
 	r.hook = func(op, _ string) error {
@@ -166,7 +166,7 @@ func TestSyncKeepsOldVersionAtQuota(t *testing.T) {
 		}
 		return nil
 	}
-	r.changesNothing("/q/f", typed{"sync --delete /s /q", 1, "failed 1"})
+	r.changesNothing("/q/f", typed{"sync --remove-first /s /q", 1, "failed 1"})
 }
 
 // One full quota, or one entry called .snapshot, ended the whole run.

@@ -264,8 +264,8 @@ func TestUndeleteOnAMount(t *testing.T) {
 	expect(w, `cd link/site/img; rm -rf $2/site; dfs undelete ../../site`, "Restored /projects/site from")
 	expect(w, `cd $2; dfs undelete --list site`, "/projects/.snapshot/s/site")
 	expect(w, `cd $2; dfs undelete never`, "No snapshot has this path")
-	expect(w, `cd $2; rmdir both; dfs undelete -f both`, "\n  dfs undelete -f /projects/both\nRestored /user/tester/both from")
-	expect(w, `cd $2; dfs undelete own 2>&1 | head -n 1`, "Restored /user/tester/own from")
+	expect(w, `cd $2; rmdir both; dfs undelete -f both`, "can mean /user/tester/both or /projects/both")
+	expect(w, `cd $2; dfs undelete own`, "can mean /user/tester/own or /projects/own")
 
 	other := newWorld(t)
 	other.startMini()
@@ -275,7 +275,7 @@ func TestUndeleteOnAMount(t *testing.T) {
 	// The mount still shows the directory, but its path is that of another one now.
 	w.ok("mv", "/projects", "/renamed")
 	w.ok("mkdir", "/projects")
-	expect(w, `dfs undelete $2/both`, "\n  dfs undelete /projects/both\n")
+	expect(w, `dfs undelete $2/both`, " or /projects/both")
 	w.ok("umount", part)
 	w.ok("umount", whole)
 }

@@ -52,6 +52,40 @@ func Mergerfs(t testing.TB) *Disk {
 	return d
 }
 
+// ExFAT returns an exFAT file system, which ignores the case of names, and has neither modes nor
+// attributes. All files belong to root, and anyone may change them.
+func ExFAT(t testing.TB) *Disk {
+	suite.Long(t)
+	suite.Need(t, suite.Namespaces, suite.FUSE, "/dev/loop-control", "mkfs.exfat", "mount.exfat-fuse")
+	d := &Disk{t: t, image: filepath.Join(t.TempDir(), "image")}
+	d.run("truncate", "--size", "64M", d.image)
+	d.run("mkfs.exfat", d.image)
+	d.Dir = d.mountPoint()
+	d.run("mount", "-t", "exfat-fuse", "-o", "loop,umask=0", d.image, d.Dir)
+	return d
+}
+
+// Thin returns an ext4 file system of 32 MiB on a thinly provisioned device. After exhaust, the
+// device fails the writes to new blocks, until extend is called.
+func Thin(t testing.TB) (d *Disk, exhaust, extend func()) {
+	suite.Long(t)
+	suite.Need(t, suite.Namespaces, "/dev/loop-control", "mkfs.ext4", "fstrim")
+	d = &Disk{t: t}
+	pool := d.mountPoint()
+	d.run("mount", "-t", "tmpfs", "-o", "size=40M", "pool", pool)
+	d.image, d.base = filepath.Join(pool, "image"), d.mountPoint()
+	d.run("mkfs.ext4", "-q", d.image, "32M")
+	d.run("fallocate", "--length", "32M", d.image)
+	d.run("mount", "-o", "loop,commit=3600,noinit_itable", d.image, d.base)
+	d.Dir = filepath.Join(d.base, dataDir)
+	d.run("mkdir", d.Dir)
+	d.Sync()
+	d.run("fstrim", d.base)
+	filler := filepath.Join(pool, "filler")
+	exhaust = func() { _ = os.WriteFile(filler, make([]byte, 40<<20), 0o600) } // it fails when the pool is full
+	return d, exhaust, func() { d.run("rm", filler) }
+}
+
 func format(t testing.TB, mkfs, options string, args ...string) *Disk {
 	suite.Long(t)
 	suite.Need(t, suite.Namespaces, "/dev/loop-control", mkfs)

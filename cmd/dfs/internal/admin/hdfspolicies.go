@@ -36,7 +36,7 @@ Example:
 			PrefersAdmin: true, Run: runSetEC,
 		},
 		{
-			Name: "getPolicy", Usage: "-path <path>", Short: "Print the code that applies to a path",
+			Name: "getPolicy", OnlyReads: true, Usage: "-path <path>", Short: "Print the code that applies to a path",
 			Flags: []shell.Flag{pathFlag("a file or a directory")}, Run: runGetEC,
 		},
 		{
@@ -67,7 +67,7 @@ Example:
 			Flags:        []shell.Flag{dir, policyFlag("HOT, COLD, ALL_SSD or ALL_NVDIMM, for the class default, archive, ssd or nvdimm")},
 			PrefersAdmin: true, Run: runSetStorage,
 		},
-		{Name: "getStoragePolicy", Usage: "-path <path>", Short: "Print the class that applies to a path", Flags: []shell.Flag{either}, Run: runGetStorage},
+		{Name: "getStoragePolicy", OnlyReads: true, Usage: "-path <path>", Short: "Print the class that applies to a path", Flags: []shell.Flag{either}, Run: runGetStorage},
 		{
 			Name: "unsetStoragePolicy", Usage: "-path <path>", Short: "Give a directory the class of its parent again",
 			Flags: []shell.Flag{dir}, PrefersAdmin: true, Run: unsetPart(hdfspolicy.UnsetClass, "storage"),

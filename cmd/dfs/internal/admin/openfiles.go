@@ -11,7 +11,7 @@ import (
 
 func openFilesVerb() *shell.Verb {
 	return &shell.Verb{
-		Name: "open-files", Parent: "admin", Usage: "[--locks] [<path> ...]", Short: "List who has which files open, holds their locks or waits for them",
+		Name: "open-files", OnlyReads: true, Parent: "admin", Usage: "[--locks] [<path> ...]", Short: "List who has which files open, holds their locks or waits for them",
 		Long: `The command lists the files at or below each path, by default /. Paths are those in the cluster, not on a mount. Only / includes deleted files that are still open, or that wait for a client whose session has expired. Files in snapshots are never listed. Each line is a lock, a waiter, or the handles of one session. 'dfs admin clients' describes the sessions.
 A mount reports opens for reading and closes up to a second late. After a change of leader or the expiry of a session, older handles are listed without their mode. The command needs an administrator.
 
@@ -108,7 +108,7 @@ func openFileJSON(sessions inuse.Sessions, f client.OpenFile) shell.Object {
 
 func listOpenFilesVerb() *shell.Verb {
 	return &shell.Verb{
-		Name: "listOpenFiles", Parent: "admin", Usage: "[-blockingDecommission] [-path <path>]", Short: "List the files that are open for writing, as HDFS does",
+		Name: "listOpenFiles", OnlyReads: true, Parent: "admin", Usage: "[-blockingDecommission] [-path <path>]", Short: "List the files that are open for writing, as HDFS does",
 		Long: "After a change of leader or the expiry of a session, the list also has the files that were open for reading. 'dfs admin open-files' shows more.",
 		Flags: []shell.Flag{
 			{Name: "blockingDecommission", Help: "list nothing, because open files do not hold up a drain"},

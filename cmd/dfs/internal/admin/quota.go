@@ -35,7 +35,7 @@ Example:
 			Min:   1, Run: runQuotaClear,
 		},
 		{
-			Name: "ls", Aliases: []string{"list"}, Parent: "quota", Usage: "[<path> ...]", Short: "List quotas and how much of them is used",
+			Name: "ls", OnlyReads: true, Aliases: []string{"list"}, Parent: "quota", Usage: "[<path> ...]", Short: "List quotas and how much of them is used",
 			Long: "The command lists the quotas that apply to each directory: its own, and those of the directories above it. " +
 				"Without a path, it lists all quotas for an administrator, and those of the home directory for other users. " +
 				"After an upgrade or a restore it shows \"counting\" until the cluster has counted its files and enforces the limits.",

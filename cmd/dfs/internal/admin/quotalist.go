@@ -118,7 +118,7 @@ func allQuotas(ctx context.Context, sh *shell.Shell) (list []listedQuota, _ erro
 }
 
 func homeQuotas(ctx context.Context, sh *shell.Shell) ([]listedQuota, error) {
-	home := shell.Locate(sh.Env, ".").Path
+	home := sh.Home()
 	if exists, _ := sh.Exists(ctx, home); !exists {
 		return nil, errors.New("only an administrator can list all quotas, and you have no home directory; to see the quotas of a directory, give its path")
 	}

@@ -130,7 +130,7 @@ func InspectVerbs() []*shell.Verb {
 	return []*shell.Verb{
 		fsckVerb(fsckOptions{}, "-includeSnapshots also checks the chunks that only snapshots hold, which 'dfs admin fsck' always does."),
 		{
-			Name: "fileinfo", Usage: "<path> ...", Short: "Print a file's chunks, and the server, length and state of each replica or fragment",
+			Name: "fileinfo", OnlyReads: true, Usage: "<path> ...", Short: "Print a file's chunks, and the server, length and state of each replica or fragment",
 			Min: 1, PrintsJSON: true, Run: runFileinfo,
 		},
 		{Name: "current", Short: "Print which cluster commands connect to, and why", NoSession: true, PrintsJSON: true, Run: runCurrent},
@@ -145,7 +145,7 @@ func FsckVerb() *shell.Verb {
 
 func fsckVerb(defaults fsckOptions, aboutSnapshots string) *shell.Verb {
 	return &shell.Verb{
-		Name: "fsck", Usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations | -racks]]]] [-openforwrite] [-includeSnapshots] [-storagepolicies] [-lengths] [-resume <cursor>]",
+		Name: "fsck", OnlyReads: true, Usage: "<path> [-list-corruptfileblocks | [-files [-blocks [-locations | -racks]]]] [-openforwrite] [-includeSnapshots] [-storagepolicies] [-lengths] [-resume <cursor>]",
 		Short: "Check the files below a path for missing, corrupt and under-replicated chunks",
 		Long: `The exit status is 0 if the files are healthy or the path does not exist, and 1 if a chunk is missing or corrupt, or a file was cut. Files that are open for writing are always checked; -openforwrite also lists them. ` + aboutSnapshots + `
 

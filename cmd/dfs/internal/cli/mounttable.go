@@ -75,3 +75,19 @@ func IsFileSystemRoot(dir string) bool {
 	dir, err := filepath.EvalSymlinks(dir)
 	return err == nil && slices.ContainsFunc(all, func(m Mount) bool { return m.Dir == dir && m.Root == "/" })
 }
+
+// MountWith returns the mount that has a path without symbolic links.
+func MountWith(table []Mount, real string) (m Mount) {
+	for _, other := range table {
+		if _, ok := Below(other.Dir, real); ok && len(other.Dir) >= len(m.Dir) {
+			m = other
+		}
+	}
+	return m
+}
+
+// Below returns the rest of a clean absolute path that is at or below dir.
+func Below(dir, name string) (rest string, ok bool) {
+	rest, ok = strings.CutPrefix(strings.TrimSuffix(name, "/")+"/", strings.TrimSuffix(dir, "/")+"/")
+	return strings.TrimSuffix(rest, "/"), ok
+}

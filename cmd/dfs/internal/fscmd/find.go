@@ -30,7 +30,7 @@ Example:
 
 func findVerbs() []*shell.Verb {
 	return []*shell.Verb{{
-		Name: "find", Usage: "<path> ... <expression> ...", Short: "Find files by name, type, size and time", Raw: true, PrintsJSON: true, Run: runFind,
+		Name: "find", OnlyReads: true, Usage: "<path> ... <expression> ...", Short: "Find files by name, type, size and time", Raw: true, PrintsJSON: true, Run: runFind,
 		Long: findHelp,
 	}}
 }
@@ -333,8 +333,11 @@ func (p *findParser) newerTest(path string) (findTest, error) {
 	if err := shell.RefuseScheme(path); err != nil {
 		return nil, err
 	}
-	o := shell.Locate(p.sh.Env, path)
-	if err := p.sh.Fill(p.ctx, &o, true); err != nil {
+	o, err := p.sh.Locate(p.ctx, path)
+	if err == nil {
+		err = p.sh.Fill(p.ctx, &o, true)
+	}
+	if err != nil {
 		return nil, err
 	}
 	if !o.Exists() {

@@ -16,7 +16,7 @@ func aclVerbs() []*shell.Verb {
 	recursive := shell.Flag{Name: "R", Long: "recursive", Help: "include everything below directories"}
 	return []*shell.Verb{
 		{
-			Name: "getfacl", Usage: "[-R] <path> ...", Short: "Print access control lists (ACLs)",
+			Name: "getfacl", OnlyReads: true, Usage: "[-R] <path> ...", Short: "Print access control lists (ACLs)",
 			Flags: []shell.Flag{recursive}, Min: 1, PrintsJSON: true, Run: runGetfacl,
 		},
 		{

@@ -1,6 +1,7 @@
 package fscmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -19,8 +20,12 @@ func runLn(ctx context.Context, sh *shell.Shell, args []string) error {
 	}
 	for _, t := range args[:last] {
 		from := shell.Locate(sh.Env, t)
+		var fromErr error
+		if !symbolic { // the target of a symbolic link is only text
+			from, fromErr = sh.Locate(ctx, t)
+		}
 		link, err := transfer.TargetIn(ctx, sh, dst, from.Base())
-		if err != nil {
+		if err = cmp.Or(fromErr, err); err != nil {
 			sh.Fail(err)
 			continue
 		}

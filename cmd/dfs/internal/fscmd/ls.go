@@ -34,7 +34,7 @@ func lsVerbs() []*shell.Verb {
 		{Name: "a", Long: "all", Help: "ignored: ls always lists all entries"},
 	}
 	ls := &shell.Verb{
-		Name: "ls", Usage: "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [-e] [<path> ...]", Short: "List files and directories",
+		Name: "ls", OnlyReads: true, Usage: "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [-e] [<path> ...]", Short: "List files and directories",
 		Long:  "The columns are the permissions (followed by + if there is an ACL), replication factor, owner, group, size in bytes, modification time in the local time zone, and path. If the chunkservers that know the size of an open file do not answer, ls shows a lower bound, says so, and exits with status 1.",
 		Flags: flags, PrintsJSON: true, Run: runLs,
 	}

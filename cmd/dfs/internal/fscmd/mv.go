@@ -1,6 +1,7 @@
 package fscmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -20,9 +21,10 @@ func runMv(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
+	taken := transfer.TakenNames{}
 	return sh.EachItem(ctx, sources, nil, func(src shell.Operand) error {
 		target, err := transfer.TargetIn(ctx, sh, dst, src.Base())
-		if err != nil {
+		if err = cmp.Or(err, taken.Take(sh, src.Shown, src.Base())); err != nil {
 			return err
 		}
 		if target.Exists() && (!force || target.IsDir()) {

@@ -73,7 +73,7 @@ func treeVerbs() []*shell.Verb {
 			Min: 2, Run: runLn,
 		},
 		{
-			Name: "readlink", Usage: "<link> ...", Short: "Print the targets of symbolic links", Min: 1, PrintsJSON: true, Run: runReadlink,
+			Name: "readlink", OnlyReads: true, Usage: "<link> ...", Short: "Print the targets of symbolic links", Min: 1, PrintsJSON: true, Run: runReadlink,
 		},
 	}
 }
@@ -92,16 +92,16 @@ func contentVerbs() []*shell.Verb {
 	}
 	return []*shell.Verb{
 		{
-			Name: "cat", Usage: "[-ignoreCrc] <src> ...", Short: "Print the contents of files",
+			Name: "cat", OnlyReads: true, Usage: "[-ignoreCrc] <src> ...", Short: "Print the contents of files",
 			Flags: []shell.Flag{{Name: "ignoreCrc", Help: "ignored: checksums are always verified"}}, Min: 1, Run: transfer.RunCat,
 		},
 		{
-			Name: "text", Usage: "[-ignoreCrc] <src> ...", Short: "Print files, decompressing gzip and bzip2",
+			Name: "text", OnlyReads: true, Usage: "[-ignoreCrc] <src> ...", Short: "Print files, decompressing gzip and bzip2",
 			Flags: []shell.Flag{{Name: "ignoreCrc", Help: "ignored: checksums are always verified"}}, Min: 1, Run: runText,
 		},
-		{Name: "head", Usage: "[-c <n> | -n <n>] <file>", Short: "Print the first 1024 bytes of a file", Flags: ends, Min: 1, Max: 1, Run: runHead},
+		{Name: "head", OnlyReads: true, Usage: "[-c <n> | -n <n>] <file>", Short: "Print the first 1024 bytes of a file", Flags: ends, Min: 1, Max: 1, Run: runHead},
 		{
-			Name: "tail", Usage: "[-f] [-s <sleep interval>] [-c <n> | -n <n>] <file>", Short: "Print the last 1024 bytes of a file",
+			Name: "tail", OnlyReads: true, Usage: "[-f] [-s <sleep interval>] [-c <n> | -n <n>] <file>", Short: "Print the last 1024 bytes of a file",
 			Long: "If the value of -c or -n is written as +<n>, the output starts at that byte or line of the file.",
 			Flags: append([]shell.Flag{
 				{Name: "f", Long: "follow", Help: "keep printing data as it is appended"},
@@ -109,7 +109,7 @@ func contentVerbs() []*shell.Verb {
 			}, ends...), Min: 1, Max: 1, Run: runTail,
 		},
 		{
-			Name: "getmerge", Usage: "[-nl] [-skip-empty-file] <src> ... <localdst>",
+			Name: "getmerge", OnlyReads: true, Usage: "[-nl] [-skip-empty-file] <src> ... <localdst>",
 			Short: "Concatenate files into one local file",
 			Long:  "If a source is a directory, the files in it are concatenated. Use - as the destination to write to standard output.",
 			Flags: []shell.Flag{
@@ -118,7 +118,7 @@ func contentVerbs() []*shell.Verb {
 			}, Min: 2, Run: transfer.RunGetmerge,
 		},
 		{
-			Name: "checksum", Usage: "[-v] <src> ...", Short: "Print the CRC32C checksums of files",
+			Name: "checksum", OnlyReads: true, Usage: "[-v] <src> ...", Short: "Print the CRC32C checksums of files",
 			Long:  "With -D dfs.checksum.combine.mode=MD5MD5CRC, the command reads the file and prints the default checksum of HDFS, which depends on the chunk size.",
 			Flags: []shell.Flag{{Name: "v", Long: "verbose", Help: "also print the chunk size"}}, Min: 1, PrintsJSON: true, Run: runChecksum,
 		},
@@ -164,7 +164,7 @@ func usageVerbs() []*shell.Verb {
 	header := shell.Flag{Name: "v", Long: "header", Help: "print a header line"}
 	noSnapshots := shell.Flag{Name: "x", Help: "exclude snapshots; accepted for compatibility with HDFS"}
 	du := &shell.Verb{
-		Name: "du", Usage: "[-s] [-h] [-v] [-x] <path> ...", Short: "Print the size of files and directories",
+		Name: "du", OnlyReads: true, Usage: "[-s] [-h] [-v] [-x] <path> ...", Short: "Print the size of files and directories",
 		Long:  "The columns are the size in bytes, the size of all replicas together, and the path. For a directory, du prints one line per entry.",
 		Flags: []shell.Flag{{Name: "s", Long: "summarize", Help: "print one total per argument"}, human, header, noSnapshots}, Min: 1, PrintsJSON: true, Run: runDu,
 	}
@@ -177,12 +177,12 @@ func usageVerbs() []*shell.Verb {
 	return []*shell.Verb{
 		du, &dus,
 		{
-			Name: "df", Usage: "[-h] [<path> ...]", Short: "Print the cluster's capacity, used space and free space",
+			Name: "df", OnlyReads: true, Usage: "[-h] [<path> ...]", Short: "Print the cluster's capacity, used space and free space",
 			Long:  "The figures are raw disk space and include every replica: a file with three replicas uses three times its size. On a mount, df(1) shows them divided by three.",
 			Flags: []shell.Flag{human}, PrintsJSON: true, Run: runDf,
 		},
 		{
-			Name: "count", Usage: "[-q] [-h] [-v] [-t [<storage type>]] [-u] [-x] [-e] [-s] <path> ...", Short: "Count directories, files and bytes",
+			Name: "count", OnlyReads: true, Usage: "[-q] [-h] [-v] [-t [<storage type>]] [-u] [-x] [-e] [-s] <path> ...", Short: "Count directories, files and bytes",
 			Long: "The columns are DIR_COUNT, FILE_COUNT, CONTENT_SIZE and PATHNAME. The quota columns show the directory's own limits on names and on space, and what is left of each; none and inf mean that it has no limit.",
 			Flags: []shell.Flag{
 				{Name: "q", Long: "quota", Help: "print the quota columns before the others"},
@@ -194,13 +194,13 @@ func usageVerbs() []*shell.Verb {
 			}, Min: 1, PrintsJSON: true, Run: runCount,
 		},
 		{
-			Name: "stat", Usage: "[format] <path> ...", Short: "Print the attributes of files and directories",
+			Name: "stat", OnlyReads: true, Usage: "[format] <path> ...", Short: "Print the attributes of files and directories",
 			Long:  statHelp,
 			Flags: []shell.Flag{{Name: "c", Long: "format", Value: "format", Help: "give the format as an option, as in stat(1)"}},
 			Min:   1, PrintsJSON: true, Run: runStat,
 		},
 		{
-			Name: "test", Usage: "-[defswrz] <path>", Short: "Test a path, and report the result in the exit status",
+			Name: "test", OnlyReads: true, Usage: "-[defswrz] <path>", Short: "Test a path, and report the result in the exit status",
 			Long: "The exit status is 0 if the condition is true, and 1 if it is false.",
 			Flags: []shell.Flag{
 				{Name: "d", Help: "the path is a directory"},

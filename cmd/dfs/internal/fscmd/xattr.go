@@ -16,7 +16,7 @@ import (
 func xattrVerbs() []*shell.Verb {
 	return []*shell.Verb{
 		{
-			Name: "getfattr", Usage: "[-R] {-n name | -d} [-e en] <path>", Short: "Print extended attributes",
+			Name: "getfattr", OnlyReads: true, Usage: "[-R] {-n name | -d} [-e en] <path>", Short: "Print extended attributes",
 			Flags: []shell.Flag{
 				{Name: "R", Long: "recursive", Help: "include everything below directories"},
 				{Name: "n", Long: "name", Value: "name", Help: "print this attribute"},

@@ -20,8 +20,8 @@ func named(ctx context.Context, sh *shell.Shell, arg string, follow bool) (o she
 	if !shell.HasMeta(arg) && !strings.Contains(arg, `\`) || shell.RefuseScheme(arg) != nil {
 		return o, false
 	}
-	o = shell.Locate(sh.Env, arg)
-	return o, sh.Fill(ctx, &o, follow) == nil && o.Exists() // the caller's own lookup meets any error again
+	o, err := sh.Locate(ctx, arg)
+	return o, err == nil && sh.Fill(ctx, &o, follow) == nil && o.Exists() // the caller's own lookup meets any error again
 }
 
 // Expand is like Shell.Expand, but a name that exists wins over the pattern.
@@ -49,7 +49,7 @@ func Destination(ctx context.Context, sh *shell.Shell, arg string) (shell.Operan
 	if o, ok := named(ctx, sh, arg, true); ok {
 		return o, nil
 	}
-	o, err := shell.Literal(sh.Env, arg)
+	o, err := sh.Literal(ctx, arg)
 	if err == nil {
 		err = sh.Fill(ctx, &o, true)
 	}

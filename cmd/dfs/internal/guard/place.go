@@ -14,7 +14,6 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/fusefs"
 	"dfs/internal/dfserr"
 	"dfs/internal/onclient/trashcan"
 )
@@ -146,22 +145,22 @@ func (g *Guard) addLocalLineage(p *Place, real string) (id ID) {
 // part of its file system.
 func (g *Guard) addHiddenLineage(ctx context.Context, p *Place, real string) {
 	table, err := cli.MountTable()
-	m := mountWith(table, real)
+	m := cli.MountWith(table, real)
 	p.partial, p.mount = p.partial || err != nil, m.Dir
 	for _, wider := range table {
-		if rest, ok := below(wider.Root, m.Root); ok && rest != "" && wider.Device == m.Device {
+		if rest, ok := cli.Below(wider.Root, m.Root); ok && rest != "" && wider.Device == m.Device {
 			g.addLocalLineage(p, filepath.Join(wider.Dir, filepath.Dir(rest)))
 		}
 	}
 	if !m.IsCluster() {
 		return
 	}
-	_, top, known := originOf(m)
+	_, top, known := shell.OriginOf(m)
 	if !known {
 		p.partial = true
 		return
 	}
-	rest, _ := below(m.Dir, real)
+	rest, _ := cli.Below(m.Dir, real)
 	p.clusterPath = path.Join(top, rest)
 	switch {
 	case top == "/":
@@ -170,27 +169,6 @@ func (g *Guard) addHiddenLineage(ctx context.Context, p *Place, real string) {
 	case !g.addMountedLineage(ctx, p, top, m.Dir):
 		p.partial, p.clusterPath = true, ""
 	}
-}
-
-// mountWith returns the mount that has a path without symbolic links.
-func mountWith(table []cli.Mount, real string) (m cli.Mount) {
-	for _, other := range table {
-		if _, ok := below(other.Dir, real); ok && len(other.Dir) >= len(m.Dir) {
-			m = other
-		}
-	}
-	return m
-}
-
-// originOf returns the masters of a cluster's mount, and the path that its top directory had in the
-// cluster when it was mounted.
-func originOf(m cli.Mount) (masters, top string, known bool) {
-	origin, err := fusefs.OriginOf(m.Dir)
-	if errors.Is(err, dfserr.ErrUnsupported) {
-		origin = m.Source
-	}
-	masters, subdir, known := strings.Cut(origin, ":/")
-	return masters, path.Join("/", subdir, m.Root), known
 }
 
 // addMountedLineage adds the lineage of the cluster's directory top. It returns false unless that
@@ -205,12 +183,6 @@ func (g *Guard) addMountedLineage(ctx context.Context, p *Place, top, dir string
 		return g.addSnapshotLineage(ctx, p, top) == nil
 	}
 	return g.LocalID(shown) == ClusterInode(info.Inode) && g.addLineage(ctx, p, top) == nil
-}
-
-// below returns the rest of a clean absolute path that is at or below dir.
-func below(dir, name string) (rest string, ok bool) {
-	rest, ok = strings.CutPrefix(strings.TrimSuffix(name, "/")+"/", strings.TrimSuffix(dir, "/")+"/")
-	return strings.TrimSuffix(rest, "/"), ok
 }
 
 // RealPath resolves the symbolic links and ".." in an absolute path of the cluster. It keeps the

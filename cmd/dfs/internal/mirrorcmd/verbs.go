@@ -44,7 +44,7 @@ func Verbs() []*shell.Verb {
 			Max: 1, Run: runRounds,
 		},
 		{
-			Name: "status", Aliases: []string{"ls"}, Usage: "[--strict] [<dir>]", Short: "Show the state and the lag of mirrors",
+			Name: "status", OnlyReads: true, Aliases: []string{"ls"}, Usage: "[--strict] [<dir>]", Short: "Show the state and the lag of mirrors",
 			Long:  "The lag is the age of the last complete round, whose files are in the snapshot that the command names.",
 			Flags: []shell.Flag{{Name: "strict", Help: "exit with 1 if there is no mirror, or if one is pending, stopped, failed, partial or lagging"}},
 			Max:   1, Run: runStatus,

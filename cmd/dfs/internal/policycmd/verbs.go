@@ -41,7 +41,7 @@ func Verbs() []*shell.Verb {
 			Min: 1, Max: 1, Run: runSet,
 		},
 		{
-			Name: "get", Usage: "<path>", Short: "Show the policy that applies to a file or directory",
+			Name: "get", OnlyReads: true, Usage: "<path>", Short: "Show the policy that applies to a file or directory",
 			Min: 1, Max: 1, ForAnyUser: true, Run: runGet,
 		},
 		{
@@ -50,7 +50,7 @@ func Verbs() []*shell.Verb {
 			Min:  1, Max: 1, Run: runUnset,
 		},
 		{
-			Name: "status", Usage: "[--wait] [<path>]", Short: "Show how far files follow their policies, and why some do not", Long: statusHelp,
+			Name: "status", OnlyReads: true, Usage: "[--wait] [<path>]", Short: "Show how far files follow their policies, and why some do not", Long: statusHelp,
 			Flags: []shell.Flag{{Name: "wait", Help: "wait until the leader has done what it can"}},
 			Max:   1, Run: runStatus,
 		},

@@ -88,7 +88,11 @@ func (sh *Shell) pathsFor(ctx context.Context, word string) ([]string, cobra.She
 	errEnough := errors.New("enough")
 	var fit []string
 	directive := cobra.ShellCompDirectiveNoFileComp
-	err := sh.FS.ReadDir(ctx, Locate(sh.Env, typed).Path, func(i FileInfo) error {
+	dir, err := sh.Locate(ctx, typed)
+	if err != nil {
+		return nil, directive
+	}
+	err = sh.FS.ReadDir(ctx, dir.Path, func(i FileInfo) error {
 		switch {
 		case !strings.HasPrefix(i.Name, begin) || strings.ContainsFunc(i.Name, func(r rune) bool { return !unicode.IsGraphic(r) }):
 		case i.Mode.IsDir():

@@ -1,16 +1,21 @@
-package guard
+package shell
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/fusefs"
+	"dfs/internal/dfserr"
 )
 
 // MountedPath is what a local path on a mount is called in the mount's cluster.
@@ -24,7 +29,7 @@ type MountedPath struct {
 
 // OnMount translates a local path. The path, its parents and the working directory may have been
 // removed. A final symbolic link is not followed. ok is false unless the path is on a dfs mount.
-func (g *Guard) OnMount(ctx context.Context, name string) (_ MountedPath, ok bool) {
+func (sh *Shell) OnMount(ctx context.Context, name string) (_ MountedPath, ok bool) {
 	table, _ := cli.MountTable() // on error the list is empty
 	if !slices.ContainsFunc(table, cli.Mount.IsCluster) {
 		return MountedPath{}, false
@@ -37,22 +42,44 @@ func (g *Guard) OnMount(ctx context.Context, name string) (_ MountedPath, ok boo
 		name = dir + "/" + name
 	}
 	real := resolveParents(name)
-	m := mountWith(table, real)
+	m := cli.MountWith(table, real)
 	if !m.IsCluster() {
 		return MountedPath{}, false
 	}
-	masters, top, known := originOf(m)
+	masters, top, known := OriginOf(m)
 	if !known {
 		return MountedPath{}, false
 	}
-	rest, _ := below(m.Dir, real)
+	rest, _ := cli.Below(m.Dir, real)
 	p := MountedPath{Path: path.Join(top, rest)}
-	if g.identify(m.Device) == ownCluster() {
-		p.Certain = g.Local(ctx, m.Dir).clusterPath == top
+	if cluster, err := fusefs.ClusterOf(m.Dir); cluster == sh.FS.ClusterID() || err != nil && m.Names(sh.FS.Masters()[0]) {
+		p.Certain = top == "/" || sh.isShownAt(ctx, top, m.Dir)
 	} else {
 		p.Masters = masters
 	}
 	return p, true
+}
+
+// isShownAt reports whether a local path on a mount of the command's cluster leads to dir.
+func (sh *Shell) isShownAt(ctx context.Context, dir, local string) bool {
+	shown, localErr := os.Stat(local)
+	info, err := sh.FS.Stat(ctx, dir)
+	if localErr != nil || err != nil {
+		return false
+	}
+	// Each client numbers the inodes of snapshots by itself.
+	return client.InSnapshot(info.Inode) || shown.Sys().(*syscall.Stat_t).Ino == uint64(info.Inode)
+}
+
+// OriginOf returns the masters of a cluster's mount, and the path that its top directory had in the
+// cluster when it was mounted.
+func OriginOf(m cli.Mount) (masters, top string, known bool) {
+	origin, err := fusefs.OriginOf(m.Dir)
+	if errors.Is(err, dfserr.ErrUnsupported) {
+		origin = m.Source
+	}
+	masters, subdir, known := strings.Cut(origin, ":/")
+	return masters, path.Join("/", subdir, m.Root), known
 }
 
 // workingDir returns the path of the working directory, or the last one that it had.

@@ -135,17 +135,35 @@ func Literal(env *cli.Env, arg string) (Operand, error) {
 	return Locate(env, unescape(arg)), RefuseScheme(arg)
 }
 
+// Locate is like the function of that name, but considers the mounts of the cluster.
+func (sh *Shell) Locate(ctx context.Context, arg string) (o Operand, err error) {
+	o = Locate(sh.Env, arg)
+	o.Path, err = sh.meaning(ctx, arg, o)
+	return o, err
+}
+
+// Literal is like the function of that name, but considers the mounts of the cluster.
+func (sh *Shell) Literal(ctx context.Context, arg string) (Operand, error) {
+	if o, err := Literal(sh.Env, arg); err != nil {
+		return o, err
+	}
+	return sh.Locate(ctx, unescape(arg))
+}
+
 // Expand turns one argument into the paths that it matches. A pattern that matches nothing is an
 // error; a plain path that does not exist yields an operand without info. With follow, a final
 // symbolic link is followed.
 func (sh *Shell) Expand(ctx context.Context, arg string, follow bool) ([]Operand, error) {
-	o, err := Literal(sh.Env, arg)
-	if err != nil {
-		return nil, err
-	}
 	if !HasMeta(arg) {
-		err := sh.Fill(ctx, &o, follow)
+		o, err := sh.Literal(ctx, arg)
+		if err != nil {
+			return nil, err
+		}
+		err = sh.Fill(ctx, &o, follow)
 		return []Operand{o}, err
+	}
+	if err := RefuseScheme(arg); err != nil {
+		return nil, err
 	}
 	patterns, err := ExpandBraces(arg)
 	if err != nil {
@@ -189,17 +207,31 @@ func (sh *Shell) Fill(ctx context.Context, o *Operand, follow bool) error {
 // glob finds what a pattern without braces matches, in byte order within each directory.
 func (sh *Shell) glob(ctx context.Context, pattern string, follow bool) ([]Operand, error) {
 	_, p, isURI := cli.SplitURI(pattern)
-	start := Operand{Shown: "", Path: "/user/" + sh.Env.User}
-	if strings.HasPrefix(p, "/") {
-		start = Operand{Shown: "/", Path: "/"}
-		if isURI {
-			start.Shown = strings.TrimSuffix(pattern, p) + "/"
+	names := strings.FieldsFunc(p, func(r rune) bool { return r == '/' })
+	start := Operand{Shown: "/", Path: "/"}
+	plain := false // the pattern is an absolute path of the cluster
+	switch {
+	case isURI:
+		start.Shown = strings.TrimSuffix(pattern, p) + "/"
+	case !strings.HasPrefix(p, "/"):
+		start = Operand{Path: sh.Home()}
+		if err := sh.checkRelative(ctx, Locate(sh.Env, pattern)); err != nil {
+			return nil, err
+		}
+	default:
+		for len(names) > 1 && !HasMeta(names[0]) {
+			start, names = start.child(unescape(names[0])), names[1:]
+		}
+		dir, err := sh.throughMount(ctx, Operand{Shown: start.Shown, Path: CleanPath(start.Path), AsDir: true})
+		if err != nil {
+			return nil, err
+		}
+		if plain = dir == ""; !plain {
+			start.Path = dir
 		}
 	}
 	level := []Operand{start}
-	names := strings.FieldsFunc(p, func(r rune) bool { return r == '/' })
-	for i, name := range names {
-		last := i == len(names)-1
+	for _, name := range names {
 		var next []Operand
 		for _, dir := range level {
 			if !HasMeta(name) {
@@ -212,12 +244,15 @@ func (sh *Shell) glob(ctx context.Context, pattern string, follow bool) ([]Opera
 			}
 			next = append(next, matches...)
 		}
-		if last {
-			return sh.existing(ctx, next, follow)
-		}
 		level = next
 	}
-	return sh.existing(ctx, level, follow)
+	found, err := sh.existing(ctx, level, follow)
+	for _, o := range found {
+		if plain && err == nil {
+			err = sh.checkAbsolute(ctx, o)
+		}
+	}
+	return found, err
 }
 
 // matches lists the entries of dir whose names match. If dir is missing or not a directory, there

@@ -42,6 +42,8 @@ type Verb struct {
 	// Report means that the verb escapes names even when the output is not a terminal, so that each
 	// name stays on one line.
 	Report bool
+	// OnlyReads means that the verb changes nothing in the cluster; see Shell.checkAbsolute.
+	OnlyReads bool
 	// ForAnyUser exempts a verb of `dfs admin` from Shell.RequireSuperuser.
 	ForAnyUser bool
 	// PrefersAdmin means that the verb, like those of `dfs admin`, runs as an administrator if the
@@ -238,6 +240,11 @@ type Shell struct {
 	umask       fs.FileMode  // of new inodes in the cluster
 	namedUser   bool         // userVariable has set the user of Env
 	processUser cli.Identity // the user without that variable, if namedUser
+
+	localRoots struct { // see mayBeMounted
+		sync.Once
+		entries []fs.DirEntry
+	}
 
 	// mu guards failed, messages and standard output, which the goroutines of a copy share.
 	mu       sync.Mutex

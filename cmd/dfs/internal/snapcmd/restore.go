@@ -30,8 +30,9 @@ func runRestore(ctx context.Context, sh *shell.Shell, args []string) error {
 			return err
 		}
 	}
+	asName, _ := sh.Locate(ctx, args[0]) // Expand has met any error that matters
 	return sh.EachItem(ctx, sources, nil, func(src shell.Operand) error {
-		isMatch := shell.HasMeta(args[0]) && src.Path != shell.Locate(sh.Env, args[0]).Path
+		isMatch := shell.HasMeta(args[0]) && src.Path != asName.Path
 		switch {
 		case len(args) == 1:
 			return putBack(ctx, sh, restoration{src: src.Path}, "")
@@ -77,10 +78,11 @@ func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 	})
 	failed := 0
 	totals, err := sh.FS.Restore(ctx, src, r.dst, client.RestoreOptions{
-		Replace:  sh.Opts.On("f") || r.rollback,
-		MakeRoom: r.rollback,
-		Skip:     func(p string) bool { return r.rollback && !trash.Contains(r.dst) && trash.Contains(p) },
-		Progress: func(t client.RestoreTotals) { update(t.Files, t.Adopted+t.Copied) },
+		Replace:     sh.Opts.On("f") || r.rollback,
+		MakeRoom:    r.rollback,
+		Skip:        func(p string) bool { return r.rollback && !trash.Contains(r.dst) && trash.Contains(p) },
+		Progress:    func(t client.RestoreTotals) { update(t.Files, t.Adopted+t.Copied) },
+		NotRestored: func(path, what string) { sh.Notify("%s: warning: `%s': %s", sh.As, path, what) },
 		Failed: func(err error) error {
 			if transfer.Fatal(err) || lostSnapshot(ctx, sh, src, err) {
 				return err

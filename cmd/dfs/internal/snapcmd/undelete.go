@@ -11,7 +11,6 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/wording"
 )
@@ -78,24 +77,30 @@ func undelete(ctx context.Context, sh *shell.Shell, t target) {
 	}
 }
 
-// operandOf converts an argument, which may be a local path on a mount. If it also means something
-// as a path in the cluster, it keeps that meaning.
+// operandOf converts an argument, which may be a local path on a mount. Unlike other commands,
+// undelete takes it for one whenever the cluster has never had the other meaning, so that it
+// accepts what rm has got.
 func operandOf(ctx context.Context, sh *shell.Shell, arg string) (shell.Operand, error) {
 	o, err := shell.Literal(sh.Env, arg)
 	if _, _, isURI := cli.SplitURI(arg); err != nil || isURI {
 		return o, err
 	}
-	mounted, ok := guard.New(sh).OnMount(ctx, o.Shown)
+	mounted, ok := sh.OnMount(ctx, o.Shown)
 	switch {
-	case !ok, mounted.Masters == "" && mounted.Path == o.Path:
-	case mounted.Certain && isUnknown(ctx, sh, o.Path):
-		o.Path = mounted.Path
-	case mounted.Certain && isUnknown(ctx, sh, mounted.Path): // the user cannot have meant that
-	default:
+	case ok && mounted.Masters != "":
 		sh.Notify("%s: looking for %s in the cluster at %s. If you mean the path on the mount, run:\n  %s",
 			sh.As, o.Path, strings.Join(sh.At.Masters, ","), commandFor(sh, mounted))
+	case !ok, mounted.Path == o.Path:
+	case mounted.Certain && isUnknown(ctx, sh, o.Path):
+		o.Path = mounted.Path
+		return o, nil
+	case strings.HasPrefix(arg, "/") && !(mounted.Certain && isUnknown(ctx, sh, mounted.Path)):
+		return o, sh.TwoMeanings(o, mounted.Path)
 	}
-	return o, nil
+	if strings.HasPrefix(arg, "/") {
+		return o, nil
+	}
+	return sh.Literal(ctx, arg)
 }
 
 // isUnknown reports whether a path is certainly not in the live tree, the trash or any snapshot.
@@ -113,8 +118,8 @@ func isUnknown(ctx context.Context, sh *shell.Shell, path string) bool {
 	return err == nil && len(hiding) == 0 && findInTrash(ctx, sh, path) == ""
 }
 
-// commandFor returns the present command, but for a path on a mount.
-func commandFor(sh *shell.Shell, mounted guard.MountedPath) string {
+// commandFor returns the present command, but for a path on a mount of another cluster.
+func commandFor(sh *shell.Shell, mounted shell.MountedPath) string {
 	var options []string
 	if sh.Opts.On("f") {
 		options = append(options, "-f")
@@ -125,11 +130,7 @@ func commandFor(sh *shell.Shell, mounted guard.MountedPath) string {
 	if at, ok := sh.Opts["at"]; ok {
 		options = append(options, "--at", wording.Quote(at))
 	}
-	masters := mounted.Masters
-	if masters == "" {
-		masters = namedMasters(sh)
-	}
-	return commandLine("undelete", masters, options, mounted.Path)
+	return commandLine("undelete", mounted.Masters, options, mounted.Path)
 }
 
 // namedMasters returns the masters if the command line has selected them, because the next command

@@ -72,7 +72,7 @@ func Verbs() []*shell.Verb {
 			Min: 1, Max: 2, PrintsJSON: true, Run: runCreate,
 		},
 		{
-			Name: "ls", Aliases: []string{"list"}, Usage: "[--history] [--measure] [<dir> ...]", Short: "List snapshots and the data that they retain", Long: listHelp,
+			Name: "ls", OnlyReads: true, Aliases: []string{"list"}, Usage: "[--history] [--measure] [<dir> ...]", Short: "List snapshots and the data that they retain", Long: listHelp,
 			Flags: []shell.Flag{
 				{Name: "history", Help: "also list history"},
 				{Name: "measure", Help: "ask the chunkservers what each snapshot really holds; this reads their logs"},
@@ -90,7 +90,7 @@ func Verbs() []*shell.Verb {
 			Long: "A snapshot that a schedule has taken leaves the schedule, and stays until you delete it.", Min: 3, Max: 3, Run: runRename,
 		},
 		{
-			Name: "diff", Usage: "<dir> <from> [<to>]", Short: "List what differs between two snapshots", Long: diffHelp,
+			Name: "diff", OnlyReads: true, Usage: "<dir> <from> [<to>]", Short: "List what differs between two snapshots", Long: diffHelp,
 			Min: 2, Max: 3, PrintsJSON: true, Report: true, Run: runDiff,
 		},
 		{
@@ -148,8 +148,8 @@ func HadoopVerbs() []*shell.Verb {
 		{Name: "createSnapshot", Usage: "<snapshotDir> [<snapshotName>]", Short: like("create"), Min: 1, Max: 2, Run: runCreate},
 		{Name: "deleteSnapshot", Usage: "<snapshotDir> <snapshotName>", Short: like("rm"), Min: 2, Max: 2, Run: runDeleteSnapshot},
 		{Name: "renameSnapshot", Usage: "<snapshotDir> <oldName> <newName>", Short: like("rename"), Min: 3, Max: 3, Run: runRename},
-		{Name: "snapshotDiff", Usage: "<snapshotDir> <from> <to>", Short: like("diff"), Min: 3, Max: 3, Run: runSnapshotDiff},
-		{Name: "lsSnapshot", Usage: "<snapshotDir>", Short: "List the snapshots of a directory, in HDFS's format", Min: 1, Max: 1, Run: runLsSnapshot},
+		{Name: "snapshotDiff", OnlyReads: true, Usage: "<snapshotDir> <from> <to>", Short: like("diff"), Min: 3, Max: 3, Run: runSnapshotDiff},
+		{Name: "lsSnapshot", OnlyReads: true, Usage: "<snapshotDir>", Short: "List the snapshots of a directory, in HDFS's format", Min: 1, Max: 1, Run: runLsSnapshot},
 		{Name: "lsSnapshottableDir", Short: "List the directories with snapshots, in HDFS's format", Max: shell.NoLimit, Run: runLsSnapshottableDir},
 	})
 }

@@ -65,7 +65,7 @@ func (s *syncJob) sameAttributes(ctx context.Context, src transfer.Source, dst t
 func (s *syncJob) sameListing(src transfer.Source, dst transfer.DestEntry) bool {
 	from, to := src.Info(), dst.Info()
 	return s.sameTime(from.Mtime, dst) &&
-		(from.Mode&fs.ModeSymlink != 0 || cli.ModeBits(s.Keep.ModeOf(from)) == cli.ModeBits(to.Mode)) &&
+		(from.Mode&fs.ModeSymlink != 0 || cli.ModeBits(s.ModeFor(from, dst)) == cli.ModeBits(to.Mode)) &&
 		(!s.Keep.Owner || from.UID == to.UID && from.GID == to.GID)
 }
 

@@ -138,7 +138,7 @@ func (s *syncJob) createLot(ctx context.Context, root transfer.DestEntry) error 
 	}
 	defer dir.Close()
 	makeWritable(ctx, dir.Self())
-	staging, err := e.MakeDir(ctx, ownerAccess)
+	staging, err := e.MakeDir(ctx, transfer.SourceInfo{Mode: fs.ModeDir | ownerAccess})
 	if err == nil {
 		s.stagingDir, s.hidden[entryID{root.ID(), e.Base()}] = staging, true
 	}

@@ -21,6 +21,7 @@ type syncOptions struct {
 	plan, verbose  bool
 	deletes        bool
 	toTrash        bool
+	removesFirst   bool
 	forced         bool
 	preserves      bool
 	byChecksum     bool
@@ -49,7 +50,7 @@ func parseSync(ctx context.Context, sh *shell.Shell, args []string) (o syncOptio
 	o = syncOptions{
 		src: args[0], dst: args[1], plan: opts.On("plan") || opts.On("n"), verbose: opts.On("v"), deletes: opts.On("delete"),
 		toTrash: opts.On("trash"), forced: opts.On("f"), preserves: opts.On("p"), byChecksum: opts.On("c"),
-		incremental: opts.On("since") || opts.On("incremental"), since: opts["since"],
+		incremental: opts.On("since") || opts.On("incremental"), since: opts["since"], removesFirst: opts.On("remove-first"),
 	}
 	if o.toTrash && strings.HasPrefix(o.dst, localScheme) {
 		return o, cli.Usagef("Option --trash needs a destination in the cluster")

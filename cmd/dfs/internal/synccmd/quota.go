@@ -75,11 +75,12 @@ func (s *syncJob) retryRefused(ctx context.Context, src transfer.Source, dst tra
 }
 
 // store copies a file or a symbolic link to dst. If a quota has room for only one of its versions,
-// a mirror removes the old one first, but only on its last attempt and if the source can be read.
+// --remove-first removes the old one first, but only on its last attempt and if the source can be
+// read.
 func (s *syncJob) store(ctx context.Context, dir *syncedDir, src transfer.Source, dst transfer.DestEntry) error {
 	err := dst.Store(ctx, src)
 	last := dir == nil || s.retrying && dir.mountPoint == ""
-	if !isQuota(err) || !last || !s.deletes || !dst.Exists() {
+	if !isQuota(err) || !last || !dst.Exists() {
 		return err
 	}
 	size := int64(0)
@@ -87,6 +88,10 @@ func (s *syncJob) store(ctx context.Context, dir *syncedDir, src transfer.Source
 		size = src.Info().Size
 	}
 	if !s.maySetOwner(src.Info()) || !s.fitsInPlace(ctx, dir, dst, size) {
+		return err
+	}
+	if !s.removesFirst {
+		s.notify(dst.Shown(), "the quota has no room for both versions; --remove-first would remove the old one before the copy")
 		return err
 	}
 	if size > 0 {

@@ -29,6 +29,8 @@ type record struct {
 	// known.
 	Snapshot string `json:"snapshot,omitempty"`
 	Options  string `json:"options,omitempty"` // a digest of the options that decide what is copied
+	// LacksAttributes says that the destination has refused some attributes of that snapshot.
+	LacksAttributes bool `json:"lacks_attributes,omitempty"`
 	// Last identifies the snapshot from which the latest run has copied, even if it did not finish.
 	Last string `json:"last,omitempty"`
 	// Former is the Source of an earlier record, for as long as the runs from another directory may
@@ -42,6 +44,12 @@ func (r record) origin() string { return cmp.Or(r.Source, r.Former) }
 // withoutSnapshot returns what is still true of a destination while a run changes it.
 func (r record) withoutSnapshot() record {
 	return record{Source: r.Source, Excluded: r.Excluded, Last: r.Last}
+}
+
+// lacking returns r with a value for LacksAttributes.
+func (r record) lacking(attributes bool) record {
+	r.LacksAttributes = attributes
+	return r
 }
 
 // mirrors reports whether everything in the destination that the run for target does not exclude
@@ -118,7 +126,7 @@ func (s *syncJob) writeRecord(ctx context.Context, dst transfer.DestEntry, r rec
 		return transfer.XattrError(dst, "write", transfer.RecordXattr, err)
 	}
 	s.recorded = r
-	return flushDestination(dst)
+	return s.flush(dst)
 }
 
 func setRecord(ctx context.Context, dst transfer.DestEntry, r record) error {
@@ -145,13 +153,13 @@ func setRecord(ctx context.Context, dst transfer.DestEntry, r record) error {
 	return err
 }
 
-// flushDestination puts a local destination on stable storage. Changes in the cluster itself are
+// flush puts a local destination on stable storage. Changes in the cluster itself are
 // durable when they return.
-func flushDestination(dst transfer.DestEntry) error {
+func (s *syncJob) flush(dst transfer.DestEntry) error {
 	if _, remote := transfer.InCluster(dst); remote {
 		return nil
 	}
-	return transfer.FlushTree(dst.Shown())
+	return s.Flush(dst.Shown())
 }
 
 // openRecord withdraws what this run may make untrue from the record of dst.
@@ -180,7 +188,7 @@ func (s *syncJob) closeRecord(ctx context.Context, dst transfer.DestEntry) error
 	case s.totals.assumed.Load() && !s.skipEqual, s.expiry != "": // the rule may be gone by the next run
 		reached = reached.withoutSnapshot()
 	}
-	if err := s.writeRecord(ctx, dst, reached); err != nil && s.incremental {
+	if err := s.writeRecord(ctx, dst, reached.lacking(s.lacksAttributes.Load())); err != nil && s.incremental {
 		s.sh.Notify("%s: %s; the next run will compare all files", s.sh.As, err.Error())
 	}
 	return nil

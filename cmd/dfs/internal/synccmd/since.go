@@ -81,6 +81,7 @@ func (s *syncJob) prepare(ctx context.Context, src transfer.Source, dst transfer
 	if s.recorded, err = readRecord(ctx, dst); err != nil && s.incremental {
 		return err
 	}
+	s.recheck = s.recorded.LacksAttributes
 	if last, ok := s.recorded.last(); ok && at >= 0 && s.recorded.Source == s.targetRecord.Source && !s.forced {
 		exists := slices.ContainsFunc(snapshots, func(one client.Snapshot) bool { return snapshotKey(one) == s.recorded.Last })
 		history := guard.History{Source: snapshots[at], Last: last, LastExists: exists, Unattended: s.incremental && s.since == ""}
@@ -99,7 +100,7 @@ func (s *syncJob) prepare(ctx context.Context, src transfer.Source, dst transfer
 			return cli.WithPath(dst.Shown(), err)
 		}
 	}
-	s.skipEqual = at >= 0 && s.recorded == s.targetRecord && s.expiry == ""
+	s.skipEqual = at >= 0 && s.recorded == s.targetRecord.lacking(s.recheck) && s.expiry == ""
 	if s.incremental {
 		s.mirrors = s.recorded.mirrors(s.targetRecord)
 		s.deletes = s.deletes || s.mirrors

@@ -28,6 +28,7 @@ type syncJob struct {
 	mirrors      bool    // an incremental run has found that the destination is a copy of the same directory
 	otherSource  bool    // the destination is a copy of another directory, so its newer files must stay
 	skipEqual    bool    // by the record, files with equal size and time are the same
+	recheck      bool    // the last run could not keep some attributes, so this one compares all
 	expiry       string  // the directory of a rule that deletes files in the destination of an incremental run
 	changes      *change // of the root; nil unless the run follows a diff
 	renames      []*move
@@ -40,12 +41,13 @@ type syncJob struct {
 	trash     *shell.Trash // nil without --trash
 	deletions atomic.Int64 // those that have begun
 
+	lacksAttributes atomic.Bool // the destination has refused some
+
 	retrying bool    // the first walk is over
 	retries  pathSet // what the present walk visits; nil for the first
 
-	mu          sync.Mutex
-	refused     []refusal // guarded by mu
-	mountPoints []string  // guarded by mu: the other file systems that the walk has entered
+	mu      sync.Mutex
+	refused []refusal // guarded by mu
 
 	walkers   async.Slots             // for the goroutines that walk subdirectories; nil in a plan
 	abort     context.CancelCauseFunc // ends the run after a fatal error
@@ -105,6 +107,7 @@ func (s *syncJob) execute(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	defer c.Close()
 	c.SetSource(s.source)
 	c.Force, c.Durable = true, true // -f means something else here
 	if s.Job = c; !s.plan {
@@ -136,28 +139,13 @@ func (s *syncJob) execute(ctx context.Context) error {
 		return cmp.Or(err, aborted)
 	}
 	if sh.Fail(aborted); !s.plan {
-		s.flush(dst)
+		sh.Fail(s.flush(dst)) // even without a change, because the last run may have been killed
 	}
 	if !sh.Failed {
 		sh.Fail(s.closeRecord(ctx, dst))
 	}
+	sh.Failed = sh.Failed || s.lacksAttributes.Load()
 	return nil
-}
-
-// noteMount notes that the walk writes to another file system than that of the root.
-func (s *syncJob) noteMount(shown string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mountPoints = append(s.mountPoints, shown)
-}
-
-// flush makes the destination durable. It does so even if this run has changed nothing, because
-// the previous one may have been killed before its flush.
-func (s *syncJob) flush(dst transfer.DestEntry) {
-	s.sh.Fail(flushDestination(dst))
-	for _, dir := range s.mountPoints {
-		s.sh.Fail(transfer.FlushTree(dir))
-	}
 }
 
 // showSyncProgress is showProgress for a sync. The survey of the source begins with the first copy,

@@ -19,7 +19,7 @@ Examples:
 // Verb returns `dfs sync`.
 func Verb() *shell.Verb {
 	return &shell.Verb{
-		Name: "sync", Usage: "[--plan] [--delete] [--max-delete <n>] [--trash] [--checksum] [--since <snapshot> | --incremental] [--exclude <pattern>] ... [--exclude-from <file>] ... [--bwlimit <rate>] [-f] [-p] [-v] <src> <dst>",
+		Name: "sync", Usage: "[--plan] [--delete] [--max-delete <n>] [--trash] [--remove-first] [--checksum] [--since <snapshot> | --incremental] [--exclude <pattern>] ... [--exclude-from <file>] ... [--bwlimit <rate>] [-f] [-p] [-v] <src> <dst>",
 		Short: "Copy only what differs between two trees", Long: syncHelp,
 		Flags: []shell.Flag{
 			{Name: "plan", Help: "print the actions and their bytes, and change nothing"},
@@ -27,6 +27,7 @@ func Verb() *shell.Verb {
 			{Name: "delete", Help: "delete what the source does not have, except excluded files"},
 			MaxDeleteFlag(),
 			{Name: "trash", Help: "move deleted files of the cluster into your trash"},
+			{Name: "remove-first", Help: "if a quota has room for only one version of a file, remove the old one before the copy; an interruption then leaves neither"},
 			{Name: "f", Long: "force", Help: "accept a source that is empty, is the list of snapshots or is older than the copy, and also delete in a trash, and directories with a quota or a storage policy"},
 			{Name: "c", Long: "checksum", Help: "compare files of equal size by SHA-256 instead of by modification time"},
 			{Name: "since", Value: "snapshot", Help: "apply only the changes since this snapshot, of which <dst> is a copy"},

@@ -29,6 +29,7 @@ type syncedDir struct {
 	// mount.
 	mountPoint string
 	broken     []string // the names that could not be examined
+	writable   bool     // its mode is no longer the listed one, and lets its owner change it
 	unlock     sync.Once
 	changed    bool // its entries have changed; valid once pending is done
 }
@@ -70,8 +71,9 @@ func (s *syncJob) change(ctx context.Context, dir *syncedDir, a action, do func(
 func (d *syncedDir) prepareChange(ctx context.Context) {
 	if d != nil {
 		d.unlock.Do(func() {
-			d.changed = true
-			makeWritable(ctx, d.Self())
+			if d.changed = true; !d.writable {
+				makeWritable(ctx, d.Self())
+			}
 		})
 	}
 }
@@ -110,9 +112,13 @@ func (s *syncJob) fail(ctx context.Context, err error) {
 		return
 	}
 	s.totals.failed.Add(1)
-	if transfer.Fatal(err) {
+	switch {
+	case transfer.Fatal(err):
 		s.abort(err)
-	} else if !s.silent || s.rollback {
+	case transfer.IsNotKept(err): // it fails the command only after the record is written
+		s.lacksAttributes.Store(true)
+		s.sh.Notify("%s: %s", s.sh.As, cli.FirstLine(err.Error()))
+	case !s.silent || s.rollback:
 		s.sh.Fail(err)
 	}
 }
@@ -209,14 +215,16 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src transfer.S
 		return err
 	}
 	if dir.changes = s.changes; s.changes != nil && parent != nil {
-		dir.changes = parent.changes.entry(src.Base())
+		if dir.changes = parent.changes.entry(src.Base()); dir.changes == nil && s.recheck && isDir(dst) {
+			dir.changes = &change{}
+		}
 	}
 	dir.only = only
 	if parent == nil && !s.plan && !s.retrying {
 		s.Claim(ctx, dir.Self())
 	}
-	if !s.plan && dir.mountPoint != "" && isDir(dst) && !dst.ID().SharesFileSystem(parent.Self().ID()) {
-		s.noteMount(dst.Shown())
+	if !s.plan && !s.onlyDeletes && isDir(dst) {
+		dir.writable = s.Cover(ctx, src, dir.Self(), items)
 	}
 	pairs, extra := s.merge(dir, items, there)
 	switch {
@@ -258,7 +266,7 @@ func (s *syncJob) createDir(ctx context.Context, parent *syncedDir, src transfer
 		}
 	}
 	err := s.change(ctx, parent, action{Action: "mkdir", Path: dst.Shown()}, func() (err error) {
-		dir.DestDir, err = dst.Removed().MakeDir(ctx, src.Info().Mode.Perm()|ownerAccess)
+		dir.DestDir, err = dst.Removed().MakeDir(ctx, src.Info())
 		return err
 	})
 	if err != nil {
@@ -305,7 +313,7 @@ func (s *syncJob) syncEntry(ctx context.Context, dir *syncedDir, src transfer.So
 	}
 	if s.changes != nil {
 		switch c := dir.changes.entry(src.Base()); {
-		case c == nil && src.Info().Mode.IsDir() && isDir(dst) && !s.retrying:
+		case c == nil && src.Info().Mode.IsDir() && isDir(dst) && !s.retrying && !s.recheck:
 			return
 		case c != nil && c.move != nil && !c.move.arrived:
 			arrived, done, err := s.arrive(ctx, dir, c.move, dst)
@@ -360,7 +368,7 @@ func (s *syncJob) syncFile(ctx context.Context, dir *syncedDir, src transfer.Sou
 		a.Action, a.Bytes = "copy", info.Size
 	}
 	same, err := s.sameContents(ctx, dir, src, dst)
-	if same && err == nil && s.changes != nil && !s.suspect(dir, src) && s.sameListing(src, dst) {
+	if same && err == nil && s.changes != nil && !s.recheck && !s.suspect(dir, src) && s.sameListing(src, dst) {
 		s.Progress.Skipped(a.Bytes)
 		s.totals.skipped.Add(1)
 		return nil // the diff would have it if its extended attributes had changed

@@ -28,8 +28,12 @@ func RunAppend(ctx context.Context, sh *shell.Shell, args []string) error {
 			return cli.Failuref(name, "standard input cannot be mixed with files")
 		}
 	}
+	perm, err := permForAppends(ctx, sh, args[:last], dst)
+	if err != nil {
+		return err
+	}
 	for i, name := range args[:last] {
-		err := appendOne(ctx, sh, name, dst, i == 0 && !dst.Exists())
+		err := appendOne(ctx, sh, name, dst, perm, i == 0 && !dst.Exists())
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -38,8 +42,29 @@ func RunAppend(ctx context.Context, sh *shell.Shell, args []string) error {
 	return ctx.Err()
 }
 
+// permForAppends returns the mode with which dst is created. If dst exists, it refuses the sources
+// that it would expose.
+func permForAppends(ctx context.Context, sh *shell.Shell, names []string, dst shell.Operand) (fs.FileMode, error) {
+	perm, access := sh.NewPerm(0o666), newInCluster(ctx, sh, dst)
+	if dst.Exists() {
+		perm, access = dst.Info.Mode, remoteSource{o: dst}.Info().access
+	}
+	for _, name := range names {
+		src, err := openLocal(cli.LocalPath(name), true)
+		if name == "-" || err != nil || src.info.IsDir() { // appendOne reports a bad source
+			continue
+		}
+		limited := src.Info().limit(perm, access)
+		if limited != perm && dst.Exists() {
+			return 0, cli.Failuref(name, "nothing was appended, because more users can read %s; if you mean that, pass the file as standard input", cli.Printable(dst.Shown))
+		}
+		perm = limited
+	}
+	return perm, nil
+}
+
 // appendOne appends one local file; the source is opened before the destination is touched.
-func appendOne(ctx context.Context, sh *shell.Shell, name string, dst shell.Operand, create bool) error {
+func appendOne(ctx context.Context, sh *shell.Shell, name string, dst shell.Operand, perm fs.FileMode, create bool) error {
 	var in io.Reader = cli.InterruptibleReader{Ctx: ctx, R: sh.Env.In}
 	if name != "-" {
 		f, err := os.Open(cli.LocalPath(name))
@@ -55,7 +80,7 @@ func appendOne(ctx context.Context, sh *shell.Shell, name string, dst shell.Oper
 	open := sh.FS.OpenAppend
 	if create {
 		open = func(ctx context.Context, path string) (*shell.Writer, error) {
-			return sh.FS.Create(ctx, path, sh.NewPerm(0o666), false)
+			return sh.FS.Create(ctx, path, perm, false)
 		}
 	}
 	w, err := open(ctx, dst.Path)

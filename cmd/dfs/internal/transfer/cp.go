@@ -33,9 +33,10 @@ func runCp(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	defer j.showProgress(work, j.remoteSources(sources))()
+	taken := TakenNames{}
 	err = sh.EachItem(work, sources, nil, func(src shell.Operand) error {
 		target, err := TargetIn(work, sh, dst, src.Base())
-		if err != nil {
+		if err = cmp.Or(err, taken.Take(sh, src.Shown, src.Base())); err != nil {
 			return err
 		}
 		switch {

@@ -95,3 +95,15 @@ func (j *Job) isInside(ctx context.Context, inode uint64, target shell.Operand) 
 	}
 	return j.lastAncestors.inodes[inode], nil
 }
+
+// TakenNames has the sources of one command by their last names.
+type TakenNames map[string]string
+
+// Take refuses a source that would replace an earlier one because of -f.
+func (t TakenNames) Take(sh *shell.Shell, shown, base string) error {
+	if other, taken := t[base]; taken && other != shown && sh.Opts.On("f") {
+		return cli.Failuref(shown, "skipped because another source has the same name: %s", cli.Printable(other))
+	}
+	t[base] = shown
+	return nil
+}

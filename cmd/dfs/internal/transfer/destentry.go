@@ -16,6 +16,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/copymode"
 	"dfs/internal/dfs"
 	"dfs/internal/digest"
 	"dfs/internal/vfs"
@@ -31,6 +32,8 @@ type DestEntry interface {
 	ID() guard.ID
 	// StoredTime returns what the entry's file system makes of a modification time.
 	StoredTime(t time.Time) time.Time
+
+	access() copymode.Access
 
 	// Store copies a file or a symbolic link to the name. It replaces a file or a link atomically.
 	Store(ctx context.Context, src Source) error
@@ -51,7 +54,9 @@ type DestEntry interface {
 	ShownAs(path string) DestEntry
 
 	OpenDir() (DestDir, error)
-	MakeDir(ctx context.Context, perm fs.FileMode) (DestDir, error)
+	// MakeDir creates a directory that its owner may change, and that lets in nobody whom like
+	// keeps out.
+	MakeDir(ctx context.Context, like SourceInfo) (DestDir, error)
 	// PlannedDir returns the directory that makeDir would create. It supports only within and
 	// close.
 	PlannedDir() DestDir
@@ -77,11 +82,13 @@ type remoteDest struct {
 }
 
 func (d remoteDest) with(o shell.Operand) remoteDest {
-	return remoteDest{remoteSource{d.sh, o}, d.job}
+	return remoteDest{remoteSource{sh: d.sh, o: o}, d.job}
 }
 
 func (d remoteDest) Exists() bool { return d.o.Exists() }
 func (d remoteDest) ID() guard.ID { return guard.ClusterInode(d.o.Info.Inode) }
+
+func (d remoteDest) access() copymode.Access { return d.Info().access() }
 
 func (d remoteDest) StoredTime(t time.Time) time.Time { return time.Unix(0, dfs.UnixNano(t)) }
 
@@ -139,7 +146,8 @@ func (d remoteDest) ShownAs(path string) DestEntry {
 func (d remoteDest) OpenDir() (DestDir, error) { return d, nil }
 func (d remoteDest) PlannedDir() DestDir       { return d }
 
-func (d remoteDest) MakeDir(ctx context.Context, perm fs.FileMode) (DestDir, error) {
+func (d remoteDest) MakeDir(ctx context.Context, like SourceInfo) (DestDir, error) {
+	perm := like.limit(like.Mode.Perm()|0o700, newInCluster(ctx, d.sh, d.o))
 	info, err := d.sh.FS.Mkdir(d.sh.PinnedContext(ctx, d.o), d.o.Path, perm)
 	d.o.Info = &info
 	return d, err
@@ -174,6 +182,8 @@ func (d localDest) Target() (string, error) { return d.at.readlink() }
 func (d localDest) Exists() bool            { return d.info != nil }
 func (d localDest) ID() guard.ID            { return d.job.Guard.LocalID(d.info) }
 
+func (d localDest) access() copymode.Access { return d.at.access() }
+
 func (d localDest) StoredTime(t time.Time) time.Time {
 	st, ok := d.info.Sys().(*syscall.Stat_t)
 	if !ok {
@@ -201,19 +211,22 @@ func (d localDest) Xattrs(_ context.Context, keeps func(string) bool) (map[strin
 
 func (d localDest) Store(ctx context.Context, src Source) error {
 	if src.Info().Mode.IsRegular() {
-		return d.job.downloadFile(ctx, src, d.at, localTarget{perm: 0o600, replace: true, tag: d.job.claim.tag(), syncsLater: true})
+		return d.job.downloadFile(ctx, src, d.at, localTarget{replace: true, tag: d.job.claim.tag(), syncsLater: true})
 	}
 	return d.job.downloadLink(ctx, src, d.at)
 }
 
 func (d localDest) Update(ctx context.Context, src Source) error {
-	if err := d.job.preserveLocal(ctx, src, d.at, d.at.chmod); err != nil || !d.info.Mode().IsRegular() {
+	err := d.job.preserveLocal(ctx, src, d.at, d.at.chmod)
+	if !d.info.Mode().IsRegular() {
 		return err
 	}
-	return d.at.syncUnlessFlushed()
+	return worst(err, d.at.syncUnlessFlushed())
 }
 
-func (d localDest) Chmod(_ context.Context, mode fs.FileMode) error { return d.at.chmod(mode) }
+func (d localDest) Chmod(_ context.Context, mode fs.FileMode) error {
+	return d.at.setMode(mode, d.at.chmod)
+}
 
 func (d localDest) SetXattr(_ context.Context, name string, value []byte) error {
 	return unix.Lsetxattr(d.at.pinnedPath(), name, value, 0)
@@ -250,8 +263,8 @@ func (d localDest) ShownAs(path string) DestEntry {
 
 func (d localDest) OpenDir() (DestDir, error) { return d.opened(d.at.openDir()) }
 
-func (d localDest) MakeDir(_ context.Context, perm fs.FileMode) (DestDir, error) {
-	return d.opened(d.at.makeDir(perm, false))
+func (d localDest) MakeDir(_ context.Context, like SourceInfo) (DestDir, error) {
+	return d.opened(d.at.makeDir(like.limit(like.Mode.Perm()|0o700, d.at.newAccess), false))
 }
 
 func (d localDest) PlannedDir() DestDir {

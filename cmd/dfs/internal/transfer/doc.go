@@ -2,7 +2,8 @@
 // moveFromLocal, append, getmerge and cat. Package synccmd builds sync on its Job, which copies a
 // Source to a DestEntry on either side.
 //
-// A file that a Job writes gets its final name only when it is complete. moveFromLocal removes a
+// A file that a Job writes gets its final name only when it is complete, and is never more readable
+// than its source. moveFromLocal removes a
 // source only after its copy is on stable storage.
 //
 // One goroutine walks the source and creates directories, a bounded group copies the files, and

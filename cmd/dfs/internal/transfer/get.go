@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -34,27 +33,32 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	var inside *localDir
-	if into {
-		if inside, err = entryForPath(dst).openDir(); err != nil {
-			return cli.WithPath(dst, err)
-		}
-		defer func() { sh.Fail(inside.done()) }()
-	}
 	keep := sh.Opts.On("p")
 	j, work, err := Start(ctx, sh, Preserved{Times: keep, Owner: keep, Mode: keep}, false)
 	if err != nil {
 		return err
 	}
+	defer j.Close()
+	var inside *localDir
+	if into {
+		if inside, err = j.disks.entry(dst).openDir(); err != nil {
+			return cmp.Or(j.Wait(ctx), cli.WithPath(dst, err))
+		}
+		defer func() { sh.Fail(inside.done()) }()
+	}
+	taken := TakenNames{}
 	defer j.showProgress(work, j.remoteSources(sources))()
 	err = sh.EachItem(work, sources, nil, func(src shell.Operand) error {
-		to, base := entryForPath(dst), src.Base()
+		to, base := j.disks.entry(dst), src.Base()
 		switch {
 		case !into || base == "" && src.IsDir(): // the root's entries go directly into dst
 		case base == "" || base == "..":
 			return cli.Failuref(src.Shown, "cannot derive a file name from this source; specify the full destination path")
 		default:
 			to = inside.within(base)
+		}
+		if err := taken.Take(sh, src.Shown, base); err != nil {
+			return err
 		}
 		if src.IsDir() && j.Guard.Local(work, to.shown).Lineage[guard.ClusterInode(src.Info.Inode)] { // the target is on a mount
 			return IntoItselfError(src.Shown, to.shown)
@@ -64,18 +68,9 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 	err = cmp.Or(j.Wait(ctx), err)
 	switch {
 	case j.tree:
-		return cmp.Or(err, j.flushTrees(dst))
+		return cmp.Or(err, j.Flush(dst))
 	case j.Progress.Files.Load() > 0:
 		return cmp.Or(err, flushNames(dst))
-	}
-	return err
-}
-
-// flushTrees flushes the destination of a download, and the file systems that are mounted in it.
-func (j *Job) flushTrees(dst string) error {
-	err := FlushTree(dst)
-	for _, dir := range j.mountPoints {
-		err = cmp.Or(err, FlushTree(dir))
 	}
 	return err
 }
@@ -119,7 +114,7 @@ func (j *Job) download(ctx context.Context, src Source, to localEntry) error {
 	case info.Mode&fs.ModeSymlink != 0:
 		j.spawnInto(to.dir, func() error { return j.downloadLink(ctx, src, to) })
 	case info.Mode.IsRegular():
-		t := localTarget{perm: 0o666 &^ j.sh.Env.Umask, replace: j.Force, syncsLater: j.tree}
+		t := localTarget{replace: j.Force, syncsLater: j.tree}
 		j.spawnInto(to.dir, func() error { return j.downloadFile(ctx, src, to, t) })
 	default:
 		return KindError(src)
@@ -142,21 +137,21 @@ func (j *Job) downloadDir(ctx context.Context, src Source, to localEntry) error 
 		return err
 	}
 	j.tree = true
-	dir, err := to.makeDir(0o777&^j.sh.Env.Umask|0o700, j.Force)
+	dir, err := to.makeDir(src.Info().limit(0o777&^j.sh.Env.Umask|0o700, to.newAccess), j.Force)
 	if err != nil {
 		return cli.WithPath(to.shown, err)
 	}
 	defer func() { j.sh.Fail(dir.done()) }()
-	if info, err := dir.file.Stat(); err == nil {
-		j.recordTargetDir(j.Guard.LocalID(info).Inode())
-		if to.dir != nil && !j.sharesFileSystem(to.dir, info) {
-			j.mountPoints = append(j.mountPoints, to.shown)
-		}
+	info, err := dir.file.Stat()
+	if err != nil {
+		return cli.WithPath(to.shown, err)
 	}
+	j.recordTargetDir(j.Guard.LocalID(info).Inode())
 	items, err := src.List(ctx, j.sh.Fail)
 	if err != nil {
 		return cli.WithPath(src.Shown(), err)
 	}
+	j.Cover(ctx, src, localDest{dir.within("."), info, j}, items)
 	for _, item := range items {
 		err := j.download(ctx, item, dir.within(item.Base()))
 		if err != nil && (Fatal(err) || ctx.Err() != nil) {
@@ -171,12 +166,6 @@ func (j *Job) downloadDir(ctx context.Context, src Source, to localEntry) error 
 		return cli.WithPath(to.shown, j.preserveLocal(ctx, src, dir.within("."), dir.chmod))
 	}
 	return nil
-}
-
-// sharesFileSystem reports whether an entry is known to be on the file system of its directory.
-func (j *Job) sharesFileSystem(dir *localDir, entry fs.FileInfo) bool {
-	info, err := dir.file.Stat()
-	return err == nil && j.Guard.LocalID(info).SharesFileSystem(j.Guard.LocalID(entry))
 }
 
 func (j *Job) downloadLink(ctx context.Context, src Source, to localEntry) error {
@@ -214,10 +203,13 @@ func (j *Job) replaceByLink(target string, to localEntry) error {
 }
 
 func (j *Job) downloadFile(ctx context.Context, src Source, to localEntry, t localTarget) error {
-	if j.Keep != (Preserved{}) {
-		t.finish = func(temp localEntry, f *os.File) error { return j.preserveLocal(ctx, src, temp, f.Chmod) }
+	t.finish = func(temp localEntry, f *os.File) error {
+		if j.Keep.Mode {
+			return j.preserveLocal(ctx, src, temp, f.Chmod)
+		}
+		return temp.setMode(src.Info().limit(0o666&^j.sh.Env.Umask, temp.access), f.Chmod)
 	}
-	err := storeLocal(ctx, j.sh, to, t, func(w io.Writer) error {
+	err := storeLocal(ctx, to, t, func(w io.Writer) error {
 		f, err := src.Open(ctx)
 		if err != nil {
 			return err
@@ -243,147 +235,4 @@ func (n *namedReader) Read(p []byte) (int, error) {
 	m, err := n.r.Read(p)
 	n.at += int64(m)
 	return m, unreadable(n.shown, n.at, err)
-}
-
-// preserveLocal copies the attributes that the options select from src to a local entry. chmod sets
-// the entry's mode; it is nil for a symbolic link, which has none.
-func (j *Job) preserveLocal(ctx context.Context, src Source, at localEntry, chmod func(fs.FileMode) error) error {
-	info := src.Info()
-	if j.Keep.Owner {
-		now, err := at.lstat()
-		if err != nil {
-			return err
-		}
-		if was := (localSource{info: now}).Info(); was.UID != info.UID || was.GID != info.GID {
-			if err := at.chown(info.UID, info.GID); err != nil {
-				return fmt.Errorf("cannot preserve the owner %d:%d: %w", info.UID, info.GID, err)
-			}
-		}
-		if j.Keep.Xattrs { // after the owner, because a change of owner drops file capabilities
-			if err := j.copyXattrs(ctx, src, localDest{at, now, j}); err != nil {
-				return err
-			}
-		}
-	}
-	if j.Keep.Times {
-		if err := at.setTimes(info.atime, info.Mtime); err != nil {
-			return err
-		}
-	}
-	if j.Keep.Mode && chmod != nil { // last, because the mode may lock this user out of a directory
-		return chmod(j.Keep.ModeOf(info))
-	}
-	return nil
-}
-
-// localWriter writes a new local file, which may be sparse.
-type localWriter struct {
-	*os.File
-	hole bool // the file ends in a hole that its length does not cover yet
-}
-
-func (w *localWriter) Write(p []byte) (int, error) {
-	w.hole = w.hole && len(p) == 0
-	return w.File.Write(p)
-}
-
-func (w *localWriter) Skip(n int64) error {
-	w.hole = true
-	_, err := w.Seek(n, io.SeekCurrent)
-	return err
-}
-
-// end extends the file over a trailing hole.
-func (w *localWriter) end() error {
-	if !w.hole {
-		return nil
-	}
-	length, err := w.Seek(0, io.SeekCurrent)
-	if err != nil {
-		return err
-	}
-	return w.Truncate(length)
-}
-
-// localTarget holds the options of storeLocal.
-type localTarget struct {
-	perm    fs.FileMode
-	replace bool
-	tag     string                                  // for the temporary name
-	finish  func(temp localEntry, f *os.File) error // sets attributes before the file gets its name
-	// syncsLater means that the caller calls FlushTree afterwards. A file is still synced
-	// immediately if it replaces another, or if FlushTree would not cover it.
-	syncsLater bool
-}
-
-// storeLocal writes a local file atomically: fill writes to a temporary name in the same directory,
-// which storeLocal syncs (but see syncsLater) and renames. It writes directly to a device or pipe
-// that the command line names.
-func storeLocal(ctx context.Context, sh *shell.Shell, to localEntry, t localTarget, fill func(io.Writer) error) (err error) {
-	info, err := to.stat()
-	if err == nil {
-		if mode := info.Mode(); to.dir == nil && !mode.IsDir() && !mode.IsRegular() {
-			return fillDevice(to.name, fill)
-		}
-		if err := to.mayReplace(info.Mode(), t.replace); err != nil {
-			return err
-		}
-	}
-	temp := to.tempSibling(t.tag)
-	f, err := temp.open(os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return cli.WithPath(to.shown, err)
-	}
-	defer func() {
-		if err == nil {
-			return
-		}
-		f.Close() //nolint:errcheck // already failed, or closed
-		if removeErr := temp.remove(); removeErr != nil && !errors.Is(removeErr, fs.ErrNotExist) {
-			sh.Notify("%s: `%s': cannot remove this incomplete copy (%s); delete it manually", sh.As, temp.shown, cli.Describe(removeErr))
-		}
-	}()
-	w := &localWriter{File: f}
-	if err := fill(w); err != nil {
-		return err
-	}
-	if err := w.end(); err != nil {
-		return cli.WithPath(to.shown, err)
-	}
-	if err := f.Chmod(t.perm); err != nil {
-		return cli.WithPath(to.shown, err)
-	}
-	if t.finish != nil {
-		if err := t.finish(temp, f); err != nil {
-			return cli.WithPath(to.shown, err)
-		}
-	}
-	if info != nil || !t.syncsLater || !to.flushedLater() {
-		if err := f.Sync(); err != nil {
-			return cli.WithPath(to.shown, err)
-		}
-	}
-	if err := f.Close(); err != nil {
-		return cli.WithPath(to.shown, err)
-	}
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	if err := temp.rename(to, t.replace); err != nil {
-		return cli.WithPath(to.shown, err)
-	}
-	// mergerfs ignores the sync of a directory, but that of the file commits its rename.
-	return to.syncUnlessFlushed()
-}
-
-func fillDevice(path string, fill func(io.Writer) error) error {
-	f, err := os.OpenFile(path, os.O_WRONLY, 0)
-	if err != nil {
-		return cli.WithPath(path, err)
-	}
-	err = fill(f)
-	if closeErr := f.Close(); err == nil {
-		err = closeErr
-	}
-	return cli.WithPath(path, err)
 }

@@ -3,17 +3,22 @@ package transfer
 import (
 	"context"
 	"io"
+	"os"
+	"slices"
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/copymode"
 )
 
 // RunGetmerge implements `dfs getmerge`.
 func RunGetmerge(ctx context.Context, sh *shell.Shell, args []string) error {
 	last := len(args) - 1
+	var files, dirs []SourceInfo // they decide who may read the result
 	merge := func(w io.Writer) error {
 		one := func(o shell.Operand) error {
+			files = append(files, remoteSource{o: o}.Info())
 			return WithReader(ctx, sh, o, func(r shell.Reader) error {
 				n, err := CopyFrames(ctx, w, r)
 				if err == nil && sh.Opts.On("nl") && (n > 0 || !sh.Opts.On("skip-empty-file")) {
@@ -30,6 +35,7 @@ func RunGetmerge(ctx context.Context, sh *shell.Shell, args []string) error {
 			if err != nil {
 				return err
 			}
+			dirs = append(dirs, remoteSource{o: o}.Info())
 			for _, item := range items {
 				if item.IsDir() {
 					continue
@@ -48,9 +54,20 @@ func RunGetmerge(ctx context.Context, sh *shell.Shell, args []string) error {
 	if args[last] == "-" {
 		return merge(sh.Out)
 	}
+	finish := func(temp localEntry, f *os.File) error {
+		perm, access := 0o666&^sh.Env.Umask, temp.access()
+		for _, file := range files {
+			perm = file.limit(perm, func() copymode.Access { return access })
+		}
+		access.Mode = perm & 0o044 >> 2 // its readers, as if they entered a directory
+		if slices.ContainsFunc(dirs, func(dir SourceInfo) bool { return dir.access().Uncovers(access) }) {
+			perm &^= 0o077
+		}
+		return temp.setMode(perm, f.Chmod)
+	}
 	dst, err := guard.LocalDestination(args[last])
 	if err == nil {
-		err = storeLocal(ctx, sh, entryForPath(dst), localTarget{perm: 0o666 &^ sh.Env.Umask, replace: true}, merge)
+		err = storeLocal(ctx, newLocalDisks(sh, false).entry(dst), localTarget{replace: true, finish: finish}, merge)
 	}
 	if err != nil {
 		return err

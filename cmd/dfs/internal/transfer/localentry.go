@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,13 +23,11 @@ import (
 // names change concurrently. (An os.Root follows links that stay inside it, and cannot open a
 // directory that is writable but not readable.)
 type localEntry struct {
+	disks *localDisks
 	dir   *localDir // nil: name is a path
 	name  string
 	shown string
 }
-
-// entryForPath returns the entry that a path from the command line names.
-func entryForPath(path string) localEntry { return localEntry{name: path, shown: path} }
 
 // localDir is a directory that is held open while a copy fills it.
 type localDir struct {
@@ -36,13 +35,16 @@ type localDir struct {
 	shown string
 	users atomic.Int64
 	end   func() error // runs when the directory is complete; may be nil
+	disks *localDisks
+	disk  *localDisk
 
-	flushedLater bool // see flushesWhole; otherwise done syncs the directory
+	naming sync.Mutex      // held while a name is checked and then given
+	listed map[string]bool // guarded by naming: see checkSpelling
 }
 
 // within returns the entry for a name in the directory.
 func (d *localDir) within(name string) localEntry {
-	return localEntry{dir: d, name: name, shown: filepath.Join(d.shown, name)}
+	return localEntry{disks: d.disks, dir: d, name: name, shown: filepath.Join(d.shown, name)}
 }
 
 // use takes a reference to the directory. It closes after one call of done for each use, plus one
@@ -122,8 +124,10 @@ func (e localEntry) openDir() (*localDir, error) {
 		}
 		return nil, err
 	}
-	dir := &localDir{file: f, shown: e.shown}
-	dir.flushedLater = dir.flushesWhole()
+	dir := &localDir{file: f, shown: e.shown, disks: e.disks}
+	if dir.disk, err = e.disks.enter(dir); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
 	return dir, nil
 }
 
@@ -134,7 +138,7 @@ func (e localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 	err := vfs.RetryInterrupted(mkdir)
 	if errors.Is(err, fs.ErrExist) {
 		info, statErr := e.stat()
-		switch {
+		switch statErr = cmp.Or(statErr, e.checkSpelling()); {
 		case statErr != nil:
 			return nil, statErr
 		case info.Mode()&fs.ModeSymlink == 0:
@@ -159,7 +163,9 @@ func (e localEntry) makeDir(perm fs.FileMode, replace bool) (*localDir, error) {
 // mayReplace returns an error if a file or link must not replace an existing entry of the given
 // mode. A device is never replaced: a user who has one there means the device, not its name.
 func (e localEntry) mayReplace(there fs.FileMode, replace bool) error {
-	switch {
+	switch err := e.checkSpelling(); {
+	case err != nil:
+		return err
 	case there.IsDir():
 		return cli.Failure(e.shown, dfserr.ErrIsDir)
 	case there&fs.ModeSymlink == 0 && !there.IsRegular():
@@ -212,25 +218,8 @@ func (e localEntry) chmod(mode fs.FileMode) error {
 // tempSibling returns an entry with a temporary name in the same directory.
 func (e localEntry) tempSibling(tag string) localEntry {
 	name := temporaryName(filepath.Base(e.name), tag)
-	return localEntry{dir: e.dir, name: filepath.Join(filepath.Dir(e.name), name), shown: filepath.Join(filepath.Dir(e.shown), name)}
-}
-
-// rename moves the temporary entry p to to. Without replace it fails if to has appeared in the
-// meantime. On a file system without RENAME_NOREPLACE it checks first and then renames.
-func (e localEntry) rename(to localEntry, replace bool) error {
-	move := func(flags uint) error {
-		return vfs.RetryInterrupted(func() error { return unix.Renameat2(e.at(), e.name, to.at(), to.name, flags) })
-	}
-	if !replace {
-		err := move(unix.RENAME_NOREPLACE)
-		if err == nil || errors.Is(err, fs.ErrExist) {
-			return err
-		}
-		if _, statErr := to.lstat(); statErr == nil {
-			return fs.ErrExist
-		}
-	}
-	return move(0)
+	e.name, e.shown = filepath.Join(filepath.Dir(e.name), name), filepath.Join(filepath.Dir(e.shown), name)
+	return e
 }
 
 // chown changes the owner without following a symbolic link.

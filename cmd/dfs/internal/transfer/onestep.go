@@ -23,29 +23,30 @@ func (j *Job) writeWithAttributes(ctx context.Context, src Source, data []byte, 
 	if target.In != nil {
 		dir = target.In.Info.Inode
 	}
+	perm := j.filePerm(ctx, src, target)
 	return doneOrFatal(j.smallFiles.do(j.sh.PinnedContext(ctx, target), dir, func(b *client.Batch) {
 		if target.Exists() {
 			b.Remove(target.Path) // other hard links keep the old contents
 		} else {
 			b.If(client.Absent(target.Path))
 		}
-		b.WriteFile(target.Path, data, j.filePerm(src))
-		j.addAttributes(b, src.Info(), target.Path)
+		b.WriteFile(target.Path, data, perm)
+		addAttributes(b, src.Info(), target.Path, perm|src.Info().Mode&fs.ModeSticky)
 	}))
 }
 
 // commitAttributes sets the basic attributes of path in one request, if the copy keeps only those.
 func (j *Job) commitAttributes(ctx context.Context, info SourceInfo, path string) (done bool, err error) {
-	if !j.Keep.Basic || info.Mode&fs.ModeSymlink != 0 {
+	if !j.Keep.Basic || info.Mode&fs.ModeSymlink != 0 || info.access().DependsOnGroup() {
 		return false, nil
 	}
 	var b client.Batch
-	j.addAttributes(&b, info, path)
+	addAttributes(&b, info, path, j.Keep.modeOf(info))
 	return doneOrFatal(j.sh.FS.Commit(ctx, &b))
 }
 
-func (j *Job) addAttributes(b *client.Batch, info SourceInfo, path string) {
-	b.Chmod(path, j.Keep.ModeOf(info))
+func addAttributes(b *client.Batch, info SourceInfo, path string, mode fs.FileMode) {
+	b.Chmod(path, mode)
 	b.Chtimes(path, info.atime, info.Mtime)
 }
 

@@ -62,8 +62,12 @@ func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]loc
 	}
 	defer j.showProgress(work, sources)()
 	var walkErr error
+	taken := TakenNames{}
 	for _, src := range sources {
-		err := j.putOne(work, src, dst)
+		err := taken.Take(sh, src.Shown(), src.Base())
+		if err == nil {
+			err = j.putOne(work, src, dst)
+		}
 		if err != nil && (Fatal(err) || work.Err() != nil) {
 			walkErr = err
 			break

@@ -17,10 +17,12 @@ import (
 func (j *Job) SetSource(sh *shell.Shell) { j.source, j.SourceGuard = sh, j.Guard.For(sh) }
 
 // ClusterSource returns an existing operand as a source.
-func (j *Job) ClusterSource(o shell.Operand) Source { return remoteSource{j.source, o} }
+func (j *Job) ClusterSource(o shell.Operand) Source { return remoteSource{sh: j.source, o: o} }
 
 // ClusterDest returns an operand as a destination.
-func (j *Job) ClusterDest(o shell.Operand) DestEntry { return remoteDest{remoteSource{j.sh, o}, j} }
+func (j *Job) ClusterDest(o shell.Operand) DestEntry {
+	return remoteDest{remoteSource{sh: j.sh, o: o}, j}
+}
 
 // LocalTree returns a local path as a source. It follows a symbolic link there, but none below it.
 func LocalTree(path string) (Source, error) {
@@ -31,7 +33,7 @@ func LocalTree(path string) (Source, error) {
 
 // LocalDest returns a local path as a destination. Only its last name may be missing.
 func (j *Job) LocalDest(path string) (_ DestEntry, err error) {
-	dst := localDest{at: entryForPath(path), job: j}
+	dst := localDest{at: j.disks.entry(path), job: j}
 	if dst.info, err = os.Stat(path); err == nil && !dst.info.Mode().IsRegular() {
 		return dst, nil
 	}
@@ -45,7 +47,7 @@ func (j *Job) LocalDest(path string) (_ DestEntry, err error) {
 func (j *Job) ParentOf(ctx context.Context, dst DestEntry) (DestDir, error) {
 	o, ok := InCluster(dst)
 	if !ok {
-		return localDest{at: entryForPath(filepath.Dir(dst.Shown())), job: j}.OpenDir()
+		return localDest{at: j.disks.entry(filepath.Dir(dst.Shown())), job: j}.OpenDir()
 	}
 	dir := shell.ParentOf(o.Path)
 	info, err := j.sh.FS.Stat(ctx, dir)

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"regexp"
+	"strings"
 
 	"dfs/internal/dfs"
 )
@@ -34,5 +35,8 @@ func temporaryName(base, tag string) string {
 }
 
 func withSuffix(base, suffix string) string {
-	return base[:min(len(base), dfs.NameMax-len(suffix))] + suffix
+	if limit := dfs.NameMax - len(suffix); len(base) > limit {
+		base = strings.ToValidUTF8(base[:limit], "") // some file systems refuse half a character
+	}
+	return base + suffix
 }

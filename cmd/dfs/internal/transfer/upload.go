@@ -2,9 +2,9 @@ package transfer
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"path"
@@ -47,8 +47,8 @@ type Job struct {
 	stallReporter sync.WaitGroup // the goroutine of reportStalls
 	Force         bool
 	Keep          Preserved
-	tree          bool          // a directory is being downloaded
-	mountPoints   []string      // the other file systems that this download has entered
+	tree          bool // a directory is being downloaded
+	disks         *localDisks
 	large         chan struct{} // semaphore that limits concurrent uploads of large files
 	smallFiles    *commitGroups
 	Guard         *guard.Guard
@@ -66,25 +66,6 @@ type Job struct {
 	mu         sync.Mutex // guards finalizers, targetDirs and stored
 	finalizers []func(context.Context) error
 	stored     []localSource // if moves
-}
-
-// Preserved selects the source attributes that a copy preserves.
-type Preserved struct {
-	Times, Owner, Mode bool
-	Xattrs             bool // extended attributes other than ACLs
-	ACL                bool // it requires mode
-	// Basic narrows times and mode to what sync keeps without -p. The access time does not matter,
-	// and a file loses its setuid and setgid bits, because its owner changes.
-	Basic bool
-}
-
-// ModeOf returns the permission, setuid, setgid and sticky bits that a copy of a source gets.
-func (k Preserved) ModeOf(info SourceInfo) fs.FileMode {
-	mode := cli.BitsMode(cli.ModeBits(info.Mode))
-	if k.Basic && !info.Mode.IsDir() {
-		mode &^= fs.ModeSetuid | fs.ModeSetgid
-	}
-	return mode
 }
 
 // Start prepares a copy with the verb's options. The copy must run under the returned
@@ -112,7 +93,7 @@ func Start(ctx context.Context, sh *shell.Shell, keep Preserved, upload bool) (*
 	}
 	j := &Job{
 		sh: sh, group: g, Force: sh.Opts.On("f"), Keep: keep, large: make(chan struct{}, workers), smallFiles: newCommitGroups(sh.FS.Commit),
-		targetDirs: map[uint64]bool{}, Guard: guard.New(sh),
+		targetDirs: map[uint64]bool{}, Guard: guard.New(sh), disks: newLocalDisks(sh, keep.Owner),
 	}
 	j.source, j.SourceGuard = sh, j.Guard
 	sh.Stored = j.Progress.Stored
@@ -134,6 +115,9 @@ func (j *Job) Spawn(one func() error) {
 		return nil
 	})
 }
+
+// Close ends a job with a local destination, after Wait and Flush.
+func (j *Job) Close() { j.disks.close() }
 
 // Threads returns how many large files the job copies at a time.
 func (j *Job) Threads() int { return cap(j.large) }
@@ -252,7 +236,7 @@ func (j *Job) upload(ctx context.Context, src Source, target shell.Operand, fres
 
 // uploadDir copies a directory.
 func (j *Job) uploadDir(ctx context.Context, src Source, target shell.Operand, fresh bool) error {
-	d := j.makeDir(ctx, target, fresh)
+	d := j.makeDir(ctx, src, target, fresh)
 	if d.err != nil {
 		return d.err
 	}
@@ -269,11 +253,11 @@ type madeDir struct {
 
 // makeDir creates a directory or finds the existing one. It does not follow a symbolic link with
 // that name.
-func (j *Job) makeDir(ctx context.Context, target shell.Operand, fresh bool) madeDir {
-	ctx = j.sh.PinnedContext(ctx, target)
+func (j *Job) makeDir(ctx context.Context, src Source, target shell.Operand, fresh bool) madeDir {
 	// The owner must be able to write into the directory until the copy is complete, whatever its
 	// final mode.
-	const perm = 0o777
+	perm := src.Info().limit(0o777, newInCluster(ctx, j.sh, target))
+	ctx = j.sh.PinnedContext(ctx, target)
 	info, err := j.sh.FS.Mkdir(ctx, target.Path, perm)
 	made := err == nil
 	if errors.Is(err, fs.ErrExist) && !fresh {
@@ -314,7 +298,7 @@ func (j *Job) makeDirs(ctx context.Context, items []Source, target shell.Operand
 				continue
 			}
 			g.Go(func() error {
-				out[i] = j.makeDir(ctx, target.Within(item.Base()), fresh)
+				out[i] = j.makeDir(ctx, item, target.Within(item.Base()), fresh)
 				return nil
 			})
 		}
@@ -331,6 +315,9 @@ func (j *Job) fillDir(ctx context.Context, src Source, target madeDir) error {
 	items, err := src.List(ctx, j.sh.Fail)
 	if err != nil {
 		return cli.WithPath(src.Shown(), err)
+	}
+	if !target.made {
+		j.Cover(ctx, src, j.ClusterDest(target.Operand), items)
 	}
 	dirs := j.makeDirs(ctx, items, target.Operand, target.made)
 	for i, item := range items {
@@ -376,6 +363,9 @@ func (j *Job) uploadLink(ctx context.Context, src Source, target shell.Operand) 
 	if err != nil {
 		return cli.WithPath(target.Shown, err)
 	}
+	if local, ok := src.(localSource); ok && local.foreign {
+		j.sh.Notify("%s: `%s': stored as a symbolic link, because only your own links and root's are followed", j.sh.As, src.Shown())
+	}
 	j.Progress.finished()
 	j.recordStored(src)
 	return j.preserveAttributes(ctx, src, target, target.Path)
@@ -419,14 +409,6 @@ func (j *Job) uploadFile(ctx context.Context, src Source, target shell.Operand, 
 	return nil
 }
 
-// filePerm returns the mode for a new file.
-func (j *Job) filePerm(src Source) fs.FileMode {
-	if j.Keep.Mode {
-		return src.Info().Mode.Perm()
-	}
-	return j.sh.NewPerm(0o666)
-}
-
 func (j *Job) uploadSmall(ctx context.Context, src Source, f sourceFile, data []byte, target shell.Operand) error {
 	if err := f.Unchanged(int64(len(data))); err != nil {
 		return err
@@ -436,7 +418,7 @@ func (j *Job) uploadSmall(ctx context.Context, src Source, f sourceFile, data []
 	}
 	complete, err := j.writeWithAttributes(ctx, src, data, target)
 	if !complete && err == nil {
-		err = j.sh.FS.WriteSmall(j.sh.PinnedContext(ctx, target), target.Path, data, j.filePerm(src))
+		err = j.sh.FS.WriteSmall(j.sh.PinnedContext(ctx, target), target.Path, data, j.filePerm(ctx, src, target))
 	}
 	if err != nil {
 		if ctx.Err() != nil {
@@ -480,7 +462,7 @@ func (j *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin [
 		return err
 	}
 	temp := j.tempSibling(target)
-	w, err := j.sh.FS.Create(into, temp, j.filePerm(src), !src.Info().sparse)
+	w, err := j.sh.FS.Create(into, temp, j.filePerm(ctx, src, target), !src.Info().sparse)
 	if err != nil {
 		if !errors.Is(err, dfserr.ErrReadOnly) { // the removal would be refused too
 			j.discard(into, temp)
@@ -489,7 +471,7 @@ func (j *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin [
 	}
 	renaming := false // the final rename has started
 	defer func() {
-		if err != nil {
+		if err != nil && !IsNotKept(err) {
 			w.Abandon()
 			if there := j.discard(into, temp); !there && renaming && ctx.Err() != nil {
 				j.Progress.finished() // the rename succeeded, and only its reply was missed
@@ -521,11 +503,12 @@ func (j *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin [
 	if err := w.Close(); err != nil {
 		return cli.WithPath(target.Shown, err)
 	}
-	if err := j.preserveAttributes(ctx, src, target, temp); err != nil {
-		return err
+	notKept := j.preserveAttributes(ctx, src, target, temp)
+	if notKept != nil && !IsNotKept(notKept) {
+		return notKept
 	}
 	renaming = true
-	return cli.WithPath(target.Shown, j.sh.FS.Rename(into, temp, target.Path, j.Force))
+	return cmp.Or(cli.WithPath(target.Shown, j.sh.FS.Rename(into, temp, target.Path, j.Force)), notKept)
 }
 
 // discard removes a temporary file, even after an interrupt. It returns false if the file was
@@ -538,50 +521,6 @@ func (j *Job) discard(ctx context.Context, temp string) (there bool) {
 		j.sh.Notify("%s: `%s': cannot remove this incomplete copy (%s); delete it manually", j.sh.As, temp, cli.Describe(err))
 	}
 	return !dfserr.IsGone(err)
-}
-
-// preserveAttributes copies the attributes that the options select from src to the path at, which
-// is target or will be renamed to it.
-func (j *Job) preserveAttributes(ctx context.Context, src Source, target shell.Operand, at string) error {
-	// A context pins directories by path, so the target's would misdirect calls to another cluster.
-	unpinned := ctx
-	ctx, info := j.sh.PinnedContext(ctx, target), src.Info()
-	if done, err := j.commitAttributes(ctx, info, at); done || err != nil {
-		return cli.WithPath(target.Shown, err)
-	}
-	if j.Keep.Owner || j.Keep.Xattrs || j.Keep.ACL {
-		now, err := j.sh.FS.Lstat(ctx, at)
-		if err != nil {
-			return cli.WithPath(target.Shown, err)
-		}
-		if j.Keep.Owner && info.UID >= 0 && (int(now.UID) != info.UID || int(now.GID) != info.GID) {
-			if err := j.sh.FS.Chown(ctx, at, info.UID, info.GID); err != nil {
-				return &cli.OperandError{Path: target.Shown, Text: fmt.Sprintf("cannot preserve the owner %d:%d: %s", info.UID, info.GID, cli.Describe(err)), Err: err}
-			}
-		}
-		if j.Keep.Xattrs || j.Keep.ACL { // after the owner, because a change of owner drops file capabilities
-			target.Path, target.Info = at, &now
-			if err := j.copyXattrs(unpinned, src, remoteDest{remoteSource{j.sh, target}, j}); err != nil {
-				return err
-			}
-		}
-	}
-	if info.Mode&fs.ModeSymlink != 0 { // a symbolic link has no mode
-		if j.Keep.Times {
-			return cli.WithPath(target.Shown, j.sh.FS.Lchtimes(ctx, at, info.atime, info.Mtime))
-		}
-		return nil
-	}
-	mayDiffer := info.Mode.IsDir() || j.Keep.Basic || j.Keep.Xattrs || j.Keep.ACL // sync also updates existing files
-	if j.Keep.Mode && (mayDiffer || info.Mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|j.sh.At.Umask) != 0) {
-		if err := j.sh.FS.Chmod(ctx, at, j.Keep.ModeOf(info)); err != nil {
-			return cli.WithPath(target.Shown, err)
-		}
-	}
-	if j.Keep.Times {
-		return cli.WithPath(target.Shown, j.sh.FS.Chtimes(ctx, at, info.atime, info.Mtime))
-	}
-	return nil
 }
 
 // tempSibling returns a temporary path in o's directory.

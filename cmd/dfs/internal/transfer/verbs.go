@@ -23,7 +23,7 @@ func Verbs() []*shell.Verb {
 		{
 			Name: "put", Aliases: []string{"copyFromLocal"}, Usage: "[-f] [-p] [-P] [-r] [-t <thread count>] <localsrc> ... <dst>",
 			Short: "Copy local files and directories into the cluster",
-			Long: "Use - as the source to read standard input. Symbolic links are followed unless you pass -P. If a file grows during the copy, only its initial length is copied.\n" +
+			Long: "Use - as the source to read standard input. Symbolic links are followed unless you pass -P, but below a source only your own and root's. A copy is never more readable than its source. If a file grows during the copy, only its initial length is copied.\n" +
 				"A file appears under its name only when it is complete. An interrupted put removes its partial files. A killed put may leave files named <name>._COPYING_…, which you can delete.\n\n" +
 				"Examples:\n  dfs put photos /backup\n  tar -c src | dfs put - /backup/src.tar",
 			Flags: []shell.Flag{force, keep, keepLinks, recursive, recursiveToo, uploads, lazy, direct, queue}, Min: 1, Run: runPut,
@@ -41,7 +41,7 @@ func Verbs() []*shell.Verb {
 			},
 		},
 		{
-			Name: "get", Aliases: []string{"copyToLocal"}, Usage: "[-f] [-p] [-r] [-ignoreCrc] [-t <thread count>] <src> ... <localdst>",
+			Name: "get", OnlyReads: true, Aliases: []string{"copyToLocal"}, Usage: "[-f] [-p] [-r] [-ignoreCrc] [-t <thread count>] <src> ... <localdst>",
 			Short: "Copy files and directories from the cluster to this machine",
 			Long:  "Use - as the destination to write to standard output. A file appears under its name only when it is complete. All files are on stable storage when the command exits.",
 			Flags: []shell.Flag{force, keep, recursive, recursiveToo, {Name: "ignoreCrc", Help: "ignored: checksums are always verified"}, threads, queue},

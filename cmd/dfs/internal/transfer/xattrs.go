@@ -60,27 +60,29 @@ func (j *Job) copyXattrs(ctx context.Context, src Source, dst DestEntry) error {
 			return cli.WithPath(dst.Shown(), err)
 		}
 	}
+	if _, has := want[namespace.AccessACLName]; has && src.Info().acl != "" { // it sets the mode too, which must not expose the source
+		from, to := src.Info().access(), dst.access()
+		to.Mode, to.ACL = from.Mode, from.ACL
+		want[namespace.AccessACLName] = string(from.ACLWith(from.Limit(to)))
+	}
+	var errs []error
 	for name := range have {
 		if _, wanted := want[name]; !wanted {
-			if err := dst.RemoveXattr(ctx, name); err != nil {
-				return XattrError(dst, "remove", name, err)
-			}
+			errs = append(errs, XattrError(dst, "remove", name, dst.RemoveXattr(ctx, name)))
 		}
 	}
 	// In this order user attributes come before the ACL, which may take the write permission away.
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(want))) {
 		if value, there := have[name]; !there || value != want[name] {
-			if err := dst.SetXattr(ctx, name, []byte(want[name])); err != nil {
-				return XattrError(dst, "preserve", name, err)
-			}
+			errs = append(errs, XattrError(dst, "preserve", name, dst.SetXattr(ctx, name, []byte(want[name]))))
 		}
 	}
-	return nil
+	return worst(errs...)
 }
 
-// XattrError says that verb has failed for an attribute of dst.
+// XattrError says that verb has failed for an attribute of dst. It returns nil if err is nil.
 func XattrError(dst DestEntry, verb, name string, err error) error {
-	return &cli.OperandError{Path: dst.Shown(), Text: fmt.Sprintf("cannot %s the attribute %q: %s", verb, name, cli.Describe(err)), Err: err}
+	return notKept(dst.Shown(), fmt.Sprintf("%s the attribute %q", verb, name), err)
 }
 
 func (s remoteSource) Xattrs(ctx context.Context, keeps func(string) bool) (map[string]string, error) {

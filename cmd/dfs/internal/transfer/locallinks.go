@@ -1,0 +1,60 @@
+package transfer
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Below an operand, put follows only the symbolic links of its caller and of root. Another user's
+// link could make it publish a file that only the caller can reach.
+
+// errForeignLink means that a path leads through such a link.
+var errForeignLink = errors.New("the path has another user's symbolic link")
+
+// maxLinks is how many links Linux follows in one path.
+const maxLinks = 40
+
+// statThroughOwnLinks describes what a name in an open directory leads to. It holds each step open,
+// so that nobody can exchange a link after its owner was checked.
+func statThroughOwnLinks(dir *os.File, name string) (info fs.FileInfo, err error) {
+	for names, links := []string{name}, 0; len(names) > 0; {
+		f, err := (&localDir{file: dir}).within(names[0]).open(unix.O_PATH|unix.O_NOFOLLOW, 0)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		if info, err = f.Stat(); err != nil {
+			return nil, err
+		}
+		if names = names[1:]; info.Mode()&fs.ModeSymlink == 0 {
+			dir = f
+			continue
+		}
+		if owner := (localSource{info: info}).Info().UID; owner != 0 && owner != os.Geteuid() {
+			return nil, errForeignLink
+		}
+		if links++; links > maxLinks {
+			return nil, unix.ELOOP
+		}
+		target := make([]byte, unix.PathMax)
+		n, err := unix.Readlinkat(int(f.Fd()), "", target)
+		if err != nil {
+			return nil, err
+		}
+		names = append(namesOf(string(target[:n])), names...)
+	}
+	return info, nil
+}
+
+// namesOf splits a path. The first name of an absolute one is "/".
+func namesOf(path string) []string {
+	names := strings.FieldsFunc(path, func(r rune) bool { return r == '/' })
+	if strings.HasPrefix(path, "/") {
+		return append([]string{"/"}, names...)
+	}
+	return names
+}

@@ -1,0 +1,139 @@
+package transfer
+
+import (
+	"context"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/copymode"
+	"dfs/internal/namespace"
+)
+
+// This file chooses the modes of copies. At no moment is a copy more readable than its source.
+
+// unknownGroup stands for the group of a copy if that cannot be found out.
+const unknownGroup = math.MaxUint32
+
+func (i SourceInfo) access() copymode.Access {
+	return copymode.Access{Mode: i.Mode, GID: uint32(i.GID), ACL: i.acl}
+}
+
+// limit returns mode without the permissions that would expose the source. It calls copied for the
+// copy's group and ACL only if they matter. A pipe or a device has no readers to compare with.
+func (i SourceInfo) limit(mode fs.FileMode, copied func() copymode.Access) fs.FileMode {
+	if !i.Mode.IsRegular() && !i.Mode.IsDir() {
+		return mode
+	}
+	src := i.access()
+	to := copymode.Access{GID: src.GID}
+	if src.DependsOnGroup() {
+		to = copied()
+	}
+	to.Mode = mode
+	return src.Limit(to)
+}
+
+// modeOf returns the permission, setuid, setgid and sticky bits that a copy keeps at most.
+func (k Preserved) modeOf(info SourceInfo) fs.FileMode {
+	mode := cli.BitsMode(cli.ModeBits(info.Mode))
+	if k.Basic && !info.Mode.IsDir() {
+		mode &^= fs.ModeSetuid | fs.ModeSetgid
+	}
+	return mode
+}
+
+// ModeFor returns the bits of a source's mode that the existing dst may have, with its present
+// owner, group and ACL.
+func (j *Job) ModeFor(src SourceInfo, dst DestEntry) fs.FileMode {
+	mode, has := j.Keep.modeOf(src), dst.Info()
+	if has.UID != src.UID && !src.Mode.IsDir() {
+		mode &^= fs.ModeSetuid
+	}
+	if has.GID != src.GID && !src.Mode.IsDir() {
+		mode &^= fs.ModeSetgid
+	}
+	return src.limit(mode, dst.access)
+}
+
+// filePerm returns the mode for a new file in the cluster.
+func (j *Job) filePerm(ctx context.Context, src Source, target shell.Operand) fs.FileMode {
+	perm := j.sh.NewPerm(0o666)
+	if j.Keep.Mode {
+		perm = src.Info().Mode.Perm()
+	}
+	return src.Info().limit(perm, newInCluster(ctx, j.sh, target))
+}
+
+// newInCluster predicts the group and the ACL of a new inode at target.
+func newInCluster(ctx context.Context, sh *shell.Shell, target shell.Operand) func() copymode.Access {
+	return func() copymode.Access {
+		dir := target.In
+		if dir == nil {
+			dir = &shell.Operand{Path: shell.ParentOf(target.Path)}
+			if sh.Fill(ctx, dir, true) != nil || !dir.Exists() {
+				return copymode.Access{GID: unknownGroup}
+			}
+		}
+		return copymode.NewIn(copymode.Access{Mode: dir.Info.Mode, GID: dir.Info.GID}, dir.Info.DefaultACL, sh.FS.IDs.GID)
+	}
+}
+
+// newAccess predicts the group and the ACL of a new inode with the entry's name.
+func (e localEntry) newAccess() copymode.Access {
+	dir := filepath.Dir(e.pinnedPath()) + "/."
+	info, err := os.Stat(dir)
+	if err != nil {
+		return copymode.Access{GID: unknownGroup}
+	}
+	return copymode.NewIn(localSource{info: info}.Info().access(), localACL(dir, namespace.DefaultACLName), uint32(os.Getegid()))
+}
+
+// access returns the group and the ACL of an existing entry.
+func (e localEntry) access() copymode.Access {
+	info, err := e.lstat()
+	if err != nil {
+		return copymode.Access{GID: unknownGroup}
+	}
+	return localSource{info: info, acl: localACL(e.pinnedPath(), namespace.AccessACLName)}.Info().access()
+}
+
+// localACL returns an ACL of a local file, or "" if it has none.
+func localACL(path, name string) namespace.ACL {
+	n, err := unix.Getxattr(path, name, nil)
+	if err != nil {
+		return ""
+	}
+	value := make([]byte, n)
+	n, _ = unix.Getxattr(path, name, value) // it fails only if the ACL has just changed
+	return namespace.ACL(value[:max(n, 0)])
+}
+
+// Cover keeps the items of the directory src from users who can enter the existing dir, but not
+// src. A copy that keeps modes closes dir to them, leaves it writable for its owner, and returns
+// true. Otherwise only their owner can use the copies of the items.
+func (j *Job) Cover(ctx context.Context, src Source, dir DestEntry, items []Source) (closed bool) {
+	info, mode := src.Info(), dir.Info().Mode
+	if searchable := mode &^ 0o066; info.limit(searchable, dir.access) == searchable {
+		return false
+	}
+	if j.Keep.Mode && dir.Chmod(ctx, info.limit(mode, dir.access)|0o700) == nil {
+		return true
+	}
+	for i, item := range items {
+		switch s := item.(type) {
+		case localSource:
+			s.denied = 0o077
+			items[i] = s
+		case remoteSource:
+			s.denied = 0o077
+			items[i] = s
+		}
+	}
+	return false
+}

@@ -1,0 +1,230 @@
+package main
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/suite"
+)
+
+// permAt returns the permissions of a path in the cluster, or of a local one with file://.
+func (r *rig) permAt(operand string) fs.FileMode {
+	r.t.Helper()
+	if path, local := strings.CutPrefix(operand, "file://"); local {
+		return must(os.Lstat(path)).Mode().Perm()
+	}
+	return must(r.root().Lstat(r.t.Context(), operand)).Mode().Perm()
+}
+
+// wantPerms checks the permissions of the names below a directory.
+func (r *rig) wantPerms(dir string, want map[string]fs.FileMode) {
+	r.t.Helper()
+	for name, perm := range want {
+		if got := r.permAt(dir + "/" + name); got != perm {
+			r.t.Errorf("%s/%s has the mode %o, want %o", dir, name, got, perm)
+		}
+	}
+}
+
+// newPrivacyRig returns a rig whose user has the group of this process, and works in r.dir.
+func newPrivacyRig(t *testing.T) *rig {
+	r := newRig(t)
+	r.env.IDs.GID = uint32(os.Getegid())
+	t.Chdir(r.dir)
+	return r
+}
+
+// put, cp and get gave every file the mode 644, and every directory 755.
+func TestCopiesStayPrivate(t *testing.T) {
+	r := newPrivacyRig(t)
+	want := map[string]fs.FileMode{"key": 0o600, "large": 0o600, "team": 0o640, "open": 0o644, "ssh": 0o700, "ssh/config": 0o644, "drop": 0o711}
+	for _, name := range []string{"key", "team", "open", "ssh/config", "drop/f"} {
+		r.local("home/"+name, name)
+	}
+	r.local("home/large", strings.Repeat("x", dfs.InlineMax+1))
+	for name, perm := range want {
+		r.succeed(os.Chmod("home/"+name, perm))
+	}
+	r.okAll("put home /put", "cp /put /cp", "get /cp got")
+	for _, copied := range []string{"/put", "/cp", "file://got"} {
+		r.wantPerms(copied, want)
+	}
+	r.okAll("getmerge /put/open /put/key merged", "getmerge /put/ssh inside", "getmerge /put/open public", "append home/open home/key /appended")
+	r.wantPerms("file://.", map[string]fs.FileMode{"merged": 0o600, "inside": 0o600, "public": 0o644})
+	r.wantPerms("", map[string]fs.FileMode{"appended": 0o600})
+
+	// A directory that exists hides nothing.
+	r.okAll("mkdir -p /wide/ssh", "put home/ssh /wide")
+	r.local("wide/ssh/other", "")
+	r.ok("get", "/put/ssh", "wide")
+	r.wantPerms("/wide/ssh", map[string]fs.FileMode{".": 0o755, "config": 0o600})
+	r.wantPerms("file://wide/ssh", map[string]fs.FileMode{"config": 0o600})
+
+	r.changesNothing("/put",
+		typed{"append home/key /put/open", 1, "more users can read"},
+		typed{"concat /put/open /put/drop/f /put/key", 1, "more users can read"},
+	)
+}
+
+func TestCopiesOfPublicFilesFollowTheUmask(t *testing.T) {
+	r := newPrivacyRig(t)
+	r.env.Umask = 0o002
+	r.local("src/f", "f")
+	r.env.In = strings.NewReader("piped")
+	r.okAll("put src /src", "put - /src/piped", "get /src got")
+	r.wantPerms("/src", map[string]fs.FileMode{".": 0o775, "f": 0o664, "piped": 0o664})
+	r.wantPerms("file://got", map[string]fs.FileMode{"f": 0o664})
+}
+
+// The permissions of a source's group, and the mask of its ACL, went to whichever group the copy
+// had.
+func TestCopiesGiveOtherGroupsNothing(t *testing.T) {
+	r := newPrivacyRig(t)
+	r.placeAll("/src/small", "/src/acl", "/src/dir/f")
+	r.place("/src/large", strings.Repeat("x", dfs.InlineMax+1), recordedAt)
+	r.okAll("chmod 640 /src/small /src/large", "chmod 750 /src/dir", "chgrp crew /src/small /src/large /src/dir",
+		"chmod 600 /src/acl", "setfacl -m user:bob:r-- /src/acl")
+	closed := map[string]fs.FileMode{"small": 0o600, "large": 0o600, "acl": 0o600, "dir": 0o700}
+	for line, dst := range map[string]string{
+		"cp /src /cp": "/cp", "cp -pp /src /modes": "/modes", "get /src got": "file://got",
+		"sync /src /synced": "/synced", "sync /src file://synced": "file://synced",
+	} {
+		r.okAll(line)
+		r.wantPerms(dst, closed)
+	}
+	for _, dst := range []string{"/synced", "file://synced"} {
+		if out := r.ok("sync", "-v", "/src", dst); !strings.Contains(out, "updated 0") {
+			t.Errorf("the second run to %s printed\n%s", dst, out)
+		}
+	}
+	r.okAll("cp -p /src /owners", "sync -p /src /all")
+	r.wantPerms("/owners", map[string]fs.FileMode{"small": 0o640, "large": 0o640, "acl": 0o600, "dir": 0o750})
+	r.wantPerms("/all", map[string]fs.FileMode{"small": 0o640, "large": 0o640, "acl": 0o640, "dir": 0o750})
+
+	// The default ACL of the destination names more readers.
+	r.placeAll("/own", "/shared/")
+	r.okAll("chmod 640 /own", fmt.Sprintf("chgrp %d /own", r.env.IDs.GID), "setfacl -m default:user:bob:rwx /shared", "cp /own /shared")
+	r.wantPerms("/shared", map[string]fs.FileMode{"own": 0o600})
+}
+
+// A copy was readable from its creation until the command had set its owner or mode.
+func TestCopiesArePrivateThroughout(t *testing.T) {
+	for _, line := range []string{"cp -p /src /dst/new", "sync -p /src /dst/new", "sync /src /dst/old"} {
+		r := newRig(t)
+		r.placeAll("/src/small", "/src/dir/f", "/dst/old/dir/")
+		r.place("/src/large", strings.Repeat("x", dfs.InlineMax+1), recordedAt)
+		r.okAll("chmod 640 /src/small /src/large", "chmod 750 /src/dir", "chgrp crew /src/small /src/large /src/dir")
+		r.hook = func(string, string) error {
+			for _, name := range r.names() {
+				info := must(r.root().Lstat(t.Context(), name))
+				guards := filepath.Base(name) == "dir" && len(must(r.root().ReadDir(t.Context(), name))) > 0
+				secret := strings.Contains(name, "small") || strings.Contains(name, "large")
+				if perm := info.Mode().Perm(); (guards || secret) && (perm&0o005 != 0 || perm&0o050 != 0 && info.Attr.GID != 2002) {
+					t.Errorf("during %s, %s has the mode %o and the group %d", line, name, perm, info.Attr.GID)
+				}
+			}
+			return nil
+		}
+		r.okAll(line)
+	}
+}
+
+// Root's put followed a user's link to a file that only root could reach.
+func TestPutFollowsOnlyTrustedLinks(t *testing.T) {
+	suite.Need(t, suite.Root)
+	r := newPrivacyRig(t)
+	secret := r.local("root/secret", "secret")
+	r.local("home/f", "f")
+	for link, target := range map[string]string{"theirs": secret, "dir": "../root", "own": "f", "chain": "theirs", "through": "dir/secret"} {
+		r.succeed(os.Symlink(target, "home/"+link))
+	}
+	r.succeed(os.Lchown("home/theirs", 1001, 1001), os.Lchown("home/dir", 1001, 1001))
+	r.expect("put home /home", 0, "`home/theirs': stored as a symbolic link")
+	for _, link := range []string{"theirs", "dir", "chain", "through"} {
+		if mode := must(r.root().Lstat(t.Context(), "/home/"+link)).Mode(); mode&fs.ModeSymlink == 0 {
+			t.Errorf("%s was stored as %v", link, mode)
+		}
+	}
+	if mode := must(r.root().Lstat(t.Context(), "/home/own")).Mode(); !mode.IsRegular() {
+		t.Errorf("root's link was stored as %v", mode)
+	}
+	r.ok("put", "home/theirs", "/named")
+	r.wantContent("/named", "secret")
+}
+
+// A user could replace a directory by a link after the walk had examined it.
+func TestPutNoticesASwappedDirectory(t *testing.T) {
+	r := newPrivacyRig(t)
+	r.local("root/secret", "secret")
+	r.local("home/dir/f", "f")
+	r.hook = func(op, path string) error {
+		if op == "Create" && path == "dir" {
+			r.succeed(os.Rename("home/dir", "aside"), os.Symlink("../root", "home/dir"))
+		}
+		return nil
+	}
+	r.wantFailure("was replaced during the copy", "put", "home", "/home")
+	if _, stored := r.content("/home/dir/secret"); stored {
+		t.Error("the link was followed")
+	}
+}
+
+// Files came back into a new directory of their old name, which did not hide them.
+func TestRestoreIntoAWiderDirectory(t *testing.T) {
+	r := newRig(t)
+	r.placeAll("/p/private/f")
+	r.okAll("chmod 700 /p/private", "snapshot create /p s", "rm -r /p/private", "mkdir /p/private")
+	r.expect("undelete /p/private", 0, "only for their owners")
+	r.wantPerms("/p/private", map[string]fs.FileMode{"f": 0o600})
+}
+
+// The directory stayed with the user whose files had all been refused.
+func TestRefusedUndeleteLeavesNoDirectory(t *testing.T) {
+	suite.Long(t)
+	r := newRig(t)
+	r.env.WrapAdmin = nil
+	r.placeAll("/team/bobs/sub/f")
+	r.okAll("chmod 777 /team /team/bobs /team/bobs/sub", "chmod 600 /team/bobs/sub/f", "chown -R bob /team/bobs", "snapshot create /team s", "rm -r /team/bobs")
+	r.env.IDs = cli.Identity{UID: 1001, GID: 2001}
+	r.expectAll(typed{"undelete /team/bobs", 1, "Permission denied"}, typed{"undelete /team/bobs/sub/f", 1, "Permission denied"})
+	r.env.IDs = cli.Identity{UID: 1002, GID: 2001}
+	r.expectAll(typed{"undelete /team/bobs", 0, "Restored"}, typed{"stat %u /team/bobs /team/bobs/sub", 0, "bob bob"})
+
+	r.ok("rm", "-r", "/team/bobs")
+	r.env.IDs = cli.Identity{}
+	r.expectAll(typed{"mkdir /team/bobs", 0, ""}, typed{"undelete /team/bobs", 0, "`/team/bobs': its owner was not restored"})
+}
+
+// A directory came back without its quota and policy, and without a word.
+func TestUndeleteRestoresSettings(t *testing.T) {
+	r := newRig(t)
+	r.env.WrapAdmin = nil
+	r.logIn(auth.Admin, "boss", auth.Users{})
+	r.placeAll("/p/q/sub/f", "/p/q/g")
+	r.okAll("chmod 777 /p", "chown -R alice /p/q", "snapshot create /p s",
+		"quota set --names 2 --space 1G /p/q", "policy set --replication 2 /p/q/sub", "expire --after 30d /p/q", "snapshot allow /p/q")
+	// The directory is deleted in the first round, and only moved in the second.
+	for _, line := range []string{"rm -r /p/q", "mv /p/q /p/aside"} {
+		r.okAll(line)
+		code, _, errOut := r.run("undelete", "/p/q")
+		if code != 0 || !strings.Contains(errOut, "expiry rule") || !strings.Contains(errOut, "snapshots") || strings.Contains(errOut, "quota") {
+			t.Errorf("undelete: exit %d\n%s", code, errOut)
+		}
+		r.expectAll(typed{"count -u /p/q", 0, "2 -2 1073741824"}, typed{"cat /p/q/sub/f", 0, "/p/q/sub/f"})
+		if p := must(r.root().Admin().PolicyAt(t.Context(), "/p/q/sub")); p == nil || p.Replication != 2 {
+			t.Errorf("the policy is %+v", p)
+		}
+		r.okAll("expire --after 30d /p/q", "snapshot allow /p/q", "snapshot create /p "+line[:2])
+	}
+	r.ok("rm", "-r", "/p/q")
+	r.logIn(auth.Client, "laptop", auth.Users{})
+	r.env.IDs = cli.Identity{UID: 1001, GID: 2001}
+	r.expect("undelete /p/q", 0, "`/p/q': its quota (2 names and 1073741824 bytes) was not restored: only an administrator")
+}
