@@ -21,6 +21,11 @@ const SnapshotDirName = ".snapshot"
 // the number of such an inode, so the number means nothing to other clients.
 func InSnapshot(inode InodeID) bool { return masters.InSnapshot(inode) }
 
+// ShortInode returns a number below 2^53 for an inode, for programs that cannot hold more. It
+// differs from those of all other inodes that the client can use, and no call accepts it. A live
+// inode keeps its number.
+func ShortInode(inode InodeID) InodeID { return masters.ShortNumber(inode) }
+
 // LiveInode returns the number that an inode of a snapshot has, or had, in the live tree. It
 // returns any other number unchanged.
 func (i Inodes) LiveInode(inode InodeID) InodeID { return i.c.masters.Snapshots.Live(inode) }

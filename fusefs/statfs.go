@@ -3,6 +3,7 @@ package fusefs
 import (
 	"cmp"
 	"context"
+	"math"
 	"time"
 
 	"bazil.org/fuse"
@@ -75,20 +76,30 @@ func (s *Server) sendStatfs(r *fuse.StatfsRequest, u *usage) {
 // quota leaves, the size shrinks, so that the used space stays right.
 func (u *usage) response() *fuse.StatfsResponse {
 	const block = 4096
-	const maxInodes = 1 << 40
-	capacity, free, inodes, usedInodes := u.Capacity, u.Free, int64(maxInodes), u.Inodes
+	capacity, free := u.Capacity, u.Free
 	if q := u.quota; q != nil && q.SpaceLimit != client.NoLimit {
 		copies := int64(cmp.Or(q.Replication, dfs.DefaultReplication))
 		used := min(q.Space, q.SpaceLimit) / copies
 		free = min(free*dfs.DefaultReplication/copies, q.SpaceLimit/copies-used)
 		capacity = used + free
 	}
-	if q := u.quota; q != nil && q.NameLimit != client.NoLimit {
-		inodes, usedInodes = q.NameLimit, min(q.Names, q.NameLimit)
-	}
+	inodes, usedInodes := u.inodes(capacity)
 	return &fuse.StatfsResponse{
 		Blocks: uint64(capacity / block), Bfree: uint64(free / block), Bavail: uint64(free / block),
 		Files: uint64(inodes), Ffree: uint64(inodes - usedInodes),
 		Bsize: block, Frsize: block, Namelen: dfs.NameMax,
 	}
+}
+
+// inodes returns the total and the used inodes of a file system of some bytes. Only a quota limits
+// them. Otherwise the total is that of an ext4, but at least half of it stays free. As on ext4, it
+// fits into 32 bits, or statfs(2) would fail in 32-bit programs.
+func (u *usage) inodes(capacity int64) (total, used int64) {
+	const bytesPerInode = 16 * dfs.KiB // the default of mkfs.ext4
+	if q := u.quota; q != nil && q.NameLimit != client.NoLimit {
+		total = min(q.NameLimit, math.MaxUint32)
+		return total, min(q.Names, total)
+	}
+	total = min(max(capacity/bytesPerInode, 2*u.Inodes), math.MaxUint32)
+	return total, min(u.Inodes, total/2)
 }

@@ -20,12 +20,13 @@ import (
 //
 // Such a number consists of snapshotBit, a slot and the low 32 bits of the live number. The slot
 // stands for everything else. Slots are never reused, so an old number can only become stale.
+// Programs get a shorter form of it (ShortNumber).
 type Snapshots struct {
 	boot *boottime.Clock
 	used atomic.Bool // a number has been given out
 
 	mu        sync.Mutex
-	slots     map[uint32]*slot  // guarded by mu
+	slots     map[uint32]*slot  // guarded by mu: by the remainder of their numbers modulo shortSlots
 	byView    map[view]*slot    // guarded by mu
 	made      uint32            // guarded by mu: the number of the latest slot
 	doubtedAt *boottime.Instant // guarded by mu: the latest call of Doubt, or nil
@@ -57,7 +58,19 @@ const (
 	lastSlot    = 1<<30 - 1
 	// slotsKept is how many newer slots must be made before an unused one is forgotten.
 	slotsKept = 1 << 16
+	// shortSlots is how many slots ShortNumber tells apart.
+	shortSlots = 1 << 20
 )
+
+// ShortNumber returns a number below 2^53 for an inode, which JavaScript can hold. A live inode
+// keeps its own, which is below dfs.InodeLimit. Inodes in snapshots get different ones above that,
+// because no two slots that the client remembers are equal modulo shortSlots.
+func ShortNumber(inode dfs.InodeID) dfs.InodeID {
+	if !InSnapshot(inode) {
+		return inode
+	}
+	return dfs.InodeLimit | inode%(shortSlots<<32)
+}
 
 // InSnapshot reports whether a number is that of a .snapshot directory or of an inode in one.
 func InSnapshot(inode dfs.InodeID) bool { return inode>>62 == snapshotBit>>62 }
@@ -90,22 +103,28 @@ func (s *Snapshots) number(inode, snapshot uint64, entry dfs.InodeID) uint64 {
 // addLocked makes a slot. When the numbers have run out, it returns slot 0, which is always stale.
 func (s *Snapshots) addLocked(v view) *slot {
 	s.used.Store(true)
-	if s.made == lastSlot {
-		return &slot{}
-	}
-	if s.made++; s.made%slotsKept == 0 {
-		for _, k := range s.slots {
-			if s.made-k.usedAt > slotsKept {
-				delete(s.slots, k.number)
-				delete(s.byView, k.view)
-				s.table.Remove(k.record)
+	for s.made < lastSlot {
+		if s.made++; s.made%slotsKept == 0 {
+			for _, k := range s.slots {
+				if s.made-k.usedAt > slotsKept {
+					s.forgetLocked(k)
+				}
 			}
 		}
+		if s.slots[s.made%shortSlots] == nil {
+			k := &slot{view: v, number: s.made}
+			s.slots[k.number%shortSlots], s.byView[v] = k, k
+			s.saveLocked(k)
+			return k
+		}
 	}
-	k := &slot{view: v, number: s.made}
-	s.slots[k.number], s.byView[v] = k, k
-	s.saveLocked(k)
-	return k
+	return &slot{}
+}
+
+func (s *Snapshots) forgetLocked(k *slot) {
+	delete(s.slots, k.number%shortSlots)
+	delete(s.byView, k.view)
+	s.table.Remove(k.record)
 }
 
 // saveLocked records a slot. The counter comes first, so that no successor reuses the number.
@@ -131,16 +150,21 @@ func (s *Snapshots) Restore(state *statefile.File) {
 	s.made, s.slots, s.byView = made, map[uint32]*slot{}, map[view]*slot{}
 	for _, r := range s.table.Records() {
 		k := &slot{view: view{r.Get(0), dfs.InodeID(r.Get(1)), uint32(r.Get(2))}, number: uint32(r.Key()), usedAt: made, record: r}
-		s.slots[k.number], s.byView[k.view] = k, k
+		if other := s.slots[k.number%shortSlots]; other != nil { // release 0.8.0 did not prevent that
+			s.forgetLocked(other)
+		}
+		s.slots[k.number%shortSlots], s.byView[k.view] = k, k
 	}
 }
 
 // slotLocked returns the slot of an inode in a snapshot, or nil if it has been forgotten.
 func (s *Snapshots) slotLocked(inode dfs.InodeID) *slot {
-	k := s.slots[uint32(inode>>32)&lastSlot]
-	if k != nil {
-		k.usedAt = s.made
+	number := uint32(inode>>32) & lastSlot
+	k := s.slots[number%shortSlots]
+	if k == nil || k.number != number {
+		return nil
 	}
+	k.usedAt = s.made
 	return k
 }
 

@@ -4,9 +4,11 @@ import (
 	"errors"
 	"testing"
 
+	"dfs/client/saved"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/statefile"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -25,6 +27,49 @@ func TestSnapshotNumbersAreNeverReused(t *testing.T) {
 	}
 	if _, _, err := s.origin(idle); !errors.Is(err, dfserr.ErrStaleInode) || len(s.slots) > 2*slotsKept+1 {
 		t.Errorf("an idle number gives %v, and %d slots are left", err, len(s.slots))
+	}
+}
+
+func TestShortNumbersStayDistinct(t *testing.T) {
+	const inode = 1<<50 + 7
+	s := newSnapshots(boottime.New(nil))
+	first := dfs.InodeID(s.number(inode, 1, 0))
+	s.made += shortSlots - 1 // as if the first had stayed in use for that long
+	s.byView[view{snapshot: 1, high: inode >> 32}].usedAt = s.made
+	second := dfs.InodeID(s.number(inode, 2, 0))
+	if a, b := ShortNumber(first), ShortNumber(second); a == b || min(a, b) < dfs.InodeLimit || max(a, b) >= 1<<53 || ShortNumber(inode) != inode {
+		t.Errorf("two snapshots give the numbers %#x and %#x", a, b)
+	}
+}
+
+// The kernel still has the numbers of a mount of release 0.8.0, whose slots may be any.
+func TestShortNumbersAfterATakeover(t *testing.T) {
+	state, err := statefile.Create()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const base = lastSlot / 3
+	slots := []uint64{base, base + 1, base + shortSlots}
+	state.Table(statefile.Counters).Single().Set(saved.LatestSlot, base+shortSlots)
+	for i, number := range slots {
+		state.Table(statefile.Slots).Add(number, uint64(i+1), 0, 0)
+	}
+	s := newSnapshots(boottime.New(nil))
+	s.Restore(state)
+	short := map[dfs.InodeID]bool{ShortNumber(dfs.InodeID(s.number(7, 9, 0))): true}
+	for i, number := range slots {
+		inode := dfs.InodeID(snapshotBit | number<<32 | 7)
+		live, v, err := s.origin(inode)
+		if errors.Is(err, dfserr.ErrStaleInode) {
+			continue
+		}
+		if n := ShortNumber(inode); live != 7 || v.snapshot != uint64(i+1) || n >= 1<<53 || short[n] {
+			t.Errorf("%#x leads to inode %d in %+v, and is shown as %#x", inode, live, v, n)
+		}
+		short[ShortNumber(inode)] = true
+	}
+	if len(short) != 3 {
+		t.Errorf("%d inodes are left, want all but one of the two that clash", len(short))
 	}
 }
 

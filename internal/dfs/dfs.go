@@ -152,6 +152,9 @@ const (
 	SymlinkMax = 4095
 	// SymlinkDepth is how many symbolic links one path may pass through.
 	SymlinkDepth = 40
+	// InodeLimit is far above the cluster's inode numbers. A restore makes them jump to 2^17 for
+	// each second since 1970, which stays below 2^51 for five centuries.
+	InodeLimit = 1 << 52
 	// LinkMax is the largest number of hard links to one inode.
 	LinkMax = 65_000
 

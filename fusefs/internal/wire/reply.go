@@ -8,6 +8,8 @@ import (
 
 	"bazil.org/fuse"
 	"golang.org/x/sys/unix"
+
+	"dfs/internal/dfs"
 )
 
 // The kernel's reply structures (linux/include/uapi/linux/fuse.h, protocol 7.33), encoded here
@@ -88,12 +90,21 @@ func (r *Reply) attr(a *Attr) {
 		r.U32(nsec)
 	}
 	r.U32(a.Mode)
-	r.U32(a.Nlink)
+	r.U32(a.links())
 	r.U32(a.UID)
 	r.U32(a.GID)
 	r.U32(a.Rdev)
 	r.U32(a.blockSize())
 	r.U32(0) // flags
+}
+
+// links returns st_nlink. As on ext4, a directory with too many subdirectories has 1, for
+// "unknown".
+func (a *Attr) links() uint32 {
+	if a.Nlink > dfs.LinkMax {
+		return 1
+	}
+	return a.Nlink
 }
 
 // Entry appends struct fuse_entry_out. name and valid are how long the kernel may cache the name
@@ -133,7 +144,7 @@ func (r *Reply) StatxOut(a *Attr, valid time.Duration) {
 	r.U32(mask)
 	r.U32(a.blockSize())
 	r.U64(0) // attributes
-	r.U32(a.Nlink)
+	r.U32(a.links())
 	r.U32(a.UID)
 	r.U32(a.GID)
 	r.Bytes = append(binary.NativeEndian.AppendUint16(r.Bytes, uint16(a.Mode)), 0, 0)

@@ -7,6 +7,14 @@ import (
 	"time"
 )
 
+func TestLinkCountFitsThatOfExt4(t *testing.T) {
+	for links, want := range map[uint32]uint32{0: 0, 65_000: 65_000, 65_001: 1} {
+		if got := (&Attr{Nlink: links}).links(); got != want {
+			t.Errorf("%d links are shown as %d, want %d", links, got, want)
+		}
+	}
+}
+
 // TestReplyLayout pins the kernel's structures: every field where linux/fuse.h has it.
 func TestReplyLayout(t *testing.T) {
 	a := Attr{
