@@ -392,6 +392,9 @@ func (e *edit) setAttr(r *dfsv1.SetAttrRequest) *change {
 	if c == (namespace.AttrChange{}) || r.Flags != nil || r.GetMode()&privileged != 0 {
 		return nil
 	}
+	if a, _ := e.tree.Attr(inode); a.Xattrs > 0 && (c.Mtime != nil || c.MtimeNow) {
+		return nil // the leader may rewrite an S3 record, and a batch of those could exceed its limit
+	}
 	if _, _, err := namespace.SetAttr(e, e.env(inode), namespace.Ref{Inode: inode}, c); err != nil {
 		return nil
 	}

@@ -20,6 +20,9 @@ type Check struct {
 	Attr    *client.Attr // from before the first read
 	Writing bool         // a client was writing the file then
 	MD5     string       // of the whole file in hexadecimal, if it is known
+	// Unwritten, if not nil, reports whether a file with new attributes still has its content.
+	// After an error, the modification time decides.
+	Unwritten func(context.Context, *client.Attr) (bool, error)
 	// Early adds a check after the first piece, when the caller can still start over.
 	Early bool
 	// MayGrow accepts appends, except at the early check.
@@ -68,7 +71,7 @@ func (k *Check) Pass(ctx context.Context, p []byte) error {
 	case k.Writing: // Its time proves nothing, because even a listing can change it.
 		return k.readAgain(ctx)
 	case hasWriter && a.BeingWritten:
-	case !a.Mtime.Equal(was.Mtime) && (k.MD5 != "" || k.N != was.Size): // The bytes must fit the ETag, or other ranges.
+	case !k.fitsDescription(asking, &a):
 	case a.Version == was.Version || !k.Complete():
 		return nil
 	case k.hasSumOfFile(ctx): // A writer may have restored the time, but chmod, touch and unlink look the same.
@@ -77,6 +80,17 @@ func (k *Check) Pass(ctx context.Context, p []byte) error {
 		return k.readAgain(ctx)
 	}
 	return ErrRewritten
+}
+
+// fitsDescription reports whether the bytes of a file that now has the attributes a can still fit
+// its ETag, and its other ranges.
+func (k *Check) fitsDescription(ctx context.Context, a *client.Attr) bool {
+	if k.Unwritten != nil && a.Version != k.Attr.Version {
+		if unwritten, err := k.Unwritten(ctx, a); err == nil {
+			return unwritten
+		}
+	}
+	return a.Mtime.Equal(k.Attr.Mtime) || k.MD5 == "" && k.N == k.Attr.Size
 }
 
 // hasSumOfFile reports whether the chunkservers confirm that the bytes which were read are the

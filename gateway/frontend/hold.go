@@ -18,7 +18,7 @@ import (
 // directory by setting one (docs/design/s3-objects.md).
 
 // RecordAttr is the extended attribute in which S3 describes an object or a directory.
-const RecordAttr = "user.s3"
+const RecordAttr = namespace.ObjectRecord
 
 // A hold expires, because its gateway may be killed. The difference between these times allows for
 // outages and for wrong clocks.

@@ -153,7 +153,7 @@ const (
 	// SymlinkDepth is how many symbolic links one path may pass through.
 	SymlinkDepth = 40
 	// InodeLimit is far above the cluster's inode numbers. A restore makes them jump to 2^17 for
-	// each second since 1970, which stays below 2^51 for five centuries.
+	// each second since 2020, which stays below 2^51 for five centuries.
 	InodeLimit = 1 << 52
 	// LinkMax is the largest number of hard links to one inode.
 	LinkMax = 65_000

@@ -210,7 +210,7 @@ func setACL(tx Txn, env Env, ref Ref, name string, value []byte) (dfs.InodeID, I
 			n.ACL = acl
 		}
 	}
-	n.Ctime, n.Version = env.Now, env.Index
+	n.changed(env)
 	tx.SetInode(id, n)
 	t, err := tx.Totals()
 	if err == nil && !t.ACLs && n.ACL+n.DefaultACL != "" {

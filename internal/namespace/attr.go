@@ -18,8 +18,8 @@ type AttrChange struct {
 	Flags       *Flags
 }
 
-// SetAttr changes attributes atomically and sets ctime to the command's time. A caller with the
-// relevant capability counts as root in these rules:
+// SetAttr changes attributes atomically and sets ctime to the command's time. The record of an S3
+// object follows a new mtime. A caller with the relevant capability counts as root in these rules:
 //
 //   - Mode: the owner or root. Setgid is dropped unless the caller is root or in the file's group.
 //   - UID: root. GID: root, or the owner if it is a member of the new group. Except on a directory,
@@ -68,6 +68,7 @@ func SetAttr(tx Txn, env Env, ref Ref, a AttrChange) (dfs.InodeID, Inode, error)
 	if a.Atime != nil {
 		n.Atime = *a.Atime
 	}
+	mtime := n.Mtime
 	if a.Mtime != nil {
 		n.Mtime = *a.Mtime
 	}
@@ -77,10 +78,17 @@ func SetAttr(tx Txn, env Env, ref Ref, a AttrChange) (dfs.InodeID, Inode, error)
 	if a.MtimeNow {
 		n.Mtime = env.Now
 	}
+	if err := retimeObject(tx, env, id, &n, mtime); err != nil {
+		return 0, Inode{}, err
+	}
 	if a.Replication != nil {
 		n.Replication = *a.Replication
 	}
-	n.Ctime, n.Version = env.Now, env.Index
+	if a.onlyTimes() {
+		n.changedStayingIdle(env)
+	} else {
+		n.changed(env)
+	}
 	tx.SetInode(id, n)
 	return id, n, nil
 }
@@ -92,6 +100,10 @@ func (n *Inode) chmod(c *Caller, mode uint32) {
 	if !c.InGroup(n.GID) && !c.mayAssignGroup(capFsetid, n, n.GID) {
 		n.Mode &^= SetGID
 	}
+}
+
+func (a *AttrChange) onlyTimes() bool {
+	return *a == AttrChange{Atime: a.Atime, Mtime: a.Mtime, AtimeNow: a.AtimeNow, MtimeNow: a.MtimeNow}
 }
 
 // forbiddenBy returns the inode flags that forbid the change.

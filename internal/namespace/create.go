@@ -445,7 +445,7 @@ func Link(tx Txn, env Env, target, parent Ref, name []byte) (dfs.InodeID, Inode,
 		return 0, Inode{}, dfserr.Errorf(dfserr.ErrTooManyLinks, "inode %d", id)
 	}
 	n.Nlink++
-	n.Ctime, n.Version = env.Now, env.Index
+	n.changedStayingIdle(env)
 	tx.SetInode(id, n)
 	linkIn(tx, env, p.Dir, &p.Parent, name, id, n.Type())
 	tx.SetInode(p.Dir, p.Parent)

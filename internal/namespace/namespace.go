@@ -39,8 +39,8 @@ import (
 
 // Level is the latest apply level (docs/design/metadata.md) that changed a rule of this
 // package for inodes without ACLs and flags. Other inodes do not matter, because clients that
-// predate ACLs and flags get no leases on them. A client uses write-back for directory operations
-// only if the master's Level is not higher than its own.
+// predate ACLs and flags get no leases on them. Nor does state that no client caches. A client uses
+// write-back for directory operations only if the master's Level is not higher than its own.
 const Level = 6
 
 // Mode bits, as in stat(2).
@@ -109,6 +109,8 @@ type Env struct {
 	Guards  Guards
 	// DatesMoves makes Rename set Inode.MovedAt.
 	DatesMoves bool
+	// Touches tells writes from changes of times or links, in Inode.ActiveAt and in ObjectRecord.
+	Touches bool
 	// CheckDir, if not nil, can refuse to let a directory move to another parent, or be removed if
 	// parent is 0. Operations call it before they change anything.
 	CheckDir func(dir, parent dfs.InodeID) error
@@ -154,6 +156,9 @@ type Inode struct {
 	Mtime  int64
 	Ctime  int64
 	Btime  int64
+	// ActiveAt is what Ctime was before the latest links, unlinks and changes of times of a regular
+	// file. It is 0 if the last change was of another kind. Use IdleSince to read it.
+	ActiveAt int64
 
 	Target []byte // for a symlink
 
@@ -377,7 +382,7 @@ func SetFile(tx Txn, env Env, id dfs.InodeID, old, n Inode) error {
 // Awaits. Like write(2), it drops file capabilities and, unless the caller is root, setuid and
 // setgid. The calling code must store n.
 func Modified(tx Txn, env Env, id dfs.InodeID, n *Inode) error {
-	n.Mtime, n.Ctime, n.Awaits = env.Now, env.Now, false
+	n.Mtime, n.Ctime, n.ActiveAt, n.Awaits = env.Now, env.Now, 0, false
 	if !env.Caller.IsRoot() {
 		dropPrivileges(env.Caller, n)
 	}

@@ -130,7 +130,7 @@ func mayEmpty(tx Txn, c Caller, dir dfs.InodeID, n Inode) error {
 // unlinked decrements the link count of an inode whose dentry was removed, and makes it an orphan
 // if that was its last name.
 func unlinked(tx Txn, env Env, id dfs.InodeID, n Inode) error {
-	n.Ctime, n.Version = env.Now, env.Index
+	n.changedStayingIdle(env)
 	if !n.IsDir() && n.Nlink > 1 {
 		n.Nlink--
 		tx.SetInode(id, n)

@@ -46,7 +46,7 @@ func Rename(tx Txn, env Env, a RenameArgs) (dfs.InodeID, Inode, error) {
 		return 0, Inode{}, err
 	}
 	moved := from.Inode
-	moved.Ctime, moved.Version = env.Now, env.Index
+	moved.changed(env)
 	if moved.IsDir() {
 		moved.moveTo(env, to.Dir)
 	}
@@ -62,7 +62,7 @@ func Rename(tx Txn, env Env, a RenameArgs) (dfs.InodeID, Inode, error) {
 	linkIn(tx, env, to.Dir, newDir, a.NewName, from.Child, moved.Type())
 	if a.Exchange {
 		back := to.Inode
-		back.Ctime, back.Version = env.Now, env.Index
+		back.changed(env)
 		if back.IsDir() {
 			back.moveTo(env, from.Dir)
 		}

@@ -137,7 +137,7 @@ func SetXattr(tx Txn, env Env, ref Ref, name, value []byte, flags XattrFlags) (d
 		return 0, Inode{}, dfserr.Errorf(dfserr.ErrNoSpace, "attribute %q: all attributes of inode %d would have %d bytes, the limit is %d",
 			name, id, n.XattrBytes, dfs.XattrTotalMax)
 	}
-	n.Ctime, n.Version = env.Now, env.Index
+	n.changed(env)
 	tx.SetXattr(id, name, value)
 	tx.SetInode(id, n)
 	return id, n, nil
@@ -165,7 +165,7 @@ func RemoveXattr(tx Txn, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, err
 		return 0, Inode{}, dfserr.Errorf(dfserr.ErrNoAttr, "attribute %q", name)
 	}
 	dropXattr(tx, id, &n, name, old)
-	n.Ctime, n.Version = env.Now, env.Index
+	n.changed(env)
 	tx.SetInode(id, n)
 	return id, n, nil
 }

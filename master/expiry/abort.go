@@ -7,12 +7,10 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/namespace"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
-
-// uploadRecord is the extended attribute that has an upload's key (docs/format/s3.md).
-const uploadRecord = "user.s3"
 
 // isDue reports whether an upload may go. A clause of its bucket's rule replaces uploadLifetime,
 // but cannot shorten it while the rule is paused.
@@ -46,7 +44,7 @@ func (s *Service) abortAge(v *fsm.View, upload entry, name string) (age time.Dur
 	if rule == nil || err != nil {
 		return 0, "", err
 	}
-	record, _, err := v.Xattr(upload.id, []byte(uploadRecord))
+	record, _, err := v.Xattr(upload.id, []byte(namespace.ObjectRecord))
 	if err != nil {
 		return 0, "", err
 	}

@@ -314,7 +314,7 @@ func ResultError(res *dfsv1.Result) error {
 // dispatch runs a command. An unknown command stops the replica.
 func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	env := namespace.Env{Caller: namespace.Root(), Now: cmd.GetTimeNs(), Index: t.index, MaxDepth: t.rules.maxDepth, Guards: t.rules.guards, ACLs: t.rules.acls}
-	env.DatesMoves = t.rules.expiry
+	env.DatesMoves, env.Touches = t.rules.expiry, t.rules.touches
 	if h := cmd.GetHeader(); h != nil {
 		env.Caller, env.Session = CallerOf(h.GetCaller()), dfs.SessionID(h.GetSession())
 	}
@@ -587,6 +587,11 @@ func (o op) storeFile(id dfs.InodeID, n namespace.Inode, f chunks.File) (namespa
 		n.TimeSet, n.WritesWatched, n.Shared = false, false, false
 	}
 	n.Version = o.env.Index
+	if showsWrite(&old, &n) {
+		if err := namespace.Written(o.t, o.env, id, &old, &n); err != nil {
+			return n, err
+		}
+	}
 	if err = namespace.SetFile(o.t, o.env, id, old, n); err == nil && keepsSetTime {
 		o.t.dateNextWrite(id)
 	}

@@ -103,8 +103,11 @@ const (
 	LevelAbsentDisks = 30
 	// LevelMachines added ServerCommand.machine, which no older log contains.
 	LevelMachines = 30
+	// LevelTouches tells a write from a change of times or links: it added Inode.ActiveAt, and
+	// keeps the records of S3 objects in step with their files.
+	LevelTouches = 31
 	// Level is the highest apply level that this version supports.
-	Level = 30
+	Level = 31
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
@@ -138,6 +141,7 @@ type rules struct {
 	snapshots   bool // there may be snapshots
 	times       bool // commands maintain Inode.DatedAt and Inode.TimeSet
 	seenTimes   bool // a file may be dated for a client that sees its time
+	touches     bool // commands maintain Inode.ActiveAt, and the times in the records of S3 objects
 	giveUp      bool // chunks of snapshots may be given up
 	born        bool // a command may mark many chunks born
 	pinFactors  bool // a change of a file's replication factor leaves that of its snapshots alone
@@ -183,6 +187,7 @@ func rulesOf(level uint32) rules {
 	r.terms = level >= LevelTerms
 	r.times = level >= LevelTimes
 	r.seenTimes = level >= LevelLosses
+	r.touches = level >= LevelTouches
 	r.giveUp = level >= LevelGiveUp
 	r.born = level >= LevelBorn
 	r.marks = level >= LevelPowerFailures

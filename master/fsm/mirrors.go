@@ -193,7 +193,7 @@ func onlyNamesDiffer(was *namespace.Inode, n namespace.Inode) bool {
 	if was == nil || was.IsDir() || was.Nlink < 2 || n.Nlink > was.Nlink {
 		return false
 	}
-	n.Nlink, n.Atime, n.Ctime, n.Version = was.Nlink, was.Atime, was.Ctime, was.Version
+	n.Nlink, n.Atime, n.Ctime, n.ActiveAt, n.Version = was.Nlink, was.Atime, was.Ctime, was.ActiveAt, was.Version
 	return reflect.DeepEqual(*was, n)
 }
 

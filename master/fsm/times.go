@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"time"
 
 	"dfs/internal/dfs"
@@ -65,9 +66,8 @@ func (o op) dateWrite(id dfs.InodeID) error {
 	default:
 		return nil
 	}
-	o.putDated(id, n)
 	o.t.dated = id
-	return nil
+	return o.putDated(id, n)
 }
 
 // dateSeen applies a DateCommand.
@@ -89,17 +89,30 @@ func (o op) dateSeen(r *dfsv1.DateCommand) error {
 		n.Mtime = o.env.Now
 	}
 	n.Unclosed, n.Shared = true, true
-	o.putDated(id, n)
 	if r.GetForWrite() { // the writer keeps its cache lease, because no client is being shown this date
 		o.t.dated = id
 	}
-	return nil
+	return o.putDated(id, n)
 }
 
 // putDated stores a file that has a new date.
-func (o op) putDated(id dfs.InodeID, n namespace.Inode) {
+func (o op) putDated(id dfs.InodeID, n namespace.Inode) error {
+	old, err := namespace.Get(o.t, id)
+	if err != nil {
+		return err
+	}
+	if err := namespace.Written(o.t, o.env, id, &old, &n); err != nil {
+		return err
+	}
 	n.Ctime, n.Version, n.TimeSet, n.WritesWatched = max(n.Ctime, o.env.Now), o.env.Index, false, false
 	o.t.SetInode(id, n)
+	return nil
+}
+
+// showsWrite reports whether a command on a file's data is part of a write. Opening the tail
+// counts, because the writer may restore the time before it records anything.
+func showsWrite(old, n *namespace.Inode) bool {
+	return n.Mtime != old.Mtime || n.Length != old.Length || !bytes.Equal(n.Inline, old.Inline) || n.Unclosed && !old.Unclosed
 }
 
 // dateAbandoned dates a file for writes that may have happened at any time until now.
@@ -153,6 +166,9 @@ func (o op) recordTime(id dfs.InodeID, n *namespace.Inode, r *dfsv1.CommitLength
 	n.Ctime = max(n.Ctime, ctime)
 	switch {
 	case SetsCloseTime(r):
+		if o.t.rules.touches { // the chosen time does not say when the file was written
+			n.Ctime = max(n.Ctime, o.env.Now)
+		}
 		if staysOpen {
 			o.protectTime(id, n)
 		}

@@ -5,16 +5,28 @@ import (
 	"errors"
 	"io"
 
+	"dfs/client"
 	"dfs/gateway/frontend"
 	"dfs/gateway/s3/s3err"
 )
 
 // Check returns the check for a read of n bytes at off.
 func (c *Content) Check(off, n int64) *frontend.Check {
-	return &frontend.Check{
+	check := &frontend.Check{
 		FS: c.store.FS, File: c.File, Off: off, N: n, Attr: &c.attr, Writing: c.writing(), MD5: c.ETag,
 		Early: !c.BeingWritten, MayGrow: c.BeingWritten || c.Foreign(),
 	}
+	if !c.Foreign() {
+		check.Unwritten = c.unwritten
+	}
+	return check
+}
+
+// unwritten reports whether the file's record still describes the object.
+func (c *Content) unwritten(ctx context.Context, a *client.Attr) (bool, error) {
+	value, err := c.File.Getxattr(ctx, recordAttr)
+	r := decodeRecord(value)
+	return r.etag == c.ETag && r.appliesTo(a), err
 }
 
 // checkedReader reads the bytes of a check.

@@ -104,23 +104,33 @@ func (c *Content) currentState(ctx context.Context) (s state, err error) {
 func (c *Content) describe(ctx context.Context, key string) error {
 	ctx, cancel := frontend.WithMasterTimeout(ctx)
 	defer cancel()
-	now, err := c.currentState(ctx)
-	if err != nil {
+	// A touch between the two calls of readState leaves the record with a newer time than the
+	// attributes. The next attempt then finds another record.
+	for previous := int64(0); ; previous = c.stored.mtime {
+		if err := c.readState(ctx); err != nil {
+			return err
+		}
+		if r := &c.stored; r.stale || r.size != c.attr.Size || r.appliesTo(&c.attr) || r.mtime == previous {
+			c.Object = r.ofFile(key, &c.attr)
+			return nil
+		}
+	}
+}
+
+// readState reads the file's attributes, and then its record.
+func (c *Content) readState(ctx context.Context) (err error) {
+	if c.state, err = c.currentState(ctx); err != nil {
 		return err
 	}
-	a := now.attr
-	if !a.Mode.IsRegular() {
+	if !c.attr.Mode.IsRegular() {
 		return errNoSuchKey()
 	}
 	var value []byte
-	if a.Xattrs > 0 {
-		if value, err = c.File.Getxattr(ctx, recordAttr); err != nil && !errors.Is(err, client.ErrNoAttr) {
-			return err
-		}
+	if c.attr.Xattrs > 0 {
+		value, err = c.attribute(ctx, recordAttr)
 	}
-	c.state, c.stored = now, decodeRecord(value)
-	c.Object = c.stored.ofFile(key, &a)
-	return nil
+	c.stored = decodeRecord(value)
+	return err
 }
 
 // maxSummedBytes is the size up to which a request may ask the chunkservers for a file's checksum.

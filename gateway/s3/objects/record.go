@@ -1,6 +1,7 @@
 package objects
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"dfs/gateway/frontend"
 	"dfs/gateway/s3/payload"
 	"dfs/internal/dfs"
+	"dfs/internal/namespace"
 )
 
 // The extended attributes of objects. docs/format/s3.md describes them.
@@ -40,6 +42,7 @@ type Metadata struct {
 type record struct {
 	// size and mtime identify the content that the record describes.
 	size, mtime int64
+	stale       bool   // the master has seen a write to that content
 	etag        string // without quotes; empty if only metadata was set
 	checksum    Checksum
 	Metadata
@@ -69,7 +72,7 @@ func (r *record) encode() []byte {
 			v.Set(name, "1")
 		}
 	}
-	for name, n := range map[string]int64{"size": r.size, "mtime": r.mtime} {
+	for name, n := range map[string]int64{namespace.ObjectSize: r.size, namespace.ObjectMtime: r.mtime} {
 		if n != 0 {
 			v.Set(name, strconv.FormatInt(n, 10))
 		}
@@ -90,8 +93,9 @@ func decodeRecord(value []byte) record {
 		implicit: v.Has("implicit"), upload: v.Get("upload"), inSlot: v.Has("slot"), key: v.Get("key"), checksumType: v.Get("checksum-type"),
 	}
 	r.Access, r.readers, r.origin = Access(v.Get("acl")), readers(v.Get("readers")), v.Get("origin")
-	r.size, _ = strconv.ParseInt(v.Get("size"), 10, 64)
-	r.mtime, _ = strconv.ParseInt(v.Get("mtime"), 10, 64)
+	r.size, _ = strconv.ParseInt(v.Get(namespace.ObjectSize), 10, 64)
+	r.mtime, _ = strconv.ParseInt(cmp.Or(v.Get(namespace.ObjectMtime), v.Get(namespace.ObjectStale)), 10, 64)
+	r.stale = v.Has(namespace.ObjectStale)
 	if etag := v.Get("etag"); strings.Trim(etag, "0123456789abcdef-") == "" {
 		r.etag = etag
 	}
@@ -163,9 +167,14 @@ func fileObject(key string, a *client.Attr, value []byte) Object {
 	return decodeRecord(value).ofFile(key, a)
 }
 
+// appliesTo reports whether a file still has the content that its record describes.
+func (r *record) appliesTo(a *client.Attr) bool {
+	return !r.stale && r.size == a.Size && r.mtime == a.Mtime.UnixNano()
+}
+
 // ofFile describes the regular file that has the record.
 func (r record) ofFile(key string, a *client.Attr) Object {
-	if r.size != a.Size || r.mtime != a.Mtime.UnixNano() {
+	if !r.appliesTo(a) {
 		r = r.outdated(a)
 	}
 	o := r.object(key, a.UID)

@@ -61,7 +61,7 @@ func (j *judge) idleIn(n *namespace.Inode) time.Duration {
 	if j.GetAfterNs() == 0 {
 		return 0
 	}
-	return time.Unix(0, n.Ctime).Add(time.Duration(j.GetAfterNs())).Sub(j.now)
+	return time.Unix(0, n.IdleSince()).Add(time.Duration(j.GetAfterNs())).Sub(j.now)
 }
 
 // busy returns why a file is not idle, or done if it is.
@@ -79,7 +79,7 @@ func (j *judge) busy(n *namespace.Inode) reason {
 func (j *judge) decide(c *subject) (reason, action) {
 	r, busy := c.record, j.busy(c.file)
 	why, step := j.form(c, busy)
-	if at := j.GetRestoredNs(); at != 0 && c.file.Ctime <= at && (step == decode || why == tooFullToDecode) {
+	if at := j.GetRestoredNs(); at != 0 && c.file.IdleSince() <= at && (step == decode || why == tooFullToDecode) {
 		return restored, leave
 	}
 	if (why == done || why == small) && busy == done && r.Coded == nil && r.Replication < j.GetReplication() {

@@ -525,7 +525,7 @@ func (r *restorer) inode(id dfs.InodeID, n *namespace.Inode) {
 		n.Mtime, n.Ctime = r.Now.UnixNano(), r.Now.UnixNano()
 	}
 	if r.modified[id] { // its time in the backup belongs to other bytes
-		n.Mtime, n.Ctime, n.Version = r.Now.UnixNano(), r.Now.UnixNano(), max(n.Version, r.since)
+		n.Mtime, n.Ctime, n.ActiveAt, n.Version = r.Now.UnixNano(), r.Now.UnixNano(), 0, max(n.Version, r.since)
 	}
 	if c := r.truncated[id]; c != nil {
 		r.shrunk += n.Length - c.length

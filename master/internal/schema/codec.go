@@ -235,7 +235,7 @@ func inodeProto(n *namespace.Inode) *dfsv1.Inode {
 		BehindSession: uint64(n.DelegatedTo), BehindNumber: uint64(n.DelegationIndex), FencedAt: uint64(n.FencedAt), Awaits: n.Awaits,
 		Acl: bytesOf(n.ACL), DefaultAcl: bytesOf(n.DefaultACL), Flags: uint32(n.Flags), Guarded: n.Guarded, Home: uint64(n.Home),
 		DatedAt: uint64(n.DatedAt), TimeSet: n.TimeSet, WritesWatched: n.WritesWatched, Unclosed: n.Unclosed, MovedNs: n.MovedAt,
-		Shared: n.Shared, RestoredIn: uint64(n.RestoredIn),
+		Shared: n.Shared, RestoredIn: uint64(n.RestoredIn), ActiveNs: n.ActiveAt,
 	}
 	if n.Moves != nil {
 		m.PlacedAt = uint64(n.Moves.PlacedAt)
@@ -261,7 +261,7 @@ func inodeOf(m *dfsv1.Inode) *namespace.Inode {
 		Home: dfs.InodeID(m.GetHome()), RestoredIn: dfs.InodeID(m.GetRestoredIn()), Moves: movesOf(m),
 		DatedAt: dfs.Index(m.GetDatedAt()), TimeSet: m.GetTimeSet(), WritesWatched: m.GetWritesWatched(), Unclosed: m.GetUnclosed(),
 		Shared:  m.GetShared(),
-		MovedAt: m.GetMovedNs(),
+		MovedAt: m.GetMovedNs(), ActiveAt: m.GetActiveNs(),
 	}
 }
 

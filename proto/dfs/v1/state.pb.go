@@ -135,7 +135,10 @@ type Inode struct {
 	Shared bool `protobuf:"varint,45,opt,name=shared,proto3" json:"shared,omitempty"`
 	// From apply level 23, for all but directories: the mirror's copy or demoted directory below which the last restore found
 	// a name of the file. It means nothing once the names have been counted.
-	RestoredIn    uint64 `protobuf:"varint,46,opt,name=restored_in,json=restoredIn,proto3" json:"restored_in,omitempty"`
+	RestoredIn uint64 `protobuf:"varint,46,opt,name=restored_in,json=restoredIn,proto3" json:"restored_in,omitempty"`
+	// From apply level 31, for a regular file: ctime_ns as it was before the latest links, unlinks and changes of times, or
+	// 0 if the last change was of another kind. Storage policies count the idle time from it.
+	ActiveNs      int64 `protobuf:"varint,47,opt,name=active_ns,json=activeNs,proto3" json:"active_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -453,6 +456,13 @@ func (x *Inode) GetShared() bool {
 func (x *Inode) GetRestoredIn() uint64 {
 	if x != nil {
 		return x.RestoredIn
+	}
+	return 0
+}
+
+func (x *Inode) GetActiveNs() int64 {
+	if x != nil {
+		return x.ActiveNs
 	}
 	return 0
 }
@@ -3932,7 +3942,7 @@ var File_dfs_v1_state_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x13dfs/v1/mirror.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\"\xf6\b\n" +
+	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x13dfs/v1/mirror.proto\x1a\x13dfs/v1/policy.proto\x1a\x12dfs/v1/quota.proto\"\x93\t\n" +
 	"\x05Inode\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -3979,7 +3989,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\bmoved_ns\x18, \x01(\x03R\amovedNs\x12\x16\n" +
 	"\x06shared\x18- \x01(\bR\x06shared\x12\x1f\n" +
 	"\vrestored_in\x18. \x01(\x04R\n" +
-	"restoredIn\"W\n" +
+	"restoredIn\x12\x1b\n" +
+	"\tactive_ns\x18/ \x01(\x03R\bactiveNs\"W\n" +
 	"\rSnapshotRange\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +
