@@ -41,7 +41,7 @@ type Config struct {
 	// Identity encrypts connections and authenticates this server. The disks are formatted with its
 	// id. If it is nil, connections are unencrypted.
 	Identity *auth.Holder
-	// Insecure also accepts unencrypted connections, which may call every method.
+	// Insecure also accepts unencrypted connections, as a cluster without certificates does.
 	Insecure bool
 	// LocalSocket is the path of the unix socket that passes log descriptors to local readers,
 	// which must have read access to the disks anyway; empty: none. If the server cannot create the

@@ -369,8 +369,8 @@ func (h *heartbeat) handleReply(reply *dfsv1.HeartbeatReply) error {
 	s.powerFailedAt.Raise(reply.GetPowerFailedAt())
 	if s.guard != nil {
 		s.learnAdmissions(reply)
-		s.learnPermitKeys(reply)
 	}
+	s.learnPermitKeys(reply)
 	lease := time.Duration(reply.GetServingLeaseMs()) * time.Millisecond
 	if lease > 0 {
 		s.serving.grant(b.sentAt, lease, !h.granted)

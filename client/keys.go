@@ -273,6 +273,14 @@ func (g Gateway) As(k Key, groups []uint32) (*Client, Caller) {
 	return c, who
 }
 
+// AsUser is Client.As for a user whom the gateway has identified without a key. The leader does not
+// take that user for an administrator, even if the gateway is one.
+func (g Gateway) AsUser(who Caller) *Client {
+	c := g.c.As(who)
+	c.caller.Unprivileged = true
+	return c
+}
+
 // MakeToken creates a token from a key or a code. A code is consumed.
 func (g Gateway) MakeToken(ctx context.Context, of Proof, name string, life time.Duration) (_ Key, token string, _ error) {
 	if refusal := of.malformed(); refusal != "" {

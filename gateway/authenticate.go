@@ -12,7 +12,6 @@ import (
 	"dfs/client"
 	"dfs/gateway/frontend"
 	"dfs/gateway/webhdfs"
-	"dfs/internal/auth"
 )
 
 // This file authenticates requests. A principal that has presented a key comes with a credential,
@@ -48,19 +47,6 @@ func (refused *refusal) headers(w http.ResponseWriter, to audience) {
 	}
 }
 
-// trusts reports whether the gateway accepts a request's claimed identity without proof. It does so
-// if the cluster trusts every local program anyway, and the request comes directly from one. A Host
-// that is not loopback indicates DNS rebinding by a website, or a proxy.
-func (g *Gateway) trusts(r *http.Request) bool {
-	for _, passedOn := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"} {
-		if r.Header.Get(passedOn) != "" {
-			return false
-		}
-	}
-	proxied := !r.ProtoAtLeast(1, 1) // nginx proxies with HTTP/1.0 by default
-	return g.insecure && g.public == nil && !proxied && isLoopback((&url.URL{Host: r.Host}).Hostname())
-}
-
 // trustedPrincipal returns the principal for an identity that needs no proof.
 func (g *Gateway) trustedPrincipal(who client.Caller) *frontend.Principal {
 	return &frontend.Principal{FS: g.cfg.Cluster.As(who), User: who, Scope: fmt.Sprint(who.UID, who.GID, who.Groups), Path: "/"}
@@ -70,10 +56,7 @@ func (g *Gateway) trustedPrincipal(who client.Caller) *frontend.Principal {
 func (g *Gateway) authenticateBrowser(r *http.Request) (*frontend.Principal, *credential, *refusal) {
 	cookie, err := r.Cookie(g.cookie(r).Name)
 	if err != nil {
-		if g.trusts(r) {
-			return g.trustedPrincipal(g.cfg.Self), nil, nil
-		}
-		return nil, nil, unauthorized("")
+		return g.withoutSignIn(r, "")
 	}
 	cred, refused := g.credentialOf(r, client.TokenProof(cookie.Value), client.KindToken)
 	if refused != nil && refused.status == http.StatusServiceUnavailable {
@@ -95,13 +78,20 @@ func (g *Gateway) authenticateBrowser(r *http.Request) (*frontend.Principal, *cr
 			return nil, nil, refused
 		}
 		return v, cred, nil
-	case refused.status != http.StatusUnauthorized:
-	case g.trusts(r):
-		return g.trustedPrincipal(g.cfg.Self), nil, nil
-	default:
-		refused.why = "Your sign-in has expired or was revoked."
+	case refused.status == http.StatusUnauthorized:
+		return g.withoutSignIn(r, "Your sign-in has expired or was revoked.")
 	}
 	return nil, nil, refused
+}
+
+// withoutSignIn identifies a browser by its local user, or refuses it with the given reason.
+func (g *Gateway) withoutSignIn(r *http.Request, why string) (*frontend.Principal, *credential, *refusal) {
+	uid, ok := g.localUser(r)
+	if !ok {
+		return nil, nil, unauthorized("%s", why)
+	}
+	v, refused := g.localBrowser(uid)
+	return v, nil, refused
 }
 
 func proxyInBrowser() *refusal {
@@ -126,10 +116,11 @@ func (g *Gateway) authenticateProgram(r *http.Request) (*frontend.Principal, *cr
 	case strings.EqualFold(scheme, "Bearer"):
 	case delegation != "":
 		proof = client.TokenProof(webhdfs.Token(delegation))
-	case g.trusts(r):
-		v, refused := g.namedPrincipal(claimedUser(params))
-		return v, nil, refused
 	default:
+		if uid, ok := g.localUser(r); ok {
+			v, refused := g.localProgram(uid, params)
+			return v, nil, refused
+		}
 		return nil, nil, unauthorized("authentication required: send a key ('dfs key new') as the HTTP Basic user and password, or a token ('dfs key token') in the delegation parameter; user.name alone is not accepted")
 	}
 	cred, refused := g.credentialOf(r, proof, kind)
@@ -167,13 +158,22 @@ func (g *Gateway) keyPrincipal(cred *credential, proof client.Proof, doas string
 	if refused != nil {
 		return nil, refused
 	}
-	if doas != "" {
-		if uid, known := g.cfg.Names.UID(doas); !known || uid != v.User.UID {
-			return nil, impersonationRefusal(g.cfg.Names.User(v.User.UID), doas, "this requires a proxy key, which an administrator creates with 'dfs key new --uids'")
-		}
+	if refused := g.checkDoAs(v.User.UID, doas); refused != nil {
+		return nil, refused
 	}
 	v.Tokens = tokens{g, proof, cred.key}
 	return v, nil
+}
+
+// checkDoAs refuses a doas parameter that names another user than uid.
+func (g *Gateway) checkDoAs(uid uint32, doas string) *refusal {
+	if doas == "" {
+		return nil
+	}
+	if named, known := g.cfg.Names.UID(doas); !known || named != uid {
+		return impersonationRefusal(g.cfg.Names.User(uid), doas, "this requires a proxy key, which an administrator creates with 'dfs key new --uids'")
+	}
+	return nil
 }
 
 // proxyPrincipal returns the principal of one of a proxy key's users. It cannot get tokens: a
@@ -199,26 +199,6 @@ func (g *Gateway) proxyPrincipal(cred *credential, params url.Values) (*frontend
 // impersonationRefusal refuses to act for another user, with the message that HDFS uses.
 func impersonationRefusal(asker, other, why string) *refusal {
 	return &refusal{http.StatusForbidden, fmt.Sprintf("User: %s is not allowed to impersonate %.100q: %s", asker, other, why)}
-}
-
-// namedPrincipal returns the principal of a program that only states its user name. Without a name,
-// the user is "nobody", the equivalent of dr.who in HDFS.
-func (g *Gateway) namedPrincipal(name string) (*frontend.Principal, *refusal) {
-	who := client.Caller{UID: auth.Nobody, GID: auth.Nobody}
-	if name != "" {
-		var ok bool
-		if who.UID, ok = g.cfg.Names.UID(name); !ok {
-			return nil, unauthorized("user.name %.100q does not exist on the gateway's machine: use an existing user name or a numeric uid", name)
-		}
-		groups, err := g.cfg.Names.Groups(who.UID)
-		if err != nil {
-			return nil, refusalOf(err)
-		}
-		if len(groups) > 0 {
-			who.GID, who.Groups = groups[0], groups[1:]
-		}
-	}
-	return g.trustedPrincipal(who), nil
 }
 
 // credentialOf returns the credential for a proof, which must be of the given kind. A key's secret

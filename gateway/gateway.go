@@ -49,7 +49,8 @@ type Config struct {
 	S3 S3
 	// S3Web has the settings of that endpoint for web applications.
 	S3Web S3Web
-	// Self is the user as which the pages access files if the cluster has no certificates.
+	// Self is the user as which the pages access files for root and the gateway's own user, if the
+	// cluster has no certificates.
 	Self client.Caller
 	// Names resolves user and group names. If it is nil, the gateway uses this machine's accounts.
 	Names *accounts.Names
@@ -65,8 +66,8 @@ type Config struct {
 type Gateway struct {
 	cfg    Config
 	public *url.URL // nil without Config.URL
-	// insecure means that the cluster has no certificates, so any local program can already act as
-	// any user.
+	// insecure means that the cluster has no certificates, so the kernel names the user of a
+	// request without a key.
 	insecure bool
 
 	pages       *web.FrontEnd
@@ -154,7 +155,7 @@ func (g *Gateway) newServer(h http.Handler) *http.Server {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true) // each transfer gets its own connection and buffers
 	return &http.Server{
-		Handler: h, Protocols: &protocols, MaxHeaderBytes: 64 << 10, DisableGeneralOptionsHandler: true,
+		Handler: h, ConnContext: withConnUser, Protocols: &protocols, MaxHeaderBytes: 64 << 10, DisableGeneralOptionsHandler: true,
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, WriteTimeout: 10 * time.Minute, IdleTimeout: 2 * time.Minute, // transfers extend these
 		ErrorLog: g.cfg.Logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}), // unauthenticated peers cause most of these
 	}
@@ -209,6 +210,9 @@ func (g *Gateway) Start(ctx context.Context) error {
 // open does the steps of Start that can fail.
 func (g *Gateway) open(ctx context.Context) (err error) {
 	var lc net.ListenConfig
+	if g.insecure {
+		lc.SetMultipathTCP(false) // A connection could outlive the socket that names its user.
+	}
 	if g.listener, err = hosts.Try(ctx, lc.Listen, "tcp", g.cfg.Listen); err != nil {
 		return fmt.Errorf("%w; set listen to another address", err)
 	}

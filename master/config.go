@@ -54,7 +54,7 @@ type Config struct {
 	// KeyDir holds the key of the cluster's CA. If it is set, connections are encrypted and the
 	// addresses need not be loopback ones. [none: connections are unencrypted]
 	KeyDir string
-	// Insecure also accepts unencrypted connections, which may call every method.
+	// Insecure also accepts unencrypted connections, as a cluster without certificates does.
 	Insecure bool
 
 	// AuditLog is a file that gets a line for each namespace call (docs/design/security.md). The

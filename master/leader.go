@@ -2,8 +2,10 @@ package master
 
 import (
 	"context"
+	"crypto/rand"
 	"time"
 
+	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/vfs"
 	"dfs/master/admin"
@@ -113,7 +115,8 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if err != nil {
 		return nil, err
 	}
-	if l.replicas, err = replicas.New(ctx, m.replicasConfig(l.Term, values, admissions), l.Term); err != nil {
+	permits := m.permits()
+	if l.replicas, err = replicas.New(ctx, m.replicasConfig(l.Term, values, permits, admissions), l.Term); err != nil {
 		return nil, err
 	}
 	l.access = access.NewPublisher(l.Term, access.Config{
@@ -121,7 +124,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	})
 	l.members = members.New(l.Term, m.authority, l.replicas, m.cfg.Deployment)
 	l.keys = keys.New(l.Term, m.authority, m.dir.KeySeed, m.cfg.Insecure)
-	l.authz = authz.New(l.Term, m.authority, l.sessions, l.keys)
+	l.authz = authz.New(l.Term, permits, l.sessions, l.keys)
 	l.meta, err = meta.New(l.Term, meta.Config{
 		Replicas: l.replicas, Sessions: l.sessions, Authorizer: l.authz, Intents: m.intents, Audit: m.audit,
 		SessionTTL: m.cfg.SessionTTL, Recalled: prior.Recalled, ReplicationChanged: func(id dfs.InodeID) { l.policies.ReplicationChanged(id) },
@@ -194,12 +197,26 @@ func (l *leader) close() {
 	l.FSM.Watch(nil)
 }
 
-// replicasConfig returns the configuration for package replicas.
-func (m *Master) replicasConfig(t *term.Term, values settings.Values, admissions func() *[]*dfsv1.Admission) replicaenv.Config {
-	c := &m.cfg
-	var permits chunkcalls.Permits
+// permits returns the issuer of a term's permits.
+func (m *Master) permits() *auth.Permits {
 	if m.authority != nil {
-		permits = pki.PermitIssuer{Authority: m.authority, Now: t.Now}
+		return m.authority.Permits
+	}
+	seed, err := m.dir.KeySeed()
+	if err != nil { // A master with a full disk must still lead.
+		m.log.Warn("no key seed; other users than the servers' must mount again after the next change of leader", "error", err)
+		seed = []byte(rand.Text())
+	}
+	return auth.PermitsFromSeed(seed)
+}
+
+// replicasConfig returns the configuration for package replicas.
+func (m *Master) replicasConfig(t *term.Term, values settings.Values, signer *auth.Permits, admissions func() *[]*dfsv1.Admission) replicaenv.Config {
+	c := &m.cfg
+	issuer := pki.PermitIssuer{Permits: signer, Now: t.Now}
+	var permits chunkcalls.Permits = issuer
+	if m.authority == nil {
+		permits = pki.LocalIssuer{PermitIssuer: issuer}
 	}
 	return replicaenv.Config{
 		Config: cluster.Config{

@@ -52,6 +52,9 @@ func (m *Conn) learn(reply any) {
 	if r, ok := reply.(interface{ GetMasters() []string }); ok {
 		m.leader.Learn(r.GetMasters())
 	}
+	if r, ok := reply.(interface{ GetLocalUsers() string }); ok {
+		m.login.learnLocalUsers(r.GetLocalUsers())
+	}
 }
 
 // markFailed tells the resolver that the chosen master failed a call, so that the next attempt goes

@@ -3,6 +3,7 @@ package masters
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"dfs/internal/auth"
@@ -21,6 +22,8 @@ type login struct {
 	// waitForNext is set once the leader has accepted the certificate. After the first refusal the
 	// client then waits for a new one, which 'dfs login' stores just after revoking the old.
 	waitForNext bool // guarded by looking
+
+	local atomic.Pointer[auth.Users] // without a certificate: the limits that the leader has reported
 }
 
 // loginTimeout is how long a client waits for the new certificate.
@@ -28,10 +31,20 @@ const loginTimeout = 5 * time.Second
 
 // users returns the users for which the client may act, and its restrictions.
 func (l *login) users() auth.Users {
-	if l.m.cfg.Member == nil {
-		return auth.Users{}
+	if l.m.cfg.Member != nil {
+		return l.m.cfg.Member.Holder.Users()
 	}
-	return l.m.cfg.Member.Holder.Users()
+	if users := l.local.Load(); users != nil {
+		return *users
+	}
+	return auth.Users{}
+}
+
+// learnLocalUsers records the limits in a reply. Both calls of Reach return them.
+func (l *login) learnLocalUsers(text string) {
+	if users, err := auth.ParseUsers(text); err == nil { // The leader enforces them in any case.
+		l.local.Store(&users)
+	}
 }
 
 // held returns a comparable value that identifies the current certificate.

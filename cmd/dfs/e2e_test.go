@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -52,9 +53,10 @@ func TestMain(m *testing.M) {
 
 // world is a directory with a configuration of its own.
 type world struct {
-	t   *testing.T
-	dir string
-	env []string
+	t       *testing.T
+	dir     string
+	env     []string
+	program string // a copy of the test binary, or empty
 }
 
 func newWorld(t *testing.T) *world {
@@ -75,7 +77,7 @@ func (w *world) command(ctx context.Context, args ...string) *exec.Cmd {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	cmd := exec.CommandContext(ctx, self, args...)
+	cmd := exec.CommandContext(ctx, cmp.Or(w.program, self), args...)
 	cmd.Dir, cmd.Env = w.dir, w.env
 	return cmd
 }

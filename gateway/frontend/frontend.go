@@ -30,7 +30,7 @@ type Principal struct {
 	// Scope is equal for principals with the same access.
 	Scope string
 	// Key is the id of the key or sign-in that the request presented. It is empty if the cluster
-	// has no certificates and the gateway trusts the claimed user.
+	// has no certificates and the request comes from a local user.
 	Key      string
 	Path     string // the subtree to which the user is confined; "/" means no limit
 	ReadOnly bool

@@ -46,7 +46,7 @@ func (q *request) clients(string) {
 	defer cancel()
 	page := clientsPage{Path: cmp.Or(q.r.URL.Query().Get("path"), "/")}
 	err := client.ErrPermission
-	if q.isRoot() { // Without certificates, the leader takes every caller for an administrator.
+	if q.isRoot() { // Without certificates, the leader takes the gateway for an administrator.
 		err = q.listClients(ctx, &page)
 	}
 	switch {

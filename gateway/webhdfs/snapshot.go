@@ -52,8 +52,8 @@ func (q *request) checkSnapshotChange(ctx context.Context, name string) error {
 }
 
 // checkOwner applies the rules for users who are not administrators, in a cluster without
-// certificates. Its master takes every caller for one. name is the snapshot to change, or "" to
-// take one.
+// certificates. Its master takes every user whom a trusted program names for one. name is the
+// snapshot to change, or "" to take one.
 func (q *request) checkOwner(ctx context.Context, name string) error {
 	if q.Key != "" || q.User.UID == 0 {
 		return nil

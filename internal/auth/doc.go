@@ -17,6 +17,8 @@
 // because a joining machine has no certificate yet. Guard checks each call instead, and its error
 // tells the peer why the call was refused.
 //
+// Without TLS, the kernel names the user of a connection (Guard.GreetPlain).
+//
 // # Methods
 //
 // The table of package method lists the roles that may call each method. A server does not start if

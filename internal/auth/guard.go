@@ -22,7 +22,8 @@ type Peer struct {
 	Member      string    // the identity as text
 	Users       Users     // the users for which the peer may act, and its limits
 	Admitted    Admission // the admitted member; for a machine's user, the machine
-	Plain       bool      // the connection is not encrypted
+	Plain       bool      // the connection is not encrypted, and the peer has no identity and no limits
+	Local       bool      // the connection is not encrypted, and the kernel has named an untrusted user
 	machineUser bool      // the certificate is a one-day one that a machine obtained for a user
 	refusal     error     // why the certificate is invalid; nil: it is valid between from and until
 	from        time.Time
@@ -41,8 +42,8 @@ func PeerNamed(member string) (*Peer, error) {
 }
 
 // Limited reports whether the peer is restricted to some users, to reading, or to a subtree. Such a
-// peer needs a permit to name an inode or chunk by number. A nil Peer, as in a cluster without
-// certificates, is not limited.
+// peer needs a permit to name an inode or chunk by number. A nil Peer, as in the leader's own
+// jobs, is not limited.
 func (p *Peer) Limited() bool { return p != nil && p.Users.Limited() }
 
 // IsProvisioner reports whether the peer may manage the quotas, snapshots and members of its
@@ -66,12 +67,12 @@ func (p *Peer) Holder() string {
 	return p.Member + "#" + url.PathEscape(p.Users.Path)
 }
 
-// Guard authorizes calls by the table of methods. It is the rpc.Guard of a server that has a
-// Holder, and is safe for concurrent use.
+// Guard authorizes calls by the table of methods. It is the rpc.Guard of a server, and is safe for
+// concurrent use.
 type Guard struct {
-	holder *Holder
-	// plain lets unencrypted connections call every method, as in releases without certificates.
-	// The server can then listen on loopback addresses only.
+	holder *Holder // nil if the server has no certificate
+	// plain admits unencrypted connections, by the user whom the kernel names. The server can then
+	// listen on loopback addresses only.
 	plain bool
 	least atomic.Pointer[map[Admission]uint64]
 
@@ -85,8 +86,8 @@ type Admission struct {
 	Name string
 }
 
-// NewGuard returns the Guard for a holder's server. With plain, unencrypted connections may call
-// every method.
+// NewGuard returns the Guard for a holder's server. With plain, it also admits local users
+// without TLS (GreetPlain).
 func NewGuard(h *Holder, plain bool) *Guard {
 	return &Guard{holder: h, plain: plain, conns: map[*Peer]func(){}}
 }
@@ -105,7 +106,7 @@ func (g *Guard) Expel(least map[Admission]uint64) {
 	}
 }
 
-// Greet identifies the peer of a new connection. It returns a *Peer.
+// Greet identifies the peer of a new TLS connection. It returns a *Peer.
 func (g *Guard) Greet(state *tls.ConnectionState, end func()) any {
 	p := g.identify(state)
 	g.mu.Lock()
@@ -182,6 +183,10 @@ func (g *Guard) Admit(who any, method string) error {
 		return err
 	}
 	if !slices.Contains(roles, p.Identity.Role) && !(p.IsProvisioner() && slices.Contains(roles, Provisioners)) {
+		if p.Local {
+			return dfserr.Errorf(dfserr.ErrNoAccess,
+				"user %d is not allowed to do this: in a cluster without TLS, only root and the user who runs the servers are", p.Users.First)
+		}
 		if slices.Equal(roles, []Role{Admin}) || slices.Equal(roles, []Role{Admin, Provisioners}) {
 			return dfserr.Errorf(dfserr.ErrNoAccess,
 				"%s %s is not allowed to do this: log in as an administrator, with a token from 'dfs admin token admin NAME'",
@@ -206,7 +211,7 @@ func (g *Guard) Open(method string) bool {
 
 // admitted returns an error if the certificate's admission was revoked or superseded.
 func (g *Guard) admitted(p *Peer) error {
-	if least := g.least.Load(); least != nil && p.Identity.Admission < (*least)[p.Admitted] {
+	if least := g.least.Load(); least != nil && !p.Local && p.Identity.Admission < (*least)[p.Admitted] {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s was expelled, or has joined again with another certificate: %s",
 			p.Admitted.Role, p.Admitted.Name, p.Admitted.newToken())
 	}
@@ -222,11 +227,13 @@ func (a Admission) newToken() string {
 	return fmt.Sprintf("ask an administrator for a new token ('%s')", command)
 }
 
-// known returns an error unless the peer has shown a certificate that is valid at now.
+// known returns an error unless the peer is a local user, or has shown a certificate that is valid
+// at now.
 func (p *Peer) known(now time.Time) error {
 	switch i := p.Identity; {
 	case p.refusal != nil:
 		return p.refusal
+	case p.Local:
 	case now.After(p.until) && p.machineUser:
 		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of a user of %s %s expired on %s: %s",
 			p.Admitted.Role, p.Admitted.Name, p.until.Format(time.DateTime), askMachine)
@@ -266,7 +273,7 @@ const renewalGrace = 90 * 24 * time.Hour
 func (g *Guard) Renews(who any) (Identity, error) {
 	p, _ := who.(*Peer)
 	switch now := time.Now(); {
-	case p == nil || p.Plain:
+	case !p.HasCertificate():
 		return Identity{}, dfserr.Errorf(dfserr.ErrNoAccess, "only a caller that has a certificate can renew it")
 	case p.refusal != nil:
 		return Identity{}, p.refusal

@@ -114,8 +114,8 @@ func IsLoopback(addr string) bool {
 }
 
 // CheckListenAddr returns nil when addr ("host:port") may be listened on: only loopback addresses
-// and "localhost", because connections are neither encrypted nor authenticated. The error wraps
-// ErrInvalid and names addr.
+// and "localhost", because connections are not encrypted, and only the kernel can name their users.
+// The error wraps ErrInvalid and names addr.
 func CheckListenAddr(addr string) error {
 	if err := CheckListenAddrForTLS(addr); err != nil {
 		return err

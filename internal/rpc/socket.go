@@ -36,6 +36,9 @@ func newSocket(conn net.Conn) net.Conn {
 	return &socket{conn, raw}
 }
 
+// SyscallConn implements syscall.Conn.
+func (s *socket) SyscallConn() (syscall.RawConn, error) { return s.raw, nil }
+
 func (s *socket) Read(p []byte) (n int, err error) {
 	if len(p) == 0 {
 		return 0, nil

@@ -20,9 +20,9 @@ import (
 func TCP() Network { return tcpNetwork{} }
 
 // ServerTCP is TCP for a server's process. Its listeners use SpareDescriptors, and take any address
-// if the server encrypts.
+// if the server encrypts. Otherwise it connects only to programs of its own user and root.
 func ServerTCP(encrypts bool, log hclog.Logger) Network {
-	return tcpNetwork{anywhere: encrypts, log: log}
+	return tcpNetwork{anywhere: encrypts, checksServers: !encrypts, log: log}
 }
 
 // ForBulk returns n for transfers that would have to start again if their connection broke. Its TCP
@@ -48,6 +48,7 @@ func ForPeers(n Network) Network {
 
 type tcpNetwork struct {
 	anywhere, bulk bool
+	checksServers  bool
 	log            hclog.Logger // set by ServerTCP
 }
 
@@ -98,6 +99,11 @@ func (n tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		d.Control = setUserTimeout(DataPingTimeout)
 	}
 	conn, err := hosts.Try(ctx, d.DialContext, "tcp", addr)
+	if err == nil && n.checksServers {
+		if err := checkServer(conn); err != nil {
+			return nil, errors.Join(err, conn.Close())
+		}
+	}
 	if err == nil {
 		return newSocket(conn), nil
 	}

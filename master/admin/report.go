@@ -204,7 +204,11 @@ func (a *Service) StatFs(ctx context.Context, r *dfsv1.StatFsRequest) (*dfsv1.St
 	}
 	defer v.Close()
 	reply, err := a.totals(v)
-	if err == nil && r.GetRef() != nil {
+	if err != nil {
+		return nil, err
+	}
+	reply.LocalUsers = pki.PeerOf(ctx).LocalUsers()
+	if r.GetRef() != nil {
 		reply.Quota, err = v.TightestQuota(fsm.CallerOf(r.GetCaller()), fsm.RefOf(r.GetRef()))
 	}
 	if err == nil && r.GetRef() != nil && r.GetListsQuotas() {

@@ -36,7 +36,7 @@ func (l *Log) Call(ctx context.Context, a rpc.Answered, authority *pki.Authority
 		e.Member = string(v.Identity.Role) + "/" + v.Identity.ID
 	}
 	claim.Callers(a.Request, func(c *dfsv1.Caller) { e.Key = c.GetKey()[:min(len(c.GetKey()), dfs.KeyIDLen)] })
-	if v != nil && a.Err != nil && !authority.Guard.Knows(v) {
+	if v != nil && a.Err != nil && !authority.Knows(v) {
 		if _, joins := a.Request.(*dfsv1.JoinRequest); joins || refused {
 			setOutcome(&e, a.Err)
 			l.unauthenticated.record(l, e)

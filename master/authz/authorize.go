@@ -23,14 +23,14 @@ import (
 // Authorizer checks requests during one term. It is safe for concurrent use.
 type Authorizer struct {
 	*term.Term
-	authority *pki.Authority // nil if connections are unencrypted
-	sessions  *session.Table
-	keys      *keys.Service
+	permits  *auth.Permits
+	sessions *session.Table
+	keys     *keys.Service
 }
 
 // New returns the authorizer for a term.
-func New(t *term.Term, authority *pki.Authority, sessions *session.Table, keys *keys.Service) *Authorizer {
-	return &Authorizer{Term: t, authority: authority, sessions: sessions, keys: keys}
+func New(t *term.Term, permits *auth.Permits, sessions *session.Table, keys *keys.Service) *Authorizer {
+	return &Authorizer{Term: t, permits: permits, sessions: sessions, keys: keys}
 }
 
 // CheckSessionOwner returns an error if a call names another member's session.
@@ -118,7 +118,7 @@ func (az *Authorizer) Authorize(ctx context.Context, req any) error {
 // checkPermit returns an error unless the reporter of a failed replica has a permit for the chunk
 // at that server.
 func (az *Authorizer) checkPermit(v *auth.Peer, r *dfsv1.ReportFailureRequest, write bool) error {
-	keys := az.authority.Permits.ChunkKeys(dfs.ServerID(r.GetServer()), az.Now())
+	keys := az.permits.ChunkKeys(dfs.ServerID(r.GetServer()), az.Now())
 	return auth.CheckChunk(keys, r.GetPermit(), v.Member, dfs.ChunkID(r.GetChunk()), write)
 }
 
@@ -145,8 +145,8 @@ func refuseChange(who string, req any) error {
 // inodePermitChecker returns a function that fails unless the member has a permit for each inode
 // that a request names. The function clears the permits, to keep them out of the log.
 func (az *Authorizer) inodePermitChecker(v *auth.Peer, session dfs.SessionID) func(req any) error {
-	permits := az.authority.Permits.Inodes(v.Holder())
-	before := sync.OnceValue(func() auth.InodePermits { return az.authority.Permits.InodesOfAdmission(v.Holder()) })
+	permits := az.permits.Inodes(v.Holder())
+	before := sync.OnceValue(func() auth.InodePermits { return az.permits.InodesOfAdmission(v.Holder()) })
 	reserved := sync.OnceValues(func() (func(dfs.InodeID) bool, error) { return az.ReservedInodes(session) })
 	return func(req any) error {
 		var unknown []dfs.InodeID
@@ -203,7 +203,7 @@ func (az *Authorizer) AuthorizeHandles(ctx context.Context, r *dfsv1.KeepAliveRe
 	if !v.Limited() || len(r.GetOpenInodes())+len(r.GetOpened()) == 0 {
 		return nil
 	}
-	session, permits := dfs.SessionID(r.GetSession()), az.authority.Permits.Inodes(v.Holder())
+	session, permits := dfs.SessionID(r.GetSession()), az.permits.Inodes(v.Holder())
 	own, err := az.ReservedInodes(session)
 	if err != nil {
 		return err
@@ -329,7 +329,7 @@ func (az *Authorizer) AddPermits(ctx context.Context, req, reply any) {
 	if !v.Limited() {
 		return
 	}
-	inodes := az.authority.Permits.Inodes(v.Holder())
+	inodes := az.permits.Inodes(v.Holder())
 	claim.Attrs(reply, func(a *dfsv1.Attr) {
 		a.Permit = inodes.InSnapshot(dfs.InodeID(a.GetInode()), dfs.Index(a.GetSnapshot()))
 	})
@@ -398,7 +398,7 @@ func (az *Authorizer) AddPermits(ctx context.Context, req, reply any) {
 	now := az.Now()
 	for _, c := range chunks {
 		for _, r := range c.GetReplicas() {
-			key := az.authority.Permits.ChunkKey(dfs.ServerID(r.GetServer()), now)
+			key := az.permits.ChunkKey(dfs.ServerID(r.GetServer()), now)
 			if asOf := dfs.Index(c.GetAsOf()); asOf != 0 {
 				r.Permit = key.SnapshotPermit(v.Member, dfs.ChunkID(c.GetChunk()), asOf)
 			} else {

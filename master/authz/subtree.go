@@ -101,7 +101,7 @@ func lockTarget(v *auth.Peer, req any) (limit string, id dfs.InodeID) {
 // releases send no permit for that, and are never confined to a subtree.
 func (az *Authorizer) mayAccess(v *auth.Peer, a *dfsv1.Access) bool {
 	id := dfs.InodeID(a.GetInode())
-	if v.Path() != "" && (a.GetPermit() != az.authority.Permits.Inodes(v.Holder()).Of(id) || az.checkWithin(v.Path(), id, false) != nil) {
+	if v.Path() != "" && (a.GetPermit() != az.permits.Inodes(v.Holder()).Of(id) || az.checkWithin(v.Path(), id, false) != nil) {
 		return false
 	}
 	return az.peerMay(v, id, namespace.Read)

@@ -121,7 +121,7 @@ func (s *Service) SetExpiry(ctx context.Context, r *dfsv1.SetExpiryRequest) (*df
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "%.100q cannot name a directory in %s", r.GetHome(), trash.Homes)
 	}
 	rule := &dfsv1.ExpiryRecord{Clauses: r.GetClauses(), Home: r.GetHome()}
-	if peer := pki.PeerOf(ctx); peer != nil && !peer.Plain {
+	if peer := pki.PeerOf(ctx); peer.HasCertificate() {
 		rule.Member, rule.Admission = dfs.MemberName(string(peer.Admitted.Role), peer.Admitted.Name), peer.Identity.Admission
 	}
 	cmd := &dfsv1.ExpiryCommand{Ref: r.GetRef(), Change: &dfsv1.ExpiryCommand_Rule{Rule: rule}}

@@ -44,7 +44,9 @@ func keyUserOf(ctx context.Context, c *dfsv1.Caller) (keyUser, error) {
 	}
 	u := keyUser{uid: c.GetUid(), gid: c.GetGid(), admin: true} // package authz has already mapped the caller
 	if v := pki.PeerOf(ctx); v != nil && !v.Plain {
-		u.may, u.member, u.admission = v.Users, dfs.MemberName(string(v.Admitted.Role), v.Admitted.Name), v.Identity.Admission
+		if u.may = v.Users; v.HasCertificate() {
+			u.member, u.admission = dfs.MemberName(string(v.Admitted.Role), v.Admitted.Name), v.Identity.Admission
+		}
 		u.may.Gateway, u.admin = false, v.Identity.Role == auth.Admin || u.uid == 0 && !v.Limited()
 	}
 	u.may.Path = string(c.GetWithin()) // the machine's, or deeper

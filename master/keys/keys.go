@@ -128,7 +128,10 @@ func (s *Service) usableKey(ctx context.Context, v *fsm.View, id string) (k Key,
 
 // CheckGateway returns an error unless the caller may check keys.
 func CheckGateway(ctx context.Context) error {
-	if v := pki.PeerOf(ctx); v != nil && !v.Plain && !v.Users.Gateway {
+	switch v := pki.PeerOf(ctx); {
+	case v.IsLocal():
+		return dfserr.Errorf(dfserr.ErrNoAccess, "the gateway of a cluster without TLS must run as root or as the user of its servers")
+	case v.HasCertificate() && !v.Users.Gateway:
 		return dfserr.Errorf(dfserr.ErrNoAccess,
 			"%s %s is not a gateway: log in with a token from 'dfs admin token client NAME --gateway'", v.Identity.Role, v.Identity.ID)
 	}

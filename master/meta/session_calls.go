@@ -50,6 +50,7 @@ func (s *Service) OpenSession(ctx context.Context, r *dfsv1.OpenSessionRequest) 
 	reply := &dfsv1.OpenSessionReply{
 		Session: res.GetSession(), TtlMs: s.sessionTTL.Milliseconds(), ClusterId: uint64(s.Cluster), Index: res.GetIndex(),
 		NearServer: uint64(near), NearRack: s.replicas.Fleet.Rack(near), Masters: s.MasterAddrs(), RestoredAt: s.replicas.RestoredAt,
+		LocalUsers: pki.PeerOf(ctx).LocalUsers(),
 	}
 	if near == 0 && r.GetRack() != "" {
 		if reply.RackServers = s.replicas.Fleet.InRack(r.GetRack()); len(reply.GetRackServers()) > 0 {
@@ -182,7 +183,8 @@ func (s *Service) renewSession(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRe
 		reply := &dfsv1.KeepAliveReply{
 			TtlMs: s.sessionTTL.Milliseconds(), RenewSlowly: sessions > dfs.ManySessions,
 			Number: req.GetNumber(), Refused: refused, Revoked: s.existing(refused), TimeNs: s.Now().UnixNano(), AsksNames: s.asksNames(),
-			PowerFailedAt: s.replicas.PowerFailedAt(), Speculates: true, Witnesses: s.Level >= fsm.LevelWitnesses && s.MultiMaster.Load(),
+			PowerFailedAt: s.replicas.PowerFailedAt(), Speculates: true,
+			Witnesses: s.Level >= fsm.LevelWitnesses && s.MultiMaster.Load() && !pki.PeerOf(stream.Context()).IsLocal(),
 		}
 		if now := s.MasterAddrs(); !slices.Equal(now, masters) {
 			reply.Masters, masters = now, now

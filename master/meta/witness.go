@@ -88,6 +88,9 @@ func changeNamesOf(r *dfsv1.WitnessRequest) *dfsv1.ChangeNamesRequest {
 // intentsOf checks a request, and converts it to one intent for its changes and one for each file.
 func intentsOf(ctx context.Context, log *intents.Log, state *fsm.FSM, r *dfsv1.WitnessRequest) ([]intents.Intent, error) {
 	id, peer := dfs.SessionID(r.GetSession()), pki.PeerOf(ctx)
+	if peer.IsLocal() { // A later leader could not tell its groups from its name.
+		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "witnessed intents of a user without a certificate")
+	}
 	if err := cmp.Or(checkSender(peer), checkChanges(changeNamesOf(r))); err != nil {
 		return nil, err
 	}
@@ -143,7 +146,7 @@ func sessionOf(state *fsm.FSM, id dfs.SessionID, peer *auth.Peer) (*dfsv1.Sessio
 	switch {
 	case err != nil:
 		return nil, err
-	case session == nil, peer != nil && !peer.Plain && session.GetMember() != "" && !auth.SamePerson(session.GetMember(), peer.Holder()):
+	case session == nil, peer != nil && !peer.Plain && !auth.MayUseSession(session.GetMember(), peer.Holder()):
 		return nil, dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", id)
 	}
 	return session, nil

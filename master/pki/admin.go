@@ -8,12 +8,12 @@ import (
 )
 
 // IsAdmin reports whether a call comes from an administrator, or from a gateway that acts for root
-// and may do so everywhere. In a cluster without certificates everybody is an administrator, as for
-// every other call.
+// and may do so everywhere. In a cluster without certificates, root and the servers' user are
+// administrators.
 func IsAdmin(ctx context.Context, c *dfsv1.Caller) bool {
 	peer := PeerOf(ctx)
 	switch {
-	case len(c.GetWithin()) > 0 || c.GetKey() != "" && c.GetUid() != 0:
+	case len(c.GetWithin()) > 0 || c.GetUnprivileged() || c.GetKey() != "" && c.GetUid() != 0:
 		return false
 	case peer == nil || peer.Plain || peer.Identity.Role == auth.Admin:
 		return true

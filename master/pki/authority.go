@@ -46,20 +46,28 @@ func (a *Authority) PoolOptions(o rpc.PoolOptions) rpc.PoolOptions {
 	return o
 }
 
-// ServerOptions adds the TLS settings and the guard for serving. A nil Authority adds nothing.
+// ServerOptions adds the TLS settings and the guard for serving. A nil Authority adds a guard for
+// local users.
 func (a *Authority) ServerOptions(o rpc.ServerOptions) rpc.ServerOptions {
-	if a != nil {
-		o.TLS, o.Guard = a.Holder.Server(), a.Guard
+	if o.Guard = a.guard(); a != nil {
+		o.TLS = a.Holder.Server()
 	}
 	return o
 }
 
+func (a *Authority) guard() *auth.Guard {
+	if a == nil {
+		return auth.NewLocalGuard()
+	}
+	return a.Guard
+}
+
+// Knows reports whether a peer is authenticated. a may be nil.
+func (a *Authority) Knows(peer *auth.Peer) bool { return a.guard().Knows(peer) }
+
 // Covers returns an error unless every method of the server is in the table of package method.
 func (a *Authority) Covers(s *rpc.Server) error {
-	if a == nil {
-		return nil
-	}
-	return a.Guard.Covers(s.GetServiceInfo())
+	return a.guard().Covers(s.GetServiceInfo())
 }
 
 // Config says where a master keeps the CA's key, and for whom its own certificate is.

@@ -9,7 +9,7 @@ import (
 	"dfs/internal/rpc"
 )
 
-// PeerOf returns the sender of a call, or nil in a cluster without certificates.
+// PeerOf returns the sender of a call, or nil for the master's own.
 func PeerOf(ctx context.Context) *auth.Peer {
 	v, _ := rpc.Caller(ctx).(*auth.Peer)
 	return v

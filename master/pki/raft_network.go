@@ -10,17 +10,28 @@ import (
 	"time"
 
 	"dfs/internal/auth"
+	"dfs/internal/localuser"
 	"dfs/internal/rpc"
 	"dfs/master/raftlog"
 )
 
 // RaftNetwork returns the network for Raft traffic. In a cluster with certificates it is encrypted
-// and accepts only masters.
+// and accepts only masters. Otherwise it accepts only the master's user and root.
 func (a *Authority) RaftNetwork(n rpc.Network) raftlog.Network {
 	if a == nil {
-		return n
+		return plainNetwork{n}
 	}
 	return tlsNetwork{n, a}
+}
+
+type plainNetwork struct{ rpc.Network }
+
+func (p plainNetwork) Listen(ctx context.Context, addr string) (net.Listener, error) {
+	ln, err := p.Network.Listen(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return localuser.TrustedOnly(ln), nil
 }
 
 type tlsNetwork struct {

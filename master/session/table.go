@@ -200,7 +200,7 @@ func (t *Table) BelongsTo(id dfs.SessionID, member string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
-	return s == nil || s.member == "" || auth.SamePerson(s.member, member)
+	return s == nil || auth.MayUseSession(s.member, member)
 }
 
 // MemberOf returns a session's owner, or "" if it has none or is unknown.

@@ -55,7 +55,7 @@ type Permits interface {
 // Caller makes the leader's calls to chunkservers. It is safe for concurrent use.
 type Caller struct {
 	pool     *rpc.Pool
-	permits  Permits // nil in a cluster without certificates
+	permits  Permits // may be nil
 	fleet    *fleet.Fleet
 	records  *records.Store
 	settings func() *settings.Values

@@ -46,8 +46,7 @@ type Config struct {
 	// Admissions returns the list that tells chunkservers which certificates are valid. It returns
 	// another pointer whenever the list has changed.
 	Admissions func() *[]*dfsv1.Admission
-	// Permits signs this master's statements for chunkservers. It is nil in a cluster without
-	// certificates.
+	// Permits signs this master's statements for chunkservers. Tests may leave it nil.
 	Permits chunkcalls.Permits
 	// Masters returns the addresses of all masters, or nil if there is only one.
 	Masters func() []string

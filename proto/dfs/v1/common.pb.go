@@ -34,7 +34,8 @@ type Caller struct {
 	// The subtree to which the request is confined, as a path from the root. Empty means no confinement. The master
 	// narrows it to the member's subtree. From apply level 10.
 	Within        []byte `protobuf:"bytes,5,opt,name=within,proto3" json:"within,omitempty"`
-	Key           string `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"` // id of the key on whose behalf a gateway makes the request
+	Key           string `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`                    // id of the key on whose behalf a gateway makes the request
+	Unprivileged  bool   `protobuf:"varint,7,opt,name=unprivileged,proto3" json:"unprivileged,omitempty"` // The user has no key, and does not share the administrator's role of the gateway.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -109,6 +110,13 @@ func (x *Caller) GetKey() string {
 		return x.Key
 	}
 	return ""
+}
+
+func (x *Caller) GetUnprivileged() bool {
+	if x != nil {
+		return x.Unprivileged
+	}
+	return false
 }
 
 // Capabilities holds a process's capabilities and the inode owners to which they apply (docs/design/security.md).
@@ -1311,14 +1319,15 @@ var File_dfs_v1_common_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_common_proto_rawDesc = "" +
 	"\n" +
-	"\x13dfs/v1/common.proto\x12\x06dfs.v1\"\xa8\x01\n" +
+	"\x13dfs/v1/common.proto\x12\x06dfs.v1\"\xcc\x01\n" +
 	"\x06Caller\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\x12\x16\n" +
 	"\x06groups\x18\x03 \x03(\rR\x06groups\x128\n" +
 	"\fcapabilities\x18\x04 \x01(\v2\x14.dfs.v1.CapabilitiesR\fcapabilities\x12\x16\n" +
 	"\x06within\x18\x05 \x01(\fR\x06within\x12\x10\n" +
-	"\x03key\x18\x06 \x01(\tR\x03key\"\x97\x01\n" +
+	"\x03key\x18\x06 \x01(\tR\x03key\x12\"\n" +
+	"\funprivileged\x18\a \x01(\bR\funprivileged\"\x97\x01\n" +
 	"\fCapabilities\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12%\n" +
 	"\x05users\x18\x02 \x03(\v2\x0f.dfs.v1.IDRangeR\x05users\x12'\n" +

@@ -35,7 +35,7 @@ type Master struct {
 	Masters         []string     `toml:"masters" address:"others" empty:"allowed" usage:"host:port of other masters, which this master contacts to join the cluster"`
 	Deployment      string       `toml:"deployment" empty:"allowed" usage:"deployment id that 'dfs relocate' assigned, which must be the same on all servers; empty if the cluster was never relocated"`
 	TLSDir          string       `toml:"tls_dir" empty:"allowed" usage:"directory with the key of the cluster's certificate authority; if empty, connections are not encrypted"`
-	Insecure        string       `toml:"insecure" choice:"on or off" usage:"on or off: also accept unencrypted connections without authentication; it requires a loopback listen address"`
+	Insecure        string       `toml:"insecure" choice:"on or off" usage:"on or off: also accept unencrypted connections of local users, as a cluster without TLS does; it requires a loopback listen address"`
 	BackupDir       string       `toml:"backup_dir" empty:"allowed" usage:"directory for hourly metadata backups, preferably on another disk, or empty to disable them; the master keeps the last 24, and one per day for four weeks"`
 	AuditLog        string       `toml:"audit_log" empty:"allowed" usage:"audit log file, or empty to disable it; the master logs each namespace request with its user, address and operation, and whether it was allowed"`
 	settings.Values              // the cluster-wide settings
@@ -53,7 +53,7 @@ type Chunkserver struct {
 	Listen        string        `toml:"listen" address:"own" usage:"host:port to listen on; it must be a loopback address unless tls_dir is set"`
 	Advertise     string        `toml:"advertise" empty:"allowed" usage:"host or host:port at which clients and other servers reach this chunkserver; if empty, the listen address is used, or, if that is 0.0.0.0 or [::], the local address of the route to the master"`
 	TLSDir        string        `toml:"tls_dir" empty:"allowed" usage:"directory with the certificate that 'dfs join' obtained for this server; if empty, connections are not encrypted"`
-	Insecure      string        `toml:"insecure" choice:"on or off" usage:"on or off: also accept unencrypted connections without authentication; it requires a loopback listen address"`
+	Insecure      string        `toml:"insecure" choice:"on or off" usage:"on or off: also accept unencrypted connections of local users, as a cluster without TLS does; it requires a loopback listen address"`
 	Masters       []string      `toml:"masters" address:"others" usage:"host:port of every master"`
 	Deployment    string        `toml:"deployment" empty:"allowed" usage:"deployment id that 'dfs relocate' assigned, which must be the same on all servers; empty if the cluster was never relocated"`
 	Rack          string        `toml:"rack" empty:"allowed" usage:"name of this server's rack (failure domain); the replicas of a chunk are spread across racks"`

@@ -169,7 +169,7 @@ func MasterCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			return serveWith(cmd.Context(), m, env.Version, log,
-				pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_master_", env.Version, m.(MasterServer)))
+				pprofEndpoint(settings.Pprof, settings.TLSDir != ""), MetricsEndpoint(settings.HTTPListen, "dfs_master_", env.Version, m.(MasterServer)))
 		},
 	}
 	l.AddFlags(c.Flags())
@@ -245,7 +245,7 @@ func ChunkserverCommand(env *cli.Env) *cobra.Command {
 					return false, err
 				}
 				err = serveWith(ctx, s, env.Version, log,
-					pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.Version, s.(*chunkServer)))
+					pprofEndpoint(settings.Pprof, settings.TLSDir != ""), MetricsEndpoint(settings.HTTPListen, "dfs_chunkserver_", env.Version, s.(*chunkServer)))
 				return s.(*chunkServer).started, err
 			})
 		},
@@ -299,6 +299,7 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, witho
 	}
 	dirs := &dataDirs{
 		calls: callsPerDisk(maxThreads(os.DirFS("/")), len(s.Dirs)), without: without, record: record, encryption: s.EncryptionSettings, log: log,
+		private: s.TLSDir == "",
 	}
 	giveUp := func(err error) (Server, error) { return nil, errors.Join(err, dirs.Close()) }
 	var spare vfs.FS

@@ -30,6 +30,7 @@ type dataDirs struct {
 	record     *volume.Record
 	encryption config.EncryptionSettings
 	log        hclog.Logger
+	private    bool // close the directories to other users; with TLS, the installation does that
 
 	mu     sync.Mutex
 	opened []io.Closer // guarded by mu
@@ -59,6 +60,11 @@ func (d *dataDirs) open(dir string) (store.Disk, error) {
 			return store.Disk{}, store.Faultf(dfs.DiskMissing, "%s has other files than its disk had: mount the right disk there, or an empty one", dir)
 		case err == nil:
 			d.log.Warn("a directory that has held replicas is empty, and counts as a new disk; unless you have replaced it, check which disk is mounted there", "dir", dir)
+		}
+	}
+	if d.private {
+		if err := closeToOthers(store.Disk{Name: dir, FS: fsys}); err != nil {
+			d.log.Warn("other users of this machine may be able to read the replicas; restrict the directory to this user", "dir", dir, "error", err)
 		}
 	}
 	remember(d.record, dir, d.log)
@@ -103,6 +109,16 @@ func (d *dataDirs) announceTo(returned returnFunc) func([]string) {
 		return nil
 	}
 	return func(disks []string) { returned(disks, len(d.lateDisks()) > 0) }
+}
+
+// closeToOthers removes the permissions of other users from a data directory. It leaves a directory
+// with other contents alone, such as /tmp, which the chunkserver is going to refuse.
+func closeToOthers(disk store.Disk) error {
+	info, err := os.Stat(disk.Name)
+	if err != nil || info.Mode()&0o077 == 0 || !hasIdentity(disk.Name) && store.CheckWritable(disk) != nil {
+		return err
+	}
+	return os.Chmod(disk.Name, info.Mode()&^0o077)
 }
 
 func hasIdentity(dir string) bool {

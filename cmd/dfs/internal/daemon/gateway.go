@@ -49,7 +49,7 @@ The gateway serves the users that its token allows: by default all except root (
 			}
 			go releaseMemoryWhenIdle(cmd.Context(), func() bool { return g.Transfers() == 0 })
 			return serveWith(cmd.Context(), g, env.Version, log,
-				pprofEndpoint(settings.Pprof), MetricsEndpoint(settings.HTTPListen, "dfs_gateway_", env.Version, g))
+				pprofEndpoint(settings.Pprof, g.cluster.Member() != ""), MetricsEndpoint(settings.HTTPListen, "dfs_gateway_", env.Version, g))
 		},
 	}
 	l.AddFlags(c.Flags())

@@ -15,6 +15,7 @@ import (
 
 	"dfs/cmd/dfs/internal/config"
 	"dfs/internal/hosts"
+	"dfs/internal/localuser"
 )
 
 // httpEndpoint is an auxiliary HTTP server of a daemon.
@@ -22,16 +23,17 @@ type httpEndpoint struct {
 	key     string // the configuration key of the address
 	address string // "" disables the endpoint
 	server  *http.Server
+	private bool // serve only root and the daemon's user
 }
 
 // pprofEndpoint serves Go's profiles. They expose the daemon's memory and can load it heavily, so
-// they are served on loopback only.
-func pprofEndpoint(address string) httpEndpoint {
+// they are served on loopback only. A cluster without TLS does not serve them to other users.
+func pprofEndpoint(address string, encrypted bool) httpEndpoint {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	return httpEndpoint{"pprof", address, &http.Server{Handler: mux, ReadHeaderTimeout: httpReadTimeout}}
+	return httpEndpoint{"pprof", address, &http.Server{Handler: mux, ReadHeaderTimeout: httpReadTimeout}, !encrypted}
 }
 
 // MetricsEndpoint serves /metrics for Prometheus, and /healthz, which answers 503 while the server
@@ -52,7 +54,7 @@ func MetricsEndpoint(address, prefix, version string, of metricsSource) httpEndp
 		}
 		fmt.Fprintln(w, "ok")
 	})
-	return httpEndpoint{"http_listen", address, limitedServer(mux)}
+	return httpEndpoint{"http_listen", address, limitedServer(mux), false}
 }
 
 // announcingServer logs the addresses of its HTTP endpoints only after it has started, so that a
@@ -78,9 +80,15 @@ func (p httpEndpoint) Start(ctx context.Context, log hclog.Logger) (address stri
 		return "", nil, fmt.Errorf("%s: %w", p.key, err)
 	}
 	var lc net.ListenConfig
+	if p.private {
+		lc.SetMultipathTCP(false) // A connection could outlive the socket that names its user.
+	}
 	l, err := hosts.Try(ctx, lc.Listen, "tcp", p.address)
 	if err != nil {
 		return "", nil, fmt.Errorf("%s: cannot listen on %s: %w", p.key, p.address, opCause(err))
+	}
+	if p.private {
+		l = localuser.TrustedOnly(l)
 	}
 	done := make(chan error, 1)
 	go func() { done <- p.server.Serve(l) }()

@@ -107,6 +107,9 @@ func OpenCluster(ctx context.Context, env *cli.Env, dir string, create bool) (c 
 		if err := os.MkdirAll(c.path(logsName), 0o755); err != nil {
 			return nil, nil, err
 		}
+		if err := os.Chmod(c.path(logsName), 0o700); err != nil { // Logs name files.
+			c.Logf("warning: other users may be able to read the logs: %v", err)
+		}
 	} else if _, err := os.Stat(c.path(ClusterFileName)); err != nil {
 		return nil, nil, fmt.Errorf("no local cluster in %s: %w; create one with: dfs local up --dir %s", dir, cli.Cause(err), wording.Quote(dir))
 	}

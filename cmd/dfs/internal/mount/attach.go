@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -63,6 +64,7 @@ func (m *Args) Attach(ctx context.Context, where cli.Target) (*ActiveMount, erro
 		}
 	}
 	m.Opts.ReadOnly = m.Opts.ReadOnly || c != nil && c.ReadOnly() // otherwise the master would refuse each change
+	m.restrictPrivileges(c, where)
 	m.Opts.DirSync = m.syncNames || m.Opts.Sync || m.Opts.Export
 	m.Opts.Sync = m.Opts.Sync || m.Opts.Export // an NFS client would not repeat a write that dies with a worker
 	a := &ActiveMount{dialErr: err, close: func() {}, begun: make(chan error, 1)}
@@ -97,6 +99,34 @@ func (m *Args) role() mountguard.Role {
 		return mountguard.First
 	}
 	return m.Opts.Worker.Role
+}
+
+// restrictPrivileges makes a new mount without TLS nosuid and nodev. Whoever runs the servers, or
+// takes their port, could otherwise become root. A later worker reports what the kernel has.
+func (m *Args) restrictPrivileges(c *client.Client, where cli.Target) {
+	if m.role() == mountguard.First {
+		if !isEncrypted(c, where) {
+			m.Opts.NoSetuid, m.Opts.NoDevices = true, true
+		}
+		return
+	}
+	mounts, _ := cli.MountTable() // Without it, the options stay as given.
+	for _, one := range mounts {
+		if one.Dir == m.Dir && one.IsCluster() {
+			flags := strings.Split(one.Options, ",")
+			m.Opts.NoSetuid, m.Opts.NoDevices = slices.Contains(flags, "nosuid"), slices.Contains(flags, "nodev")
+		}
+	}
+}
+
+// isEncrypted reports whether the mount uses TLS. c is nil while the cluster is unreachable, and a
+// login for its addresses then decides.
+func isEncrypted(c *client.Client, where cli.Target) bool {
+	if c != nil {
+		return c.Member() != ""
+	}
+	logins, _ := join.Kept(join.DefaultDir(), where.Masters) // A damaged login is none.
+	return len(logins) > 0 && !join.IsMarkedUnencrypted(join.DefaultDir(), where.Masters)
 }
 
 // connect dials the cluster and resolves the directory to mount.

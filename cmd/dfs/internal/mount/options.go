@@ -43,7 +43,7 @@ var MountOptionHelp = []struct{ Name, Usage string }{
 	{"umask=MODE", "clear these octal bits in the permissions that the mount shows"},
 	{"idmap", "allow ID-mapped mounts, which container runtimes use for user namespaces; only the kernel checks permissions, and the mount sends all requests as root; requires Linux 6.12 or later, root, and a machine whose token was created with --root"},
 	{"export", "prepare the mount for NFS-Ganesha: a position in a directory stays valid after the directory is closed; implies sync and dirsync; requires a machine whose token was created with --root and no other limits, and cannot be combined with subdir or close=async"},
-	{"noexec, nosuid, nodev", "disallow program execution, setuid and setgid bits, or device files, as in mount(8)"},
+	{"noexec, nosuid, nodev", "disallow program execution, setuid and setgid bits, or device files, as in mount(8); without TLS, nosuid and nodev always apply"},
 	{"masters=A;B", "set the addresses of the masters, separated by semicolons, for an fstab line whose source is \"dfs\""},
 	{"log_file=FILE", "write the log of a background mount to this file instead of syslog"},
 	{"log_level=LEVEL", "set the log level: off, error, warn, info, debug or trace; the default is warn"},

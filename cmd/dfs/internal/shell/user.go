@@ -48,9 +48,13 @@ func (sh *Shell) checkUser() error {
 	if !sh.namedUser || sh.FS.IDs.UID == sh.Env.IDs.UID {
 		return nil
 	}
+	who := "the login " + sh.FS.Member()
+	if sh.FS.Member() == "" {
+		who = "you"
+	}
 	return &cli.Refusal{Err: fs.ErrPermission, Text: fmt.Sprintf(
-		"Permission denied: %s is %s, but the login %s may not act for that user; unset the variable to act as %s",
-		userVariable, sh.Env.User, sh.FS.Member(), sh.Env.Names.User(sh.FS.CountsAs(callerOf(sh.processUser)).UID))}
+		"Permission denied: %s is %s, but %s may not act for that user; unset the variable to act as %s",
+		userVariable, sh.Env.User, who, sh.Env.Names.User(sh.FS.CountsAs(callerOf(sh.processUser)).UID))}
 }
 
 // ActsAsOtherUser reports whether userVariable names a user other than root.
