@@ -139,6 +139,12 @@ func TestMiniDistrustsOtherUsers(t *testing.T) {
 			t.Errorf("%v\n%s", err, out)
 		}
 	})
+	t.Run("root's key", func(t *testing.T) {
+		key := m.banner.S3.KeyID + ":" + m.banner.S3.Secret
+		if out, err := w.secondUser(masters, "curl -sfL -u "+key+" '"+web+"/webhdfs/v1/inline?op=OPEN'"); out != privateWords {
+			t.Errorf("%v\n%s", err, out)
+		}
+	})
 	t.Run("mount flags", func(t *testing.T) {
 		var st unix.Statfs_t
 		if err := unix.Statfs(mnt, &st); err != nil || st.Flags&unix.ST_NOSUID == 0 || st.Flags&unix.ST_NODEV == 0 {
