@@ -109,7 +109,8 @@ func lastRounds(own, source *site) (complete client.MirrorPair, partial *client.
 	return complete, &newest
 }
 
-// checkAdoption refuses to replace files by nothing, and names the settings that may be lost.
+// checkAdoption refuses to replace files by nothing or to delete left-out ones, and names the
+// settings that may be lost.
 func checkAdoption(ctx context.Context, sh *shell.Shell, own, source *site) error {
 	if empty, err := own.isEmpty(ctx); empty || err != nil {
 		return err
@@ -119,8 +120,8 @@ func checkAdoption(ctx context.Context, sh *shell.Shell, own, source *site) erro
 	} else if empty {
 		return cli.Failuref(source.Shown, "is empty, so the mirror would delete everything in %s; check the order of the operands", own.Shown)
 	}
-	if lost := source.leftOut(); lost != "" {
-		sh.Notify("Warning: in %s, %s. Copy such files there first, or the next round deletes them here, and only snapshots keep them.", source.Shown, lost)
+	if err := checkLeftOut(ctx, sh, own, source); err != nil {
+		return err
 	}
 	warn := func(dir, fate string) {
 		rest, below := strings.CutPrefix(dir, strings.TrimSuffix(own.Path, "/")+"/")

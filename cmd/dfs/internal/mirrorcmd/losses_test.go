@@ -2,6 +2,7 @@ package mirrorcmd
 
 import (
 	"maps"
+	"path"
 	"strings"
 	"testing"
 
@@ -48,7 +49,9 @@ func TestPromotionPastLostFiles(t *testing.T) {
 				standby.round("")
 			case "fail back":
 				before := primary.tree("/p")
-				primary.ok("add --adopt dfs://far/p /p", loss)
+				primary.fails("add --adopt dfs://far/p /p", loss)
+				primary.ok("add --adopt --accept-loss dfs://far/p /p", "is now a read-only copy")
+				primary.ok("add --adopt --max-lag 2h dfs://far/p /p", "is now a read-only copy")
 				primary.round("")
 				primary.keeps(before)
 			}
@@ -70,10 +73,53 @@ func TestPromotionPastLostFilesOfPartialRound(t *testing.T) {
 			standby.ok(line, "is writable")
 			standby.holds("/p/f", want)
 			standby.holds("/p/.snapshot/"+standby.advised("status", `dfs://far/p (\S+)`)+"/f", want)
+			if line == "promote /p" { // in the partial round, the file has no chunk to lose
+				primary.fails("add --adopt dfs://far/p /p", "Missing: /p/lost ")
+				standby.put("/p/lost", "again")
+			}
 			primary.ok("add --adopt dfs://far/p /p", "")
 			primary.round("")
 		})
 	}
+}
+
+// The failback used to delete the primary's intact files.
+func TestFailbackWaitsForLeftOutFiles(t *testing.T) {
+	suite.NoRace(t)
+	mirrored(t, setUp{}, "d/f", func(primary, standby *cluster) {
+		const adopt = "add --adopt dfs://far/p /p"
+		primary.do(primary.write("/p/a", 0, 9000), primary.write("/p/d/b", 0, 9000))
+		standby.round("")
+		primary.put("/p/a", "newer a")
+		primary.put("/p/d/b", "newer b")
+		standby.almostRound()
+		standby.outage(func() { standby.ok("promote /p", "left out 2 unreadable files") })
+		primary.fails(adopt, "Missing: /p/a Missing: /p/d/b ")
+		standby.put("/p/a", "newer a")
+		standby.ok("demote /p", "")
+		primary.fails(adopt, "lacks 1 name ")
+		standby.ok("promote /p", "")
+		standby.put("/p/b", "newer b")
+		standby.do(standby.Rename(standby.ctx, "/p/b", "/p/d/b"))
+		primary.ok(adopt, "is now a read-only copy")
+		primary.round("")
+		primary.holds("/p/a", "newer a")
+		primary.holds("/p/d/b", "newer b")
+	})
+}
+
+func TestFailbackWithoutTheSnapshotOfLeftOutFiles(t *testing.T) {
+	suite.NoRace(t)
+	mirrored(t, setUp{}, "f", func(primary, standby *cluster) {
+		primary.do(primary.write("/p/a", 0, 9000))
+		standby.round("")
+		primary.put("/p/a", "newer")
+		standby.almostRound()
+		standby.outage(func() { standby.ok("promote /p", "left out 1 unreadable file") })
+		standby.do(standby.DeleteSnapshot(standby.ctx, "/p", path.Base(standby.snapshotPath(standby.record().Pair.Own))))
+		primary.fails("add --adopt dfs://far/p /p", "--accept-loss")
+		standby.ok("rm /p", "a failback deletes them")
+	})
 }
 
 // The run dies while it has the file open, so the copy loses the file's length too.

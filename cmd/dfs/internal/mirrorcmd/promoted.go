@@ -29,7 +29,7 @@ func (s *site) promotionNotes() (notes []string) {
 		notes = append(notes, fmt.Sprintf("%s was promoted as of a partial round with %s.", s.Shown, outdatedCount(s.record.Partial)))
 	}
 	if lost := s.leftOut(); lost != "" {
-		notes = append(notes, fmt.Sprintf("In %s, %s. Copy such files back from a snapshot or from the source, or a failback deletes them there too.", s.Shown, lost))
+		notes = append(notes, fmt.Sprintf("In %s, %s. Copy such files back from a snapshot or from the source before you fail back.", s.Shown, lost))
 	}
 	return notes
 }

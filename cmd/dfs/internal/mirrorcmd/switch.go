@@ -151,6 +151,9 @@ func runRemove(ctx context.Context, sh *shell.Shell, args []string) error {
 	if own.record.Partial != nil {
 		sh.Notify("The last round of %s had %s. Its snapshot %s stays until you delete it.", own.Shown, outdatedCount(own.record.Partial), own.newestRound())
 	}
+	if lost := own.leftOut(); lost != "" {
+		sh.Notify("In %s, %s. Unless you have copied such files back, a failback deletes them at the source too, without a further check.", own.Shown, lost)
+	}
 	if address := own.record.Source.Address; address != "" {
 		ctx, cancel := context.WithTimeout(ctx, releaseTime)
 		defer cancel()

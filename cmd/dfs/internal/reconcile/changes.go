@@ -61,11 +61,11 @@ func (j Job) loadChanges(ctx context.Context) (*changes, error) {
 	if j.Pair == nil {
 		return c, nil
 	}
-	ofSource, err := j.Source.diff(ctx, j.Pair.Source, j.Target)
+	ofSource, err := j.Source.Diff(ctx, j.Pair.Source, j.Target)
 	if err != nil {
 		return nil, err
 	}
-	ofCopy, err := j.Copy.diff(ctx, j.Pair.Copy, client.Snapshot{})
+	ofCopy, err := j.Copy.Diff(ctx, j.Pair.Copy, client.Snapshot{})
 	if err != nil {
 		return nil, err
 	}
@@ -80,8 +80,8 @@ func (j Job) loadChanges(ctx context.Context) (*changes, error) {
 	return c, nil
 }
 
-// diff returns the changes between two snapshots. The zero snapshot is the live tree.
-func (d Dir) diff(ctx context.Context, from, to client.Snapshot) ([]client.SnapshotChange, error) {
+// Diff returns the changes between two snapshots. The zero snapshot is the live tree.
+func (d Dir) Diff(ctx context.Context, from, to client.Snapshot) ([]client.SnapshotChange, error) {
 	diff, err := d.Client.DiffSnapshotsWithLinks(d.Pin(ctx), d.Path, from.Name, to.Name)
 	if err != nil {
 		return nil, cli.Explain(d.Shown, err)
