@@ -17,7 +17,7 @@ type Quota struct {
 	NameLimit  int64 // on the names below the directory, plus its own; or NoLimit
 	Names      int64
 	SpaceLimit int64 // on the lengths of the files below it, each times its replication, in bytes; or NoLimit
-	Space      int64
+	Space      int64 // math.MaxInt64 means that or more
 	// Counting means that the cluster is still counting its files after an upgrade or a restore.
 	// Names and Space are then too low, and the limits are not enforced.
 	Counting bool

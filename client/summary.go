@@ -24,12 +24,22 @@ type Summary struct {
 	Quota       Quota // of the top directory itself; its Path is empty
 }
 
+// Check returns ErrFileTooLarge if a total does not fit into its field, which then has the largest
+// value. Only sparse files reach that.
+func (s Summary) Check() error {
+	if s.Space == math.MaxInt64 || s.Quota.Space == math.MaxInt64 {
+		return dfserr.Errorf(dfserr.ErrFileTooLarge, "cannot count a total of 8 EiB or more, with holes and replicas")
+	}
+	return nil
+}
+
 // summaryReaders is the number of directories that Client.Summary lists concurrently.
 const summaryReaders = 16
 
 // Summary returns the totals of a file or of a directory's tree. It follows a final symbolic link,
 // but none below it. It uses Sums, and SumByWalk where that is not enough. If a file is being
-// written and its chunkservers do not answer, it counts with its last recorded length.
+// written and its chunkservers do not answer, it counts with its last recorded length. If the
+// error is that of Summary.Check, the result is still set.
 func (c *Client) Summary(ctx context.Context, path string) (Summary, error) {
 	s, ok, err := c.Sums(ctx, path)
 	if ok || err != nil && !errors.Is(err, ErrNotDir) {
@@ -38,7 +48,7 @@ func (c *Client) Summary(ctx context.Context, path string) (Summary, error) {
 	return c.SumByWalk(ctx, path, SumOptions{Quota: &s.Quota, Readers: summaryReaders})
 }
 
-// SummaryOfFile returns the Summary of anything but a directory.
+// SummaryOfFile returns the Summary of anything but a directory. The result may fail its Check.
 func SummaryOfFile(a *Attr) Summary {
 	s := Summary{Quota: quotaOf(nil)}
 	s.add(a)
@@ -73,7 +83,7 @@ func (c *Client) Sums(ctx context.Context, path string) (s Summary, ok bool, err
 		err = nil
 	}
 	s = Summary{reply.GetDirectories(), reply.GetFiles(), reply.GetLength(), reply.GetSpace(), quotaOf(reply.GetQuota())}
-	return s, reply.GetExact() && s.Length >= 0 && s.Space >= 0, pathErr("summary", path, err)
+	return s, reply.GetExact() && s.Length >= 0 && s.Space >= s.Length, pathErr("summary", path, err)
 }
 
 // SumOptions are the options of SumByWalk.
@@ -95,7 +105,8 @@ func (c *Client) SumByWalk(ctx context.Context, path string, o SumOptions) (Summ
 		return Summary{}, err
 	}
 	if !top.IsDir() {
-		return SummaryOfFile(&top.Attr), nil
+		s := SummaryOfFile(&top.Attr)
+		return s, pathErr("summary", path, s.Check())
 	}
 	w := sumWalk{c: c, progress: o.Progress, total: Summary{Directories: 1, Quota: quotaOf(nil)}, linked: map[dfs.InodeID]bool{}}
 	w.group, ctx = errgroup.WithContext(ctx)
@@ -111,7 +122,7 @@ func (c *Client) SumByWalk(ctx context.Context, path string, o SumOptions) (Summ
 	if s.Quota.Counting {
 		s.Quota.Names, s.Quota.Space = s.Directories+s.Files, s.Space
 	}
-	return s, nil
+	return s, pathErr("summary", path, s.Check())
 }
 
 // sumWalk is the state of one SumByWalk.

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/auth"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -142,4 +144,28 @@ func TestQuotaErrorsWithoutDetails(t *testing.T) {
 	}
 	r.expect("mkdir /d", 1, "mkdir: `/d': Name quota exceeded")
 	r.ok("put", r.local("big", strings.Repeat("x", 1<<20)), "/big")
+}
+
+// Totals beyond 63 bits used to be too small, or negative.
+func TestTotalsOfHugeFiles(t *testing.T) {
+	r := newRig(t)
+	r.place("/d/", "", recordedAt)
+	r.ok("quota", "set", "--names", "99", "/d")
+	for n := 1; n < 16; n++ {
+		name := fmt.Sprint("/d/", n)
+		r.place(name, "", recordedAt)
+		if err := r.root().Truncate(t.Context(), name, dfs.MaxFileLength); err != nil {
+			t.Fatal(err)
+		}
+		if n < 3 {
+			r.expect("du -s /d", 0, fmt.Sprint(n<<60, 3*n<<60, " /d"))
+			continue
+		}
+		for _, line := range []string{"count /d", "count -u /d", "du -s /d", "du /"} {
+			r.expect(line, 1, "8 EiB or more")
+		}
+		r.expect("--json quota ls", 0, "9223372036854775807")
+	}
+	r.ok("setrep", "16", "/d/1")
+	r.expect("du /d/1", 1, "8 EiB or more")
 }

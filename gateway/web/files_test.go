@@ -412,6 +412,13 @@ func usage(s site) {
 	if listed, _ := walk.largest(); listed[0].Files != 31 || walk.held != 0 {
 		s.Errorf("%+v, and %d bytes are held", listed[0], walk.held)
 	}
+
+	for i := range 6 { // their space used to wrap around
+		s.must(ann.Truncate(s.ctx, fmt.Sprint(s.dir, "/private/", i, "/f"), 1<<60))
+	}
+	s.ann.get("/usage" + s.dir + "?anew").is(http.StatusSeeOther)
+	counted(s.ann).is(ok, "8 EiB of space", "The real totals are larger")
+	s.must(ann.RemoveAll(s.ctx, s.dir+"/private"))
 }
 
 func TestUsageCacheBounds(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -113,11 +114,17 @@ type share struct {
 	Space        int64 // the lengths, each times its replication
 }
 
+// add stops at the largest value, so that a tree with huge sparse files is still listed first.
 func (s *share) add(o share) {
-	s.Bytes, s.Files, s.Space = s.Bytes+o.Bytes, s.Files+o.Files, s.Space+o.Space
+	s.Files += o.Files
+	s.Bytes += min(o.Bytes, math.MaxInt64-s.Bytes)
+	s.Space += min(o.Space, math.MaxInt64-s.Space)
 }
 
 func shareOf(s client.Summary) share { return share{Bytes: s.Length, Files: s.Files, Space: s.Space} }
+
+// Overflowed reports whether the sizes are only lower bounds.
+func (s share) Overflowed() bool { return s.Space == math.MaxInt64 }
 
 // get returns the cached walk for a key, or else a new one that is not cached yet.
 func (c *usageCache) get(key usageKey) *usageWalk {

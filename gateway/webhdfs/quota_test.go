@@ -1,6 +1,10 @@
 package webhdfs
 
-import "testing"
+import (
+	"testing"
+
+	"dfs/internal/dfs"
+)
 
 func TestQuotas(t *testing.T) {
 	t.Parallel()
@@ -23,4 +27,21 @@ func TestQuotas(t *testing.T) {
 	)
 	must(t, g.root.Link(t.Context(), "/q/f", "/q/g"))
 	g.play(t, "/q", do("GET .?op=GETCONTENTSUMMARY", 200, `"fileCount":1`, `"quota":-1`, `"spaceConsumed":15`, `"spaceQuota":30`))
+}
+
+// Totals beyond 63 bits used to be too small, or negative.
+func TestTotalsOfHugeFiles(t *testing.T) {
+	t.Parallel()
+	g := newRig(t)
+	must(t, g.root.Mkdir(t.Context(), "/d", 0o755))
+	for _, name := range "123456" {
+		must(t, g.root.WriteFile(t.Context(), "/d/"+string(name), nil, 0o644))
+		must(t, g.root.Truncate(t.Context(), "/d/"+string(name), dfs.MaxFileLength))
+	}
+	const tooLarge = "8 EiB or more"
+	g.play(t, "/d",
+		do("GET .?op=GETCONTENTSUMMARY", 400, tooLarge), do("GET .?op=GETQUOTAUSAGE", 400, tooLarge),
+		do("PUT .?op=SETQUOTA&user.name=root&namespacequota=99", 200), do("GET .?op=GETQUOTAUSAGE", 400, tooLarge),
+		do("PUT ./1?op=SETREPLICATION&user.name=root&replication=16", 200), do("GET ./1?op=GETCONTENTSUMMARY", 400, tooLarge),
+	)
 }

@@ -67,14 +67,15 @@ func (q *request) summarize(quick context.Context, quotaOnly bool) (client.Summa
 	s, ok, err := q.FS.Sums(quick, q.path)
 	switch {
 	case ok, quotaOnly && s.Quota.IsSet() && !s.Quota.Counting && err == nil:
-		return s, nil
+		return s, s.Check()
 	case errors.Is(err, client.ErrNotDir):
 		a, err := q.stat(quick)
 		if err != nil {
 			return s, err
 		}
 		if !a.Mode.IsDir() {
-			return client.SummaryOfFile(a), nil
+			s = client.SummaryOfFile(a)
+			return s, s.Check()
 		}
 	case err != nil:
 		return s, q.notFoundError(err)

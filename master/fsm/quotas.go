@@ -432,7 +432,7 @@ func (v *View) TightestQuota(c namespace.Caller, ref namespace.Ref) (*dfsv1.Quot
 			}
 		}
 		if s.SpaceLeft() < space {
-			if space, q.Limits.Space, q.Space = s.SpaceLeft(), s.Limits.Space, s.Space; confined.Above(at) {
+			if space, q.Limits.Space, q.Space = s.SpaceLeft(), s.Limits.Space, s.ShownSpace(); confined.Above(at) {
 				q.Limits.Space, q.Space = new(max(space, 0)), 0
 			}
 		}

@@ -31,6 +31,18 @@ func (s Sums) Negated() Sums {
 	return Sums{-s.Names, -s.Directories, -s.Files, -s.Length, -s.Space, -s.TooDeep}
 }
 
+// Overflowed reports whether Length or Space has visibly wrapped around. Both are right again once
+// the tree has shrunk.
+func (s Sums) Overflowed() bool { return s.Length < 0 || s.Space < s.Length }
+
+// ShownSpace returns Space for a reply. After an overflow, that is the largest value.
+func (s Sums) ShownSpace() int64 {
+	if s.Overflowed() {
+		return math.MaxInt64
+	}
+	return s.Space
+}
+
 // ChargeOf returns what a file adds to the sums of its home, apart from its name.
 func ChargeOf(n *namespace.Inode) Sums {
 	if !n.IsRegular() {
@@ -109,5 +121,5 @@ func (s *DirSums) Quota(counted bool) *dfsv1.Quota {
 	if s.Limits == nil {
 		return nil
 	}
-	return &dfsv1.Quota{Limits: s.Limits, Names: s.Names + 1, Space: s.Space, Counting: !counted}
+	return &dfsv1.Quota{Limits: s.Limits, Names: s.Names + 1, Space: s.ShownSpace(), Counting: !counted}
 }

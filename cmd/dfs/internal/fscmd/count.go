@@ -1,6 +1,7 @@
 package fscmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -91,7 +92,8 @@ func cutStorageTypes(sh *shell.Shell, args []string) (types, paths []string, err
 func countOf(ctx context.Context, sh *shell.Shell, o shell.Operand, totals bool) (client.Summary, error) {
 	if !totals && o.IsDir() {
 		if q, err := sh.FS.OwnQuota(sh.PinnedContext(ctx, o), o.Path); err != nil || !q.Counting {
-			return client.Summary{Quota: q}, err
+			s := client.Summary{Quota: q}
+			return s, cmp.Or(err, s.Check())
 		}
 	}
 	return summarize(ctx, sh, o)

@@ -11,7 +11,8 @@ import (
 // symbolic link.
 func summarize(ctx context.Context, sh *shell.Shell, o shell.Operand) (client.Summary, error) {
 	if !o.IsDir() {
-		return client.SummaryOfFile(&o.Info.Attr), nil
+		s := client.SummaryOfFile(&o.Info.Attr)
+		return s, s.Check()
 	}
 	return sh.FS.Summary(sh.PinnedContext(ctx, o), o.Path)
 }

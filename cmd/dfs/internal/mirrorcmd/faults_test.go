@@ -3,7 +3,6 @@ package mirrorcmd
 import (
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"path"
 	"strings"
@@ -416,8 +415,8 @@ func TestHugeSparseFiles(t *testing.T) {
 			primary.do(primary.Truncate(primary.ctx, fmt.Sprint("/p/", i), 1<<60))
 		}
 		standby.ok("run /p", "wrote 10 files")
-		if s := must(standby.Summary(standby.ctx, "/p")); s.Length != math.MaxInt64 || s.Space != math.MaxInt64 {
-			t.Errorf("the totals are %+v", s)
+		if size := must(standby.Stat(standby.ctx, "/p/9")).Size(); size != 1<<60 {
+			t.Errorf("a copy has %d bytes", size)
 		}
 	})
 }
