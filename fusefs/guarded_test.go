@@ -201,7 +201,7 @@ func metric(t testing.TB, mount, name string) int {
 }
 
 // virtualValue returns the number that follows the beginning of a line in a file of /.dfs. It reads
-// only once, because a restart between two reads would cut the text short.
+// only once, because a restart between two reads would fail the second.
 func virtualValue(t testing.TB, mount, file, prefix string) (value int) {
 	t.Helper()
 	f, err := os.Open(filepath.Join(mount, ".dfs", file))

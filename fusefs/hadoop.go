@@ -43,6 +43,7 @@ const flockOffset = 0x6466732d6c6f636b
 const (
 	markPrefix    = ".dfs-"
 	noReplaceMark = markPrefix + "noreplace-" // of a rename's target: RENAME_NOREPLACE
+	noLinkMark    = markPrefix + "nolink-"    // of a name to look up: it must not be a symbolic link
 	modeMark      = markPrefix + "mode-"      // of a new inode; "MODE-UMASK-" follows, in octal
 )
 
@@ -69,11 +70,56 @@ func unmarkNode(dir fuse.NodeID, name string, node client.NewNode) (string, clie
 	return plain, node
 }
 
-// isSelfLink reports whether a name is that of the unlisted link to "." in each directory: the
-// anchor's name, padded to a length that local file systems refuse. A path that passes through it
-// works only if that directory is on this mount.
-func (s *Server) isSelfLink(name string) bool {
-	return len(name) == dfs.NameMax+1 && strings.TrimRight(name, " ") == s.anchorName()
+// lookupMarked is lookupName for a name that may have a mark. Only a noLinkMark finds anything.
+func (s *Server) lookupMarked(ctx context.Context, r *fuse.LookupRequest) (Attr, error) {
+	name, noLink := unmark(r.Name, noLinkMark)
+	if _, marked := unmark(name, markPrefix); marked || name == "." || name == ".." || r.Node == fuse.RootID && name == virtualName {
+		return Attr{}, dfserr.ErrNotExist
+	}
+	a, err := s.lookupName(ctx, s.caller(&r.Header), s.inodeOf(r.Node), []byte(name))
+	if err == nil && noLink && a.Mode&syscall.S_IFMT == syscall.S_IFLNK {
+		return Attr{}, dfserr.Errorf(dfserr.ErrLoop, "%q is a symbolic link", name)
+	}
+	return a, err
+}
+
+// selfLink answers the LOOKUP of the unlisted link to "." in each directory; ok is false for other
+// names. The link has the anchor's name, padded to a length that local file systems refuse, so a
+// path through it works only on this mount. If an inode number follows the anchor's name, the link
+// exists only in the directory that stat(2) shows with that number.
+func (s *Server) selfLink(r *fuse.LookupRequest) (ok bool, err error) {
+	if len(r.Name) != dfs.NameMax+1 {
+		return false, nil
+	}
+	anchor, wanted, _ := strings.Cut(strings.TrimRight(r.Name, " "), " ")
+	if anchor != s.anchorName() {
+		return false, nil
+	}
+	dir := Attr{Inode: s.inodeOf(r.Node), Mode: syscall.S_IFDIR}
+	s.present(&dir)
+	if wanted != "" && wanted != strconv.FormatUint(uint64(cmp.Or(dir.ShownInode, dir.Inode)), 10) {
+		return true, dfserr.Errorf(dfserr.ErrNotExist, "the path no longer leads to inode %s", wanted)
+	}
+	s.sendVirtualEntry(r, virtualSelfLink)
+	return true, nil
+}
+
+// isStreamLock reports whether a request is for the lock that a Hadoop stream holds.
+func isStreamLock(r *fuse.LockRequest) bool {
+	return r.Lock.Start == flockOffset && r.Lock.End == flockOffset
+}
+
+// checkStream fails for a Hadoop stream whose file has no name. As in HDFS, its writer must learn
+// that the file was overwritten or deleted.
+func (s *Server) checkStream(ctx context.Context, h *fileHandle) error {
+	if !h.stream.Load() {
+		return nil
+	}
+	a, err := s.backend.GetAttr(ctx, h.inode)
+	if err == nil && a.Nlink == 0 {
+		return dfserr.Errorf(dfserr.ErrNotExist, "inode %d was removed while a Hadoop stream was writing it", h.inode)
+	}
+	return err
 }
 
 // anchorName returns the name of an unlisted directory in /.dfs that no other mount has. A path

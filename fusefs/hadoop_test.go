@@ -49,8 +49,22 @@ func TestCallsOfTheHadoopAdapter(t *testing.T) {
 	want("the self link", unix.Access(dir+self+"f", unix.F_OK), nil)
 	want("another mount's self link", unix.Access(b+self, unix.F_OK), unix.ENAMETOOLONG)
 
-	mode := fmt.Sprintf("/%-255s", ".dfs-mode-1777-4-1")
 	var stat unix.Stat_t
+	must(t, unix.Stat(dir, &stat))
+	pinned := fmt.Sprintf("/%-256s/", fmt.Sprint(strings.TrimPrefix(anchor, "/.dfs/"), " ", stat.Ino))
+	want("the self link with its directory's inode", unix.Access(dir+pinned+"f", unix.F_OK), nil)
+	want("that link in another directory", unix.Access(a+pinned, unix.F_OK), unix.ENOENT)
+	want("the anchor's self link", unix.Access(a+anchor+self, unix.F_OK), nil)
+
+	noLink := fmt.Sprintf("/%-255s", ".dfs-nolink-1")
+	must(t, os.Symlink("f", dir+"/link"))
+	want("a marked chmod", unix.Chmod(dir+noLink+"h", 0o640), nil)
+	want("a marked chmod of a link", unix.Chmod(dir+noLink+"link", 0o640), unix.ELOOP)
+	for _, name := range []string{".", "..", ".dfs"} {
+		want("a marked lookup of "+name, unix.Access(a+noLink+name, unix.F_OK), unix.ENOENT)
+	}
+
+	mode := fmt.Sprintf("/%-255s", ".dfs-mode-1777-4-1")
 	must(t, unix.Mkdir(dir+mode+"d", 0))
 	if must(t, unix.Stat(dir+"/d", &stat)); stat.Mode != unix.S_IFDIR|0o1773 {
 		t.Errorf("a marked directory has the mode %o", stat.Mode)
@@ -93,6 +107,28 @@ func TestCallsOfTheHadoopAdapter(t *testing.T) {
 		want("a second writer", unix.FcntlFlock(second.Fd(), unix.F_SETLK, lock), unix.EAGAIN)
 		must(t, second.Close())
 	}
+}
+
+// A Hadoop stream whose file was overwritten used to succeed.
+func TestSyncOfRemovedStream(t *testing.T) {
+	remove := func(s *scene, dir string, restart bool) {
+		stream, other := s.open("stream", os.O_CREATE|os.O_WRONLY), s.open("other", os.O_CREATE|os.O_WRONLY)
+		s.must(unix.FcntlFlock(stream.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK, Start: 0x6466732d6c6f636b, Len: 1}))
+		s.must(errors.Join(unix.Flock(int(other.Fd()), unix.LOCK_EX), stream.Sync()))
+		if restart {
+			s.restart()
+		}
+		s.must(errors.Join(os.Remove(dir+"/stream"), os.Remove(dir+"/other"), s.open(".", os.O_RDONLY).Sync()))
+		if dir == s.there {
+			s.wantNames()
+		}
+		s.want("the stream's sync", stream.Sync(), unix.ENOENT)
+		s.want("the sync under an ordinary lock", other.Sync(), nil)
+	}
+	runScenes(t, map[string]func(*scene){
+		"here":            func(s *scene) { remove(s, s.here, false) },
+		"after a restart": func(s *scene) { remove(s, s.there, true) },
+	})
 }
 
 func TestSyncReadsHaveNoReadahead(t *testing.T) {

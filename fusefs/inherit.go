@@ -163,6 +163,7 @@ func (s *Server) inheritHandles(ctx context.Context, b *sdk, files map[uint64]cl
 		}
 		h := s.newHandle(f, &Attr{Inode: inherited.Inode, Xattrs: 1}, flags)
 		h.saved, h.opener, handles[fuse.HandleID(key)] = r, inherited.UID, h
+		h.stream.Store(r.Get(handleFlags)&handleStream != 0)
 		s.noteOpener(h, uint32(r.Get(handleFlags)>>handleThread))
 		if h.lost = h.writes && errors.Is(inherited.Err, dfserr.ErrBehindLost); h.lost && !s.saved.orderly && r.Get(handleFlags)&handleLossAdded == 0 {
 			s.losses.add(h.inode, h.opener)

@@ -230,7 +230,7 @@ func lockOf(r *fuse.LockRequest) client.LockSpec {
 	if r.Lock.Type == fuse.LockWrite {
 		l.Mode = client.ExclusiveLock
 	}
-	if r.LockFlags&fuse.LockFlock != 0 || l.First == flockOffset && l.Last == flockOffset {
+	if r.LockFlags&fuse.LockFlock != 0 || isStreamLock(r) {
 		l.Kind, l.Owner, l.First, l.Last = client.WholeFile, uint64(r.Handle), 0, client.LastByte
 	}
 	return l
@@ -262,6 +262,10 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	}
 	l := lockOf(r)
 	s.owners.record(h, r.Handle, r.LockOwner, l.Kind == client.WholeFile)
+	if isStreamLock(r) {
+		h.stream.Store(true)
+		h.saved.Or(handleFlags, handleStream)
+	}
 	if err := s.owners.awaitReleases(ctx, h.inode); err != nil {
 		return err
 	}

@@ -317,6 +317,17 @@ func TestWhatSurvivesWorkers(t *testing.T) {
 				s.Error("the wait has ended with", got)
 			}
 		},
+		"a text that is partly read": func(s *scene) { // It used to end early, without an error.
+			f := s.open("../.dfs/stats", os.O_RDONLY)
+			_, err := f.Read(make([]byte, 10))
+			s.must(err)
+			s.restart()
+			_, err = io.ReadAll(f)
+			s.want("reading the rest", err, unix.ESTALE)
+			if text, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<20)); err != nil || !strings.Contains(string(text), "restarts_total 1") {
+				s.Errorf("from its start, the text is %q, %v", text, err)
+			}
+		},
 		"a removed directory": func(s *scene) {
 			s.must(os.Mkdir(s.here+"/d", 0o751))
 			fd := int(s.open("d", os.O_RDONLY).Fd())

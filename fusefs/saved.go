@@ -50,6 +50,7 @@ const (
 const (
 	handleLossAdded = 1 << (32 + iota) // so that another crash does not bring a reported loss back
 	handleKilled                       // see noteClose
+	handleStream                       // see checkStream
 )
 
 // handleThread is the first of the bits of handleFlags that have the thread of the open.
