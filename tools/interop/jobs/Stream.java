@@ -7,7 +7,7 @@ import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
 
-/** Writes, scans or deletes a file for each line of its input, such as "write dfs:///f 1048576". */
+/** Writes, scans or deletes a file for each line of its input, such as "write dfs://ID/f 1048576". */
 public class Stream {
   public static void main(String[] args) throws Exception {
     Configuration conf = new Configuration();

@@ -70,6 +70,11 @@ class Cluster:
                 host.run(re.search("dfs login .*", self.admin.run(f"dfs admin token client {host.name}-mount --root"))[0])
             host.run(f"dfs mount -d -o log_file=/var/log/jobs/{host.name}-mount.log /mnt/dfs")
 
+    @property
+    def url(self):
+        """Names the cluster for the Hadoop adapter."""
+        return "dfs://" + re.search(r'^cluster = "(\w+)"', self.gw.path("/mnt/dfs/.dfs/config").read_text(), re.M)[1]
+
     def _start(self, host, role, options=""):
         command = f"dfs {role} --config /etc/dfs/{role}.toml --http-listen :{METRICS_PORTS[role]} {options}"
         self.servers[host, role] = host.start(role, command)

@@ -28,12 +28,12 @@ def mounts():
 
 def cpu(cluster):
     # The client's host has no replicas, because HDFS's short-circuit reads need a native library.
-    gw = cluster.gw
+    gw, dfs = cluster.gw, cluster.url
     systems = {
-        "dfs://": {"servers": [process.pid for process in cluster.servers.values()], "mounts": list(mounts())},
+        dfs: {"servers": [process.pid for process in cluster.servers.values()], "mounts": list(mounts())},
         "hdfs://namenode": {"servers": [process.pid for process in hdfs.start(cluster)]},
     }
-    assert len(systems["dfs://"]["mounts"]) == len(cluster.hosts)
+    assert len(systems[dfs]["mounts"]) == len(cluster.hosts)
     clients = {fs: gw.start("stream", hdfs.java("Stream"), piped=True) for fs in systems}
 
     def spent(fs):
@@ -65,6 +65,6 @@ def cpu(cluster):
             report(f"{verb}-{fs.partition(':')[0]}", total)
         parts = ", ".join(f"{part} {median(one[part] for one in times):.1f}" for part in times[0])
         print(f"  {verb} {fs}: {median(totals):.1f} CPU seconds, from {min(totals):.1f} to {max(totals):.1f} ({parts})")
-    print(f"  dfs needs {sums['dfs://'] / sums['hdfs://namenode']:.2f} times the CPU time of HDFS")
+    print(f"  dfs needs {sums[dfs] / sums['hdfs://namenode']:.2f} times the CPU time of HDFS")
     for client in clients.values():
         client.communicate()

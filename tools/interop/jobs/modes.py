@@ -36,7 +36,7 @@ def distcp(cluster):
     def snapshot(name):
         admin.run(f"dfs snapshot create {TARGET} {name}")
 
-    for fs in "dfs://", GATEWAY:
+    for fs in cluster.url, GATEWAY:
         for options in "", "-atomic", "-direct", "-strategy dynamic", "-update":
             copy_anew(fs, options)
         # Both distcp's temporary file and WebHDFS's atomic CREATE keep a file until its replacement is complete.

@@ -33,19 +33,20 @@ final class Creation {
     this.umask = FsPermission.getUMask(conf);
   }
 
-  /** Creates a directory and its parents, unless they exist. */
-  void directory(Entry dir, FsPermission permission) throws IOException {
+  /** Creates a directory and its parents, unless they exist. It returns what then has the name. */
+  Entry directory(Entry dir, FsPermission permission) throws IOException {
     if (dir.isDirectory()) {
-      return;
+      return dir;
     }
-    parentOf(dir, permission);
+    Entry place = withParents(dir, permission);
     try {
-      make(dir.path, permission, Files::createDirectory);
+      make(place, permission, Files::createDirectory);
     } catch (java.nio.file.FileAlreadyExistsException e) {
-      if (!mount.entry(dir.path).isDirectory()) {
+      if (!place.again().isDirectory()) {
         throw e;
       }
     }
+    return place.again();
   }
 
   /** Creates and commits a file. Those who have an overwritten file open keep the old one. */
@@ -53,15 +54,13 @@ final class Creation {
       throws IOException {
     try {
       return mount.commit(m -> {
-        if (parents && !file.exists()) {
-          parentOf(file, FsPermission.getDirDefault());
-        }
+        Entry place = parents ? withParents(file, FsPermission.getDirDefault()) : file;
         while (opened == null) {
           try {
-            opened = make(file.path, permission,
+            opened = make(place, permission,
                 (path, mode) -> FileChannel.open(path, EnumSet.of(CREATE_NEW, WRITE), mode));
           } catch (java.nio.file.FileAlreadyExistsException e) {
-            if (!overwrite || !unlink(mount.entry(file.path))) {
+            if (!overwrite || !unlink(place.again())) {
               throw e;
             }
           }
@@ -91,15 +90,20 @@ final class Creation {
     }
   }
 
-  private void parentOf(Entry child, FsPermission permission) throws IOException {
+  /** Creates the missing parents of an entry, and returns it as found in them. */
+  private Entry withParents(Entry child, FsPermission permission) throws IOException {
+    if (child.parent == null || child.parent.isDirectory()) {
+      return child;
+    }
     FsPermission modes = FsCreateModes.applyUMask(permission, umask);
     FsPermission usable = FsCreateModes.create(new FsPermission((short) (modes.toShort() | 0300)),
         new FsPermission((short) (modes.getUnmasked().toShort() | 0300)));
-    directory(mount.entry(child.path.getParent()), usable);
+    return directory(child.parent, usable).child(child.path);
   }
 
   /** Sets the mode in the same step. A later chmod could hit another writer's file. */
-  private <T> T make(Path path, FsPermission permission, Maker<T> maker) throws IOException {
+  private <T> T make(Entry place, FsPermission permission, Maker<T> maker) throws IOException {
+    Path path = place.guarded();
     FsPermission modes = FsCreateModes.applyUMask(permission, umask);
     int mode = modes.getUnmasked().toShort();
     // On Java 8, a pending interrupt would fail a read through a channel.
@@ -110,7 +114,7 @@ final class Creation {
       }
     }
     String bits = new FsPermission((short) (mode & 0777)).toString();
-    return maker.make(mount.guard(path),
+    return maker.make(path,
         PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString(bits)));
   }
 }

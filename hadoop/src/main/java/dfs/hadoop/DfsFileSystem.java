@@ -66,15 +66,24 @@ public final class DfsFileSystem extends FileSystem {
     super.initialize(name, conf);
     setConf(conf);
     checkUser();
+    String authority = name.getRawAuthority();
+    uri = URI.create(name.getScheme() + "://" + (authority == null ? "/" : authority));
+    lastMount = Mount.find(conf, clusterOf(name, conf));
+    workingDirectory = getHomeDirectory();
+  }
+
+  /** Returns the id or address that a URL means, or null. FileContext applies no default itself. */
+  private static String clusterOf(URI name, Configuration conf) {
     String cluster = name.getAuthority();
-    uri = URI.create(name.getScheme() + "://" + (cluster == null ? "/" : name.getRawAuthority()));
+    if (cluster == null && name.getScheme().equalsIgnoreCase(getDefaultUri(conf).getScheme())) {
+      cluster = getDefaultUri(conf).getAuthority();
+    }
     for (Map.Entry<String, String> alias : conf.getPropsWithPrefix("fs.dfs.cluster.").entrySet()) {
-      if (alias.getKey().equalsIgnoreCase(name.getAuthority())) {
-        cluster = alias.getValue().replace("\"", "").trim(); // .dfs/config has the id in quotes.
+      if (alias.getKey().equalsIgnoreCase(cluster)) {
+        return alias.getValue().replace("\"", "").trim(); // .dfs/config has the id in quotes.
       }
     }
-    lastMount = Mount.find(conf, cluster);
-    workingDirectory = getHomeDirectory();
+    return cluster;
   }
 
   private void checkUser() throws IOException {
@@ -148,8 +157,7 @@ public final class DfsFileSystem extends FileSystem {
 
   @Override
   public FileStatus getFileStatus(Path path) throws IOException {
-    return read(path, mount ->
-        mount.described(mount.resolve(absolute(path), true).path).status(makeQualified(path)));
+    return read(path, mount -> Listing.status(mount, makeQualified(path)));
   }
 
   @Override
@@ -170,7 +178,7 @@ public final class DfsFileSystem extends FileSystem {
     }
     boolean resolve = getConf().getBoolean("fs.dfs.resolve-hosts", false);
     return file == null ? null : read(file.getPath(), mount -> Layout.locate(
-        mount.resolve(absolute(file.getPath()), true).path, file, start, length, resolve));
+        mount.resolve(absolute(file.getPath()), true).guarded(), file, start, length, resolve));
   }
 
   @Override
@@ -260,7 +268,7 @@ public final class DfsFileSystem extends FileSystem {
         if (target.path.startsWith(source.path)) {
           return source.exists() && target.path.equals(source.path);
         }
-        mount.rename(source.path, target.path, false);
+        mount.rename(source, target, false);
         return true;
       });
     } catch (FileNotFoundException | FileAlreadyExistsException e) {
@@ -282,7 +290,7 @@ public final class DfsFileSystem extends FileSystem {
       if (target.exists() && (target.path.equals(source.path) || target.path.equals(mount.root))) {
         throw new FileAlreadyExistsException("cannot rename " + from + " to itself or the root");
       }
-      mount.rename(source.path, target.path, overwrite);
+      mount.rename(source, target, overwrite);
       return null;
     });
   }
@@ -305,7 +313,7 @@ public final class DfsFileSystem extends FileSystem {
             throw e;
           }
           Removal.tree(mount, entry);
-          leftovers.sweep(mount, entry.path.getParent(), getConf());
+          leftovers.sweep(mount, entry.parent, getConf());
         }
         return true;
       });

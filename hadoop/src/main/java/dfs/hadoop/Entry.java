@@ -8,6 +8,7 @@ import java.nio.file.AccessMode;
 import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
+import java.nio.file.NotLinkException;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
 import java.nio.file.attribute.GroupPrincipal;
@@ -23,25 +24,58 @@ import org.apache.hadoop.fs.ContentSummary;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.permission.FsPermission;
 
-/** A path on a mount with no links among its parents, and what lstat(2) has found there. */
+/**
+ * A path on a mount with no links among its parents, and what lstat(2) has found there. Its calls
+ * reach only the directory in which it was found, even if a link replaces a parent.
+ */
 final class Entry {
+  /** The attributes of every entry. */
+  static final String BRIEF = "unix:mode,uid,dev,ino,ctime";
+  /** All that a FileStatus needs. */
+  private static final String FULL = BRIEF + ",size,lastModifiedTime,lastAccessTime,owner,group";
   static final int STICKY = 01000;
   private static final int SETGID = 02000;
   private static final int TYPE = 0170000;
 
+  /** It is null for the root. */
+  final Entry parent;
   final Path path;
   /** The type and permission bits, or 0 if the entry is missing. */
   final int mode;
   final int uid;
+  /** It is 0 if the entry is missing. */
+  final long inode;
   private final Mount mount;
   private final Map<String, Object> stat;
 
-  Entry(Mount mount, Path path, Map<String, Object> stat) {
+  Entry(Mount mount, Entry parent, Path path, Map<String, Object> stat) {
     this.mount = mount;
+    this.parent = parent;
     this.path = path;
     this.stat = stat;
     mode = (Integer) stat.getOrDefault("mode", 0);
     uid = (Integer) stat.getOrDefault("uid", 0);
+    inode = (Long) stat.getOrDefault("ino", 0L);
+  }
+
+  /** Looks the last name of a path up in this directory. */
+  Entry child(Path name) throws IOException {
+    return mount.entry(this, path.resolve(name.getFileName()), BRIEF);
+  }
+
+  /** Is like child, with all that a FileStatus needs. */
+  Entry describedChild(Path name) throws IOException {
+    return mount.entry(this, path.resolve(name.getFileName()), FULL);
+  }
+
+  /** Returns what has the name now. */
+  Entry again() throws IOException {
+    return mount.entry(parent, path, BRIEF);
+  }
+
+  /** Is like again, with all that a FileStatus needs. */
+  Entry described() throws IOException {
+    return mount.entry(parent, path, FULL);
   }
 
   boolean exists() {
@@ -69,11 +103,11 @@ final class Entry {
   }
 
   Path guarded() {
-    return mount.guard(path);
+    return mount.guard(parent, path);
   }
 
   DirectoryStream<Path> list() throws IOException {
-    return Files.newDirectoryStream(mount.guard(path.resolve(".")));
+    return Files.newDirectoryStream(mount.guard(this, path.resolve(".")));
   }
 
   List<Path> names() throws IOException {
@@ -86,18 +120,48 @@ final class Entry {
 
   /** Reports whether the path still leads to the same inode. */
   boolean isCurrent() throws IOException {
-    return exists() && stat.get("ino").equals(mount.entry(path).stat.get("ino"));
+    return exists() && inode == again().inode;
+  }
+
+  /** Reports whether the entry may be missing only because its directory has left the path. */
+  boolean isMisplaced() throws IOException {
+    return !exists() && parent != null && parent.exists() && !parent.isCurrent();
+  }
+
+  /** Returns a link's target, or null if it may be another link's. A rename changes the ctime. */
+  String target() throws IOException {
+    try {
+      Path target = Files.readSymbolicLink(guarded());
+      Entry now = again();
+      boolean same = now.inode == inode && now.changedAt().equals(changedAt());
+      return same ? Names.text(target) : null;
+    } catch (NoSuchFileException | NotLinkException e) {
+      return null;
+    }
+  }
+
+  /** Follows the use of a marked name. The kernel learns a directory's real name by a lookup. */
+  void restoreName() {
+    Files.exists(guarded(), NOFOLLOW_LINKS);
+  }
+
+  FileTime changedAt() {
+    return (FileTime) stat.get("ctime");
   }
 
   void checkAccess(AccessMode... modes) throws IOException {
-    path.getFileSystem().provider().checkAccess(path, modes);
+    path.getFileSystem().provider().checkAccess(guarded(), modes);
   }
 
   /** Sets the bits that Hadoop knows. A directory keeps setgid. */
   void setPermission(FsPermission permission) throws IOException {
     int wanted = permission.toShort() | (isDirectory() ? mode & SETGID : 0);
     if (exists() && uid == mount.uid && uid != 0 && (mode & 0400) == 0) {
-      Files.setAttribute(guarded(), "unix:mode", wanted); // NOFOLLOW_LINKS needs read permission.
+      try { // NOFOLLOW_LINKS needs read permission.
+        Files.setAttribute(mount.unlessLink(guarded()), "unix:mode", wanted);
+      } finally {
+        restoreName();
+      }
     } else if (!exists() || wanted != (mode & ~TYPE)) {
       Files.setAttribute(isDirectory() ? guarded() : file(), "unix:mode", wanted, NOFOLLOW_LINKS);
     }
@@ -128,23 +192,26 @@ final class Entry {
   ContentSummary summary(org.apache.hadoop.fs.Path name) throws IOException {
     ContentSummary.Builder totals = new ContentSummary.Builder();
     if (!isDirectory()) {
-      FileStatus file = mount.described(path).status(name);
+      FileStatus file = described().status(name);
+      if (file.getLen() > Long.MAX_VALUE / Math.max(1, file.getReplication())) {
+        throw new IOException(name + " is too large to count: 8 EiB or more with its replicas");
+      }
       long space = file.getLen() * file.getReplication();
       return totals.fileCount(1).length(file.getLen()).spaceConsumed(space).build();
     }
-    String[] fields = Mount.attribute(path, "summary").split(" ");
+    String[] fields = Mount.attribute(guarded(), "summary").split(" ");
     long[] n = Stream.of(fields).mapToLong(Long::parseLong).toArray();
     return totals.directoryCount(n[0]).fileCount(n[1]).length(n[2]).spaceConsumed(n[3])
         .quota(n[4]).spaceQuota(n[5]).build();
   }
 
-  /** Needs an entry from Mount.described. */
+  /** Needs a described entry. */
   FileStatus status(org.apache.hadoop.fs.Path name) throws IOException {
     if (!exists()) {
       throw new NoSuchFileException(path.toString());
     }
-    Layout layout = isFile() ? Layout.of(path) : new Layout(0, 0);
-    String target = isLink() ? Names.text(Files.readSymbolicLink(path)) : null;
+    Layout layout = isFile() ? Layout.of(guarded()) : new Layout(0, 0);
+    String target = isLink() ? Names.text(Files.readSymbolicLink(guarded())) : null;
     return new FileStatus(isFile() ? (Long) stat.get("size") : 0, isDirectory(),
         layout.replication, layout.chunkSize,
         ((FileTime) stat.get("lastModifiedTime")).toMillis(),

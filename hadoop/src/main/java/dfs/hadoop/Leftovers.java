@@ -1,15 +1,12 @@
 package dfs.hadoop;
 
-import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
 import static java.util.concurrent.TimeUnit.HOURS;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import java.io.IOException;
 import java.nio.file.DirectoryIteratorException;
 import java.nio.file.DirectoryStream;
-import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.attribute.FileTime;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -27,20 +24,20 @@ final class Leftovers {
   private final Map<Path, Long> sweptAt = new ConcurrentHashMap<>();
 
   /** Removes the user's old leftovers from a directory, as far as it can. */
-  void sweep(Mount mount, Path dir, Configuration conf) {
+  void sweep(Mount mount, Entry dir, Configuration conf) {
     long age = conf.getTimeDuration("fs.dfs.leftover-age", 1, HOURS, MILLISECONDS);
     long now = System.currentTimeMillis();
-    if (age < 0 || now - sweptAt.getOrDefault(dir, 0L) < age) {
+    if (age < 0 || now - sweptAt.getOrDefault(dir.path, 0L) < age) {
       return;
     } else if (sweptAt.size() >= MAX_REMEMBERED) {
       sweptAt.clear();
     }
-    sweptAt.put(dir, now);
-    for (Path path : find(mount, dir)) {
+    sweptAt.put(dir.path, now);
+    for (Path path : find(dir)) {
       try {
-        Entry entry = mount.entry(path);
-        FileTime renamedAt = (FileTime) Files.getAttribute(path, "unix:ctime", NOFOLLOW_LINKS);
-        if (entry.isDirectory() && entry.uid == mount.uid && now - renamedAt.toMillis() >= age) {
+        Entry entry = dir.child(path);
+        if (entry.isDirectory() && entry.uid == mount.uid
+            && now - entry.changedAt().toMillis() >= age) { // The rename has set that time.
           Removal.tree(mount, entry);
         }
       } catch (IOException | DirectoryIteratorException ignored) {
@@ -49,13 +46,13 @@ final class Leftovers {
     }
   }
 
-  private static List<Path> find(Mount mount, Path dir) {
+  private static List<Path> find(Entry dir) {
     List<Path> found = new ArrayList<>();
-    try (DirectoryStream<Path> children = mount.entry(dir).list()) {
+    try (DirectoryStream<Path> children = dir.list()) {
       for (Path child : children) {
         String name = child.getFileName().toString();
         if (NAME.matcher(name).matches()) {
-          found.add(dir.resolve(name));
+          found.add(child);
         } else if (name.charAt(0) > '.') {
           break; // A mount lists names in byte order.
         }

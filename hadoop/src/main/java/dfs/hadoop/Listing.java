@@ -29,7 +29,7 @@ final class Listing {
     while (true) {
       Entry dir = resolve(mount, path);
       if (!dir.isDirectory()) {
-        return new FileStatus[] {mount.described(dir.path).status(path)};
+        return new FileStatus[] {status(mount, path)};
       }
       try {
         FileStatus[] all = entries(mount, path, dir);
@@ -40,6 +40,17 @@ final class Listing {
         if (dir.isCurrent()) {
           throw e;
         }
+      }
+    }
+  }
+
+  /** Describes one path. It starts again if the entry vanishes, since another may be there now. */
+  static FileStatus status(Mount mount, Path path) throws IOException {
+    while (true) {
+      Entry found = resolve(mount, path);
+      Entry described = found.exists() ? found.described() : found;
+      if (described.exists() == found.exists()) {
+        return described.status(path);
       }
     }
   }
@@ -55,7 +66,7 @@ final class Listing {
           if (!found.containsKey(name)) {
             Path child = new Path(path.toUri().getScheme(), path.toUri().getAuthority(),
                 path.toUri().getPath() + "/" + Names.text(name));
-            Entry entry = mount.described(dir.path.resolve(name));
+            Entry entry = dir.describedChild(name);
             found.put(name, (entry.isLink() ? follow(mount, child, entry) : entry).status(child));
           }
         } catch (NoSuchFileException e) {
@@ -75,7 +86,7 @@ final class Listing {
   /** Returns a link's target, or the link if it leads nowhere or would make a walk endless. */
   private static Entry follow(Mount mount, Path name, Entry link) throws IOException {
     try {
-      Entry target = mount.described(resolve(mount, name).path);
+      Entry target = resolve(mount, name).described();
       for (Path up = name.getParent(); up != null && target.isDirectory(); up = up.getParent()) {
         if (resolve(mount, up).path.startsWith(target.path)) {
           return link;

@@ -46,6 +46,7 @@ final class Mount {
   }
 
   private static final int MAX_LINKS = 40;
+  private static final int MAX_WALKS = 100;
   private static final int MAX_ATTRIBUTE_BYTES = 16 << 10;
   /** The latest probe of each mount point. A hung mount thus takes only one thread. */
   private static final Map<String, FutureTask<Mount>> PROBES = new ConcurrentHashMap<>();
@@ -60,6 +61,8 @@ final class Mount {
   private final Path anchor;
   private final List<String> names;
   private final Object device;
+  /** False for a mount of release 0.8.0 or earlier, which can guard only against leaving it. */
+  private final boolean checksInodes;
 
   private Mount(String dir) throws IOException {
     Path virtual = Paths.get(dir.startsWith("/") ? "/" : ".");
@@ -79,15 +82,15 @@ final class Mount {
     root = anchor.resolve("../..");
     id = names.get(0);
     device = Files.getAttribute(root, "unix:dev");
+    checksInodes = !Files.notExists(anchor.resolve(selfLink("")), NOFOLLOW_LINKS);
   }
 
-  /** Finds a mount by its id or a master's address. With null, all mounts must have one id. */
+  /** Finds a mount by its id or a master's address. With null, it fails with a list of all. */
   static Mount find(Configuration conf, String cluster) throws IOException {
     Collection<String> named = conf.getTrimmedStringCollection("fs.dfs.mount");
     LinkedList<String> dirs = new LinkedList<>(named.isEmpty() ? mountPoints() : named);
     Map<String, FutureTask<Mount>> probes = new HashMap<>();
     List<String> seen = new ArrayList<>();
-    List<Mount> mounts = new ArrayList<>();
     while (!dirs.isEmpty()) {
       String dir = dirs.remove();
       try {
@@ -96,7 +99,6 @@ final class Mount {
         if (mount.names.stream().anyMatch(name -> name.equalsIgnoreCase(cluster))) {
           return mount;
         }
-        mounts.add(mount);
         seen.add(dir + ": cluster " + mount.id);
       } catch (IOException e) {
         seen.add(dir + ": " + e.getMessage());
@@ -109,12 +111,9 @@ final class Mount {
         throw new InterruptedIOException("interrupted while waiting for the mount on " + dir);
       }
     }
-    if (cluster == null && mounts.size() == seen.size()
-        && mounts.stream().map(mount -> mount.id).distinct().count() == 1) {
-      return mounts.get(0);
-    }
     throw new IOException(cluster == null
-        ? "dfs:/// needs exactly one mounted cluster, but found " + seen + "; set fs.dfs.mount"
+        ? "dfs:/// could mean another cluster on each machine; name one of " + seen
+            + " in the URL or in fs.defaultFS, as in dfs://ID/"
         : "no mount of the cluster " + cluster + " is among " + seen + "; mount it, or set"
             + " fs.dfs.mount to its mount point and fs.dfs.cluster.NAME to its id");
   }
@@ -171,33 +170,37 @@ final class Mount {
     return result;
   }
 
-  /** Describes an entry, which may be missing, without following it if it is a link. */
-  Entry entry(Path path) throws IOException {
-    return entry(path, "unix:mode,uid,dev,ino");
-  }
-
-  /** Is like entry, with all that a FileStatus needs. */
-  Entry described(Path path) throws IOException {
-    return entry(path, "unix:mode,uid,dev,ino,size,lastModifiedTime,lastAccessTime,owner,group");
-  }
-
-  private Entry entry(Path path, String attributes) throws IOException {
+  /** Describes an entry, which may be missing or a link. The root's parent is null. */
+  Entry entry(Entry parent, Path path, String attributes) throws IOException {
     try {
-      Map<String, Object> stat = Files.readAttributes(path, attributes, NOFOLLOW_LINKS);
+      Map<String, Object> stat =
+          Files.readAttributes(guard(parent, path), attributes, NOFOLLOW_LINKS);
       if (!device.equals(stat.get("dev"))) {
         throw new AccessControlException("another file system is mounted on " + path.normalize());
       }
-      return new Entry(this, path, stat);
+      return new Entry(this, parent, path, stat);
     } catch (NoSuchFileException e) {
       checkMounted();
-      return new Entry(this, path, Collections.emptyMap());
+      return new Entry(this, parent, path, Collections.emptyMap());
     }
   }
 
-  /** Inserts the self link, so that a system call fails unless the parent is on this mount. */
-  Path guard(Path path) {
-    String self = String.format("%-256s", anchor.getFileName());
-    return path.equals(root) ? root : path.resolveSibling(self).resolve(path.getFileName());
+  /** Inserts the self link, so that a system call finds nothing unless it passes through parent. */
+  Path guard(Entry parent, Path path) {
+    if (parent == null) {
+      return root;
+    }
+    String self = selfLink(checksInodes ? Long.toUnsignedString(parent.inode) : "");
+    return parent.path.resolve(self).resolve(path.getFileName());
+  }
+
+  private String selfLink(String inode) {
+    return String.format("%-256s", anchor.getFileName() + " " + inode);
+  }
+
+  /** Marks a path for a call that would follow its last name. The mount then refuses a link. */
+  Path unlessLink(Path path) throws IOException {
+    return checksInodes && !path.equals(root) ? Names.marked(path, "nolink") : path;
   }
 
   /** Resolves a path of the cluster. The kernel would follow links and ".." to the local disk. */
@@ -207,8 +210,20 @@ final class Mount {
 
   /** Without anyLink, it refuses links that belong neither to the process's user nor to root. */
   Entry resolve(String path, boolean followLast, boolean anyLink) throws IOException {
+    for (int walks = 0; walks < MAX_WALKS; walks++) {
+      Entry found = walk(path, followLast, anyLink);
+      if (found != null) {
+        return found;
+      }
+    }
+    throw new IOException("the directories or links of " + path + " keep being replaced");
+  }
+
+  /** Returns null if a directory or a link is replaced while the walk uses it. */
+  private Entry walk(String path, boolean followLast, boolean anyLink) throws IOException {
     LinkedList<String> rest = new LinkedList<>(Arrays.asList(path.split("/")));
-    Entry at = entry(root);
+    Entry top = entry(null, root, Entry.BRIEF);
+    Entry at = top;
     int links = 0;
     while (!rest.isEmpty()) {
       String name = rest.remove();
@@ -219,26 +234,30 @@ final class Mount {
       } else if (at.path.equals(root) && (name.equals("..") || name.equals(".dfs"))) {
         throw new AccessControlException(path + " leads out of the cluster's files");
       }
-      at = entry(name.equals("..") ? at.path.getParent() : Names.child(at.path, name));
-      if (at.isLink() && (followLast || !rest.isEmpty())) {
-        String target = Names.text(Files.readSymbolicLink(at.path));
-        if (++links > MAX_LINKS || target.startsWith("/") && id.contains("-")) {
+      at = name.equals("..") ? at.parent : at.child(Names.child(at.path, name));
+      if (at.isMisplaced()) {
+        return null;
+      } else if (at.isLink() && (followLast || !rest.isEmpty())) {
+        String target = at.target();
+        if (target == null) {
+          return null;
+        } else if (++links > MAX_LINKS || target.startsWith("/") && id.contains("-")) {
           throw new AccessControlException(path + " has links that loop or leave the mount");
         } else if (!anyLink && at.uid != uid && at.uid != 0) {
           throw new AccessControlException(path + " leads through another user's symbolic link");
         }
         rest.addAll(0, Arrays.asList(target.split("/")));
-        at = entry(target.startsWith("/") ? root : at.path.getParent());
+        at = target.startsWith("/") ? top : at.parent;
       }
     }
     return at;
   }
 
   /** Renames in one step. Without replace, the marked name makes the mount refuse a taken one. */
-  void rename(Path from, Path to, boolean replace) throws IOException {
-    Path target = replace ? to : Names.marked(to, "noreplace");
-    Files.move(guard(from), guard(target), StandardCopyOption.ATOMIC_MOVE);
-    Files.exists(to, NOFOLLOW_LINKS); // The kernel learns a directory's real name by a lookup.
+  void rename(Entry from, Entry to, boolean replace) throws IOException {
+    Path target = replace ? to.guarded() : Names.marked(to.guarded(), "noreplace");
+    Files.move(from.guarded(), target, StandardCopyOption.ATOMIC_MOVE);
+    to.restoreName();
   }
 
   /** Converts an error of java.nio to the one that Hadoop's callers expect. */

@@ -11,6 +11,7 @@ import java.nio.file.FileSystemException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
+import java.nio.file.Paths;
 import java.nio.file.SecureDirectoryStream;
 import java.nio.file.attribute.BasicFileAttributeView;
 import java.util.UUID;
@@ -29,20 +30,24 @@ final class Removal {
   static void tree(Mount mount, Entry top) throws IOException {
     check(mount, top);
     // Under its old name, another client could read or commit a half-deleted directory.
-    Path hidden = top.path.resolveSibling(PREFIX + UUID.randomUUID());
-    mount.rename(top.path, hidden, false);
+    Entry hidden = top.parent.child(Paths.get(PREFIX + UUID.randomUUID()));
+    mount.rename(top, hidden, false);
     for (int pass = 1; ; pass++) {
-      try (DirectoryStream<Path> dir = mount.entry(hidden).list()) {
-        if (mount.entry(hidden).isDirectory()) { // A link may have replaced it during the check.
-          empty((SecureDirectoryStream<Path>) dir);
+      try {
+        Entry moved = hidden.again();
+        if (moved.isDirectory()) { // A link may have replaced it during the check.
+          try (DirectoryStream<Path> dir = moved.list()) {
+            empty((SecureDirectoryStream<Path>) dir);
+          }
         }
-        Files.delete(mount.guard(hidden));
+        Files.delete(hidden.guarded());
         return;
       } catch (FileSystemException | DirectoryIteratorException e) {
-        if (!mount.entry(hidden).exists()) {
+        if (!hidden.again().exists()) {
           return; // Another client has deleted or moved a parent.
         } else if (pass == MAX_PASSES) {
-          throw new IOException("a delete has left the rest of a tree in " + hidden.normalize(), e);
+          throw new IOException(
+              "a delete has left the rest of a tree in " + hidden.path.normalize(), e);
         }
       }
     }
@@ -50,14 +55,14 @@ final class Removal {
 
   private static void check(Mount mount, Entry dir) throws IOException {
     boolean sticky = (dir.mode & Entry.STICKY) != 0 && mount.uid != 0 && mount.uid != dir.uid;
-    try (DirectoryStream<Path> children = Files.newDirectoryStream(dir.path)) {
-      String obstacle = Mount.attribute(dir.path, "obstacle");
+    try (DirectoryStream<Path> children = Files.newDirectoryStream(dir.guarded())) {
+      String obstacle = Mount.attribute(dir.guarded(), "obstacle");
       if (!obstacle.isEmpty()) {
         throw new AccessControlException("cannot delete " + dir.path.normalize() + ": " + obstacle);
       }
       for (Path path : children) { // On an idmapped mount, only the kernel knows the user.
         dir.checkAccess(AccessMode.WRITE, AccessMode.EXECUTE);
-        Entry child = mount.entry(path);
+        Entry child = dir.child(path);
         if (sticky && child.exists() && child.uid != mount.uid) {
           throw new AccessDeniedException(path.toString());
         } else if (child.isDirectory()) {

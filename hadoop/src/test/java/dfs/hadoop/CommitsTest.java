@@ -112,7 +112,7 @@ public class CommitsTest extends Rig {
   public void lostChangesFailTheCall() throws Exception {
     java.nio.file.Path anchor = Files.createDirectories(Paths.get(MOUNTS, "fake/.dfs/anchor"));
     intercept(IOException.class, "too old", () -> on("fake"));
-    Files.setAttribute(anchor.getParent(), "user:dfs.mount", "anchor id".getBytes(UTF_8));
+    Files.setAttribute(anchor.getParent(), "user:dfs.mount", ("anchor " + CLUSTER).getBytes(UTF_8));
     Files.setAttribute(anchor, "user:dfs.lost", new byte[] {'1'});
     Files.setAttribute(anchor, "user:dfs.commit", new byte[] {'1'});
     assertTrue(on("fake").mkdirs(new Path("/")));

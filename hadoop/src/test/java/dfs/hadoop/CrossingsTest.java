@@ -54,10 +54,19 @@ public class CrossingsTest extends Rig {
   }
 
   @Test
+  public void summariesDoNotOverflow() throws Exception {
+    sh("truncate -s 1E {1..6}; sync * .");
+    intercept(IOException.class, "too large", () -> fs.getContentSummary(path("")));
+    sh("$DFS setrep 16 " + dir + "/1");
+    intercept(IOException.class, "too large", () -> fs.getContentSummary(path("1")));
+    sh("rm *");
+  }
+
+  @Test
   public void hungAndReadOnlyMounts() throws Exception {
     String pid = sh("mkdir $M/ro; $DFS mount -d -o ro $M/ro >/dev/null;"
         + "sed -n 's/^pid = //p' $M/ro/.dfs/config");
-    URI cluster = URI.create("dfs://" + Mount.find(conf("a"), null).id);
+    URI cluster = URI.create("dfs://" + CLUSTER);
     Configuration both = conf("ro," + MOUNTS + "a");
     sh("kill -STOP " + pid);
     try {

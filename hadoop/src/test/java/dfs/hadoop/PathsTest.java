@@ -11,6 +11,7 @@ import java.io.IOException;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
+import java.nio.file.Paths;
 import java.util.stream.Stream;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FSDataOutputStream;
@@ -36,19 +37,35 @@ public class PathsTest extends Rig {
       assertEquals(file, file.getFileSystem(conf).listStatus(file.getParent())[0].getPath());
       assertTrue(FileContext.getFileContext(file.toUri(), conf).util().exists(file));
     }
-    for (String url : new String[] {"dfs://other/", "dfs://unknown/", "dfs:///"}) {
+    for (String url : new String[] {"dfs://other/", "dfs://unknown/"}) {
       intercept(IOException.class, id, () -> FileSystem.get(URI.create(url), conf));
     }
     intercept(IOException.class, "not the top directory", () -> on("local"));
     intercept(IOException.class, "not the top directory", () -> on("a" + dir));
-    assertTrue(on("sub").exists(new Path("/f")));
+    Path inSub = new Path("dfs", id + "-" + sh("stat -c %i ."), "/f");
+    assertTrue(inSub.getFileSystem(conf).exists(inSub));
+  }
+
+  @Test
+  public void urlWithoutAClusterNeedsTheDefault() throws Exception {
+    Configuration conf = conf("a");
+    Path bare = new Path("dfs://" + dir);
+    conf.set("fs.dfs.cluster.prod", CLUSTER);
+    conf.set("fs.defaultFS", "dfs://prod");
+    assertTrue(bare.getFileSystem(conf).exists(bare));
+    assertTrue(FileContext.getFileContext(conf).util().exists(bare));
+    for (String other : new String[] {"dfs://0123456789abcdef", "file:///", "dfs:///"}) {
+      conf.set("fs.defaultFS", other);
+      intercept(IOException.class, CLUSTER, () -> new Dfs(ROOT, conf));
+      intercept(IOException.class, CLUSTER, () -> bare.getFileSystem(conf));
+    }
   }
 
   @Test
   public void mountRestartsVanishesAndReturns() throws Exception {
     sh("mkdir $M/c; $DFS mount -d $M/c");
     FileSystem c = on("c");
-    Mount mount = Mount.find(conf("c"), null);
+    Mount mount = Mount.find(conf("c"), CLUSTER);
     try (FSDataOutputStream out = c.create(path("f"))) {
       sh("$DFS mount --restart $M/c");
       out.write('x');
@@ -60,8 +77,9 @@ public class PathsTest extends Rig {
     intercept(IOException.class, "no mount", () -> c.create(path("g")));
     // These calls have passed all checks before the unmount.
     intercept(NoSuchFileException.class, () -> Files.createDirectory(resolved.path.getParent()));
-    intercept(IOException.class, "has ended",
+    intercept(NoSuchFileException.class,
         () -> new Creation(mount, conf("c")).directory(resolved, FsPermission.getDirDefault()));
+    intercept(IOException.class, "has ended", () -> resolved.again());
     assertEquals("", sh("ls -A $M/c"));
     sh("$DFS mount -d -o subdir=" + dir + " $M/c");
     intercept(IOException.class, "no mount", () -> c.exists(path("f")));
@@ -82,6 +100,17 @@ public class PathsTest extends Rig {
     assertEquals(5, fs.listStatus(path("d")).length);
     assertTrue(fs.delete(path("d"), true));
     assertEquals("f\nf", sh("ls $WORK/out; ls kept"));
+  }
+
+  @Test
+  public void snapshotsAreReadable() throws Exception {
+    sh("mkdir -p d/e $M/past; echo -n old >d/e/f; $DFS snapshot create " + dir + " s; rm -r d;"
+        + "$DFS mount -d -o subdir=" + dir + "/.snapshot/s $M/past");
+    assertEquals("old", get(fs, path(".snapshot/s/d/e/f")));
+    assertEquals(1, fs.listStatus(path(".snapshot")).length);
+    String id = Mount.attribute(Paths.get(MOUNTS, "past", ".dfs"), "mount").split(" ")[1];
+    Path file = new Path("dfs", id, "/d/e/f");
+    assertEquals("old", get(file.getFileSystem(conf("past")), file));
   }
 
   @Test

@@ -2,6 +2,7 @@ package dfs.hadoop;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -13,6 +14,7 @@ import java.nio.file.Paths;
 import java.nio.file.StandardOpenOption;
 import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
+import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.LocatedFileStatus;
 import org.apache.hadoop.fs.Path;
@@ -102,17 +104,48 @@ public class RacesTest extends Rig {
   private Void overwrite(String mode) throws IOException {
     try (OutputStream out = fs.create(path("f"), new FsPermission(mode), true, 1, (short) 3, 1, null)) {
       out.write(mode.getBytes("UTF-8"));
+    } catch (IOException e) { // The other writer has replaced the file.
+      assertEquals("No such file or directory", e.getMessage());
     }
     return null;
   }
 
   @Test
-  public void linkReplacesADirectory() throws Exception {
-    sh("mkdir real $WORK/local; echo >$WORK/local/f; ln -s $WORK/local link");
-    Mount mount = Mount.find(conf("a"), null);
-    Entry old = mount.resolve(dir + "/real/f", true);
-    Entry fresh = mount.resolve(dir + "/real/g", true);
-    sh("rmdir real; mv link real");
+  public void overwrittenStreamFails() throws Exception {
+    for (String mount : new String[] {"a", "b"}) {
+      FSDataOutputStream first = fs.create(path(mount));
+      first.write('1');
+      first.hsync();
+      on(mount).create(path(mount), true).close();
+      first.write('2');
+      assertThrows(IOException.class, first::close);
+    }
+    try (OutputStream renamed = fs.create(path("c"))) {
+      assertTrue(on("b").rename(path("c"), path("d")));
+      renamed.write('3');
+    }
+    assertEquals("3", get(fs, path("d")));
+  }
+
+  @Test
+  public void linkOffTheMountReplacesADirectory() throws Exception {
+    linkReplacesADirectory("$WORK/local");
+  }
+
+  @Test
+  public void linkWithinTheMountReplacesADirectory() throws Exception {
+    linkReplacesADirectory("private");
+  }
+
+  private void linkReplacesADirectory(String target) throws Exception {
+    sh("mkdir -p {real," + target + "}/d; echo | tee {real," + target + "}/d/f;"
+        + "ln -s " + target + " link");
+    Mount mount = Mount.find(conf("a"), CLUSTER);
+    Entry parent = mount.resolve(dir + "/real/d", true);
+    Entry old = mount.resolve(dir + "/real/d/f", true);
+    Entry fresh = mount.resolve(dir + "/real/d/g", true);
+    Entry deep = mount.resolve(dir + "/real/d/e/g", true);
+    sh("rm -r real; mv link real");
     FsPermission mode = new FsPermission("777");
     Executable[] calls = {
       () -> new Input(old.file(), null).close(),
@@ -120,12 +153,26 @@ public class RacesTest extends Rig {
       () -> old.setPermission(mode),
       () -> old.setOwner("nobody", null),
       () -> new Creation(mount, conf("a")).file(fresh, mode, true, false),
-      () -> mount.rename(old.path, fresh.path, true),
+      () -> new Creation(mount, conf("a")).directory(deep, mode),
+      () -> parent.describedChild(old.path).status(path("real/d/f")),
+      () -> parent.names(),
+      () -> parent.summary(path("real/d")),
+      () -> Removal.tree(mount, parent),
+      () -> mount.rename(old, fresh, true),
     };
     for (Executable call : calls) {
       assertThrows(IOException.class, call);
     }
-    assertEquals("f 644 root", sh("cd $WORK/local; stat -c '%n %a %U' *"));
+    assertEquals("f 644 root", sh("cd " + target + "/d; stat -c '%n %a %U' *"));
+  }
+
+  @Test
+  public void anotherUsersLinkReplacesALink() throws Exception {
+    sh("ln -s public link");
+    Entry own = Mount.find(conf("a"), CLUSTER).resolve(dir + "/link", false);
+    assertEquals("public", own.target());
+    sh("ln -s private new; chown -h nobody new; mv -T new link");
+    assertNull(own.target());
   }
 
   @Test

@@ -7,7 +7,9 @@ import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
+import java.io.UncheckedIOException;
 import java.net.URI;
+import java.nio.file.Paths;
 import java.util.UUID;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FileContext;
@@ -18,11 +20,13 @@ import org.junit.jupiter.api.BeforeEach;
 /** Gives each test a directory in the cluster that hadoop/check has mounted as a and b. */
 public abstract class Rig {
   static final String MOUNTS = System.getenv("WORK") + "/mnt/";
+  static final String CLUSTER = clusterId();
   static final URI ROOT = URI.create("dfs:///");
   private static final Configuration BASE = new Configuration();
 
   static {
     BASE.set("fs.AbstractFileSystem.dfs.impl", "dfs.hadoop.Dfs");
+    BASE.set("fs.defaultFS", "dfs://" + CLUSTER);
     BASE.setBoolean("fs.dfs.impl.disable.cache", true);
   }
 
@@ -33,6 +37,14 @@ public abstract class Rig {
   public void makeDirectory() throws IOException {
     fs = on("a");
     fs.mkdirs(new Path(dir));
+  }
+
+  private static String clusterId() {
+    try {
+      return Mount.attribute(Paths.get(MOUNTS, "a", ".dfs"), "mount").split(" ")[1];
+    } catch (IOException e) {
+      throw new UncheckedIOException(e);
+    }
   }
 
   static Configuration conf(String mount) {
@@ -50,7 +62,7 @@ public abstract class Rig {
   }
 
   Path path(String name) {
-    return new Path("dfs", null, dir + "/" + name);
+    return new Path("dfs", CLUSTER, dir + "/" + name);
   }
 
   static void put(FileSystem fs, Path path, String text) throws IOException {

@@ -5,10 +5,13 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Paths;
 import org.apache.hadoop.fs.FSMainOperationsBaseTest;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.permission.FsAction;
+import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
 import org.junit.jupiter.api.Test;
 
@@ -31,6 +34,28 @@ public class Unprivileged extends FSMainOperationsBaseTest {
       intercept(AccessControlException.class, () -> fSys.delete(new Path(DIR, tree), true));
       assertTrue(fSys.exists(new Path(DIR, tree + "/a")));
     }
+  }
+
+  @Test
+  public void linkReplacesAnUnreadableFile() throws Exception {
+    java.nio.file.Path file = Paths.get(Rig.MOUNTS, "a", DIR, "dropbox/unreadable");
+    java.nio.file.Path local = Files.createFile(Paths.get("local").toAbsolutePath());
+    Object before = Files.getAttribute(local, "unix:mode");
+    Path path = new Path(DIR, "dropbox/unreadable");
+    Rig.put(fSys, path, "x");
+    for (String mode : new String[] {"000", "600", "200"}) {
+      fSys.setPermission(path, new FsPermission(mode));
+      assertEquals(new FsPermission(mode), fSys.getFileStatus(path).getPermission());
+    }
+    Path dir = new Path(DIR, "dropbox/closed");
+    fSys.mkdirs(dir, new FsPermission("000"));
+    fSys.setPermission(dir, new FsPermission("700"));
+    assertEquals(0, fSys.listStatus(dir).length);
+    Entry entry = Mount.find(Rig.conf("a"), Rig.CLUSTER).resolve(path.toString(), true);
+    Files.delete(file);
+    Files.createSymbolicLink(file, local);
+    intercept(IOException.class, () -> entry.setPermission(new FsPermission("777")));
+    assertEquals(before, Files.getAttribute(local, "unix:mode"));
   }
 
   @Test
