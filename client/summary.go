@@ -71,7 +71,7 @@ func (s *Summary) add(a *Attr) {
 
 // Sums returns the totals of a directory's tree in one call, whatever its size. If ok is false,
 // only Quota is set, and the tree must be walked: it has hard links, the cluster has not counted it
-// yet, its sums have overflowed, or it is above the directory to which the client is
+// yet, its sums may have overflowed, or it is above the directory to which the client is
 // confined.
 func (c *Client) Sums(ctx context.Context, path string) (s Summary, ok bool, err error) {
 	r, err := ref(ctx, path, false)
@@ -83,7 +83,8 @@ func (c *Client) Sums(ctx context.Context, path string) (s Summary, ok bool, err
 		err = nil
 	}
 	s = Summary{reply.GetDirectories(), reply.GetFiles(), reply.GetLength(), reply.GetSpace(), quotaOf(reply.GetQuota())}
-	return s, reply.GetExact() && s.Length >= 0 && s.Space >= s.Length, pathErr("summary", path, err)
+	fits := s.Length >= 0 && s.Length <= math.MaxInt64/dfs.MaxReplication
+	return s, reply.GetExact() && fits, pathErr("summary", path, err)
 }
 
 // SumOptions are the options of SumByWalk.

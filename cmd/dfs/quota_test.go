@@ -154,9 +154,7 @@ func TestTotalsOfHugeFiles(t *testing.T) {
 	for n := 1; n < 16; n++ {
 		name := fmt.Sprint("/d/", n)
 		r.place(name, "", recordedAt)
-		if err := r.root().Truncate(t.Context(), name, dfs.MaxFileLength); err != nil {
-			t.Fatal(err)
-		}
+		r.succeed(r.root().Truncate(t.Context(), name, dfs.MaxFileLength))
 		if n < 3 {
 			r.expect("du -s /d", 0, fmt.Sprint(n<<60, 3*n<<60, " /d"))
 			continue
@@ -168,4 +166,15 @@ func TestTotalsOfHugeFiles(t *testing.T) {
 	}
 	r.ok("setrep", "16", "/d/1")
 	r.expect("du /d/1", 1, "8 EiB or more")
+}
+
+// The space of the second file is 2^64, so the sums look plausible.
+func TestTotalsOfHugeFilesWithManyReplicas(t *testing.T) {
+	r := newRig(t)
+	r.placeAll("/d/a", "/d/b")
+	r.ok("setrep", "16", "/d/b")
+	for _, name := range []string{"/d/a", "/d/b"} {
+		r.succeed(r.root().Truncate(t.Context(), name, dfs.MaxFileLength))
+	}
+	r.expect("du -s /d", 1, "8 EiB or more")
 }
