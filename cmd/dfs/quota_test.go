@@ -178,3 +178,16 @@ func TestTotalsOfHugeFilesWithManyReplicas(t *testing.T) {
 	}
 	r.expect("du -s /d", 1, "8 EiB or more")
 }
+
+// The lengths add up to 2^64, so the sums are 0.
+func TestTotalsThatWrapAround(t *testing.T) {
+	r := newRig(t)
+	r.placeAll("/other/f")
+	for n := range 16 {
+		name := fmt.Sprint("/d/", n)
+		r.placeAll(name)
+		r.succeed(r.root().Truncate(t.Context(), name, dfs.MaxFileLength))
+	}
+	r.expectAll(typed{"count /d", 1, "8 EiB or more"}, typed{"mv /d /other", 0, ""}, typed{"count /other", 1, "8 EiB or more"})
+	r.expectAll(typed{"rm -r /other/d", 0, "Deleted"}, typed{"count /other", 0, "1 1 8 /other"})
+}

@@ -256,7 +256,7 @@ func (l *ledger) add(dir dfs.InodeID, delta schema.Sums, limited bool) {
 	if dir == 0 || delta == (schema.Sums{}) {
 		return
 	}
-	if dir != l.pendingIn {
+	if dir != l.pendingIn || isHuge(max(l.pending.Length, -l.pending.Length)) {
 		l.flush()
 	}
 	if limited {
@@ -265,6 +265,10 @@ func (l *ledger) add(dir dfs.InodeID, delta schema.Sums, limited bool) {
 		l.propagate(dir, delta, 0, false)
 	}
 }
+
+// isHuge reports whether a sum of lengths is near an overflow. One addition cannot take a smaller
+// sum past that.
+func isHuge(length int64) bool { return length < 0 || length >= dfs.MaxFileLength }
 
 func (l *ledger) flush() {
 	if l.pending != (schema.Sums{}) {
@@ -278,6 +282,7 @@ func (l *ledger) flush() {
 func (l *ledger) propagate(dir dfs.InodeID, delta schema.Sums, height uint32, limited bool) {
 	for at, s := range l.t.chain(dir) {
 		s.Sums = s.Plus(delta)
+		s.Huge = l.t.rules.marksHuge && s.Files > 0 && (s.Huge || isHuge(s.Length))
 		if height > 0 {
 			s.Height = max(s.Height, height)
 			height++
@@ -323,6 +328,12 @@ func (l *ledger) attach(d dirName) error {
 	l.t.setSums(d.dir, s)
 	l.t.dirty.set(schema.AppendDirNameKey(nil, d.dir), &dfsv1.DirectoryName{Name: []byte(d.name)})
 	l.propagate(d.parent, s.Charge(), height, true)
+	if s.Huge { // its sum may look small
+		for at, above := range l.t.chain(d.parent) {
+			above.Huge = true
+			l.t.setSums(at, above)
+		}
+	}
 	return nil
 }
 

@@ -105,6 +105,8 @@ const (
 	LevelMachines = 30
 	// LevelKeptSettings keeps the settings of a deleted directory with its snapshots.
 	LevelKeptSettings = 31
+	// LevelHugeSums marks the directories whose sums may have overflowed.
+	LevelHugeSums = 31
 	// LevelTouches tells a write from a change of times or links: it added Inode.ActiveAt, and
 	// keeps the records of S3 objects in step with their files.
 	LevelTouches = 31
@@ -157,6 +159,7 @@ type rules struct {
 	expiry bool // directories may have expiry rules, and commands maintain Inode.MovedAt
 
 	keepsSettings bool // the old values of a deleted directory get its settings
+	marksHuge     bool // commands maintain DirSums.Huge
 
 	mirrors          bool // directories may be the sides of mirrors
 	adoptionKeepsLag bool // only a round lowers the lag of a copy
@@ -204,6 +207,7 @@ func rulesOf(level uint32) rules {
 	r.expiry = level >= LevelExpiry
 	r.finalContent = level >= LevelWitnesses
 	r.accessTimes = level >= LevelAccessTimes
+	r.marksHuge = level >= LevelHugeSums
 	r.keepsSettings = level >= LevelKeptSettings
 	r.policies = level >= LevelPolicies
 	r.mirrors = level >= LevelMirrors

@@ -82,7 +82,7 @@ func (v *View) Summary(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, *dfs
 	s, counted := v.sums(id), v.count().GetComplete()
 	reply := &dfsv1.SummaryReply{Quota: s.Quota(counted)}
 	// With further names, some files of the tree may have their homes outside it.
-	if counted && s.Names == s.Directories+s.Files && s.TooDeep == 0 {
+	if counted && s.Names == s.Directories+s.Files && s.TooDeep == 0 && !s.Huge {
 		reply.Exact, reply.Directories, reply.Files, reply.Length, reply.Space = true, s.Directories+1, s.Files, s.Length, s.Space
 	}
 	return id, reply, v.err

@@ -649,7 +649,7 @@ func (r *Restoration) String() string {
 
 // dirSettings returns a directory's record without what the new leader counts again.
 func (r *Restoration) dirSettings(d schema.DirSums) schema.DirSums {
-	d.Sums, d.Parent, d.Link, d.Height = schema.Sums{}, 0, 0, 0
+	d.Sums, d.Parent, d.Link, d.Height, d.Huge = schema.Sums{}, 0, 0, 0, false
 	if d.Policy != nil { // a later policy may have coded its files
 		d.Policy.RestoredNs = r.Now.UnixNano()
 	}

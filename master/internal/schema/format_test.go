@@ -74,7 +74,7 @@ func TestFormatOnDisk(t *testing.T) {
 			Kind: dfsv1.KeyKind_KEY_KIND_TOKEN, Salt: []byte("s"), SecretHash: []byte("h"), Uid: 1000, Gid: 1, Users: "1-2",
 			Name: "n", MadeNs: 2, EndsNs: 3, Maker: "client/ws1", MakerAdmission: 4, Of: "o",
 		}},
-		{AppendSumsKey(nil, 5), DirSums{Sums{1, 2, 3, 4, 5, 6}, 7, dfsv1.DirectorySums_TOO_DEEP, 8, nil, nil}},
+		{AppendSumsKey(nil, 5), DirSums{Sums{1, 2, 3, 4, 5, 6}, 7, dfsv1.DirectorySums_TOO_DEEP, 8, nil, nil, false}},
 		{AppendDirNameKey(nil, 5), &dfsv1.DirectoryName{Name: []byte("n")}},
 		{AppendFurtherKey(nil, 6, 5), &dfsv1.FurtherNames{Count: 2}},
 		{AppendQuotaKey(nil, 5), &dfsv1.QuotaMark{Path: []byte("/n")}},

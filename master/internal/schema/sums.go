@@ -63,6 +63,7 @@ type DirSums struct {
 	Height uint32
 	Limits *dfsv1.QuotaLimits   // shared; nil if it has none
 	Policy *dfsv1.StoragePolicy // likewise
+	Huge   bool                 // Length may have wrapped around
 }
 
 // AddedTo returns the directory whose sums include these, or 0.
@@ -83,7 +84,7 @@ func (s *DirSums) Charge() Sums {
 
 func (s *DirSums) proto() *dfsv1.DirectorySums {
 	return &dfsv1.DirectorySums{
-		Parent: uint64(s.Parent), Link: s.Link, Height: s.Height, Limits: s.Limits, Policy: s.Policy,
+		Parent: uint64(s.Parent), Link: s.Link, Height: s.Height, Limits: s.Limits, Policy: s.Policy, Huge: s.Huge,
 		Names: s.Names, Directories: s.Directories, Files: s.Files, Length: s.Length, Space: s.Space, TooDeep: s.TooDeep,
 	}
 }
@@ -91,7 +92,7 @@ func (s *DirSums) proto() *dfsv1.DirectorySums {
 func dirSumsOf(m *dfsv1.DirectorySums) DirSums {
 	return DirSums{
 		Sums:   Sums{m.GetNames(), m.GetDirectories(), m.GetFiles(), m.GetLength(), m.GetSpace(), m.GetTooDeep()},
-		Parent: dfs.InodeID(m.GetParent()), Link: m.GetLink(), Height: m.GetHeight(), Limits: m.GetLimits(), Policy: m.GetPolicy(),
+		Parent: dfs.InodeID(m.GetParent()), Link: m.GetLink(), Height: m.GetHeight(), Limits: m.GetLimits(), Policy: m.GetPolicy(), Huge: m.GetHuge(),
 	}
 }
 

@@ -2582,6 +2582,7 @@ type DirectorySums struct {
 	Height        uint32                 `protobuf:"varint,9,opt,name=height,proto3" json:"height,omitempty"` // at least the number of levels of directories in the sums
 	Limits        *QuotaLimits           `protobuf:"bytes,10,opt,name=limits,proto3" json:"limits,omitempty"`
 	Policy        *StoragePolicy         `protobuf:"bytes,11,opt,name=policy,proto3" json:"policy,omitempty"` // from apply level 20
+	Huge          bool                   `protobuf:"varint,12,opt,name=huge,proto3" json:"huge,omitempty"`    // from apply level 31: length has been so large that it may have wrapped around since
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2691,6 +2692,13 @@ func (x *DirectorySums) GetPolicy() *StoragePolicy {
 		return x.Policy
 	}
 	return nil
+}
+
+func (x *DirectorySums) GetHuge() bool {
+	if x != nil {
+		return x.Huge
+	}
+	return false
 }
 
 // DirectoryName is the value under b/<directory>: its name in DirectorySums.parent.
@@ -4181,7 +4189,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\vunconfirmed\x18\x04 \x01(\bR\vunconfirmed\"E\n" +
 	"\x11ServerIndexRecord\x12\x1a\n" +
 	"\bcomplete\x18\x01 \x01(\bR\bcomplete\x12\x14\n" +
-	"\x05after\x18\x02 \x01(\x04R\x05after\"\x90\x03\n" +
+	"\x05after\x18\x02 \x01(\x04R\x05after\"\xa4\x03\n" +
 	"\rDirectorySums\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12.\n" +
 	"\x04link\x18\x02 \x01(\x0e2\x1a.dfs.v1.DirectorySums.LinkR\x04link\x12\x14\n" +
@@ -4194,7 +4202,8 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x06height\x18\t \x01(\rR\x06height\x12+\n" +
 	"\x06limits\x18\n" +
 	" \x01(\v2\x13.dfs.v1.QuotaLimitsR\x06limits\x12-\n" +
-	"\x06policy\x18\v \x01(\v2\x15.dfs.v1.StoragePolicyR\x06policy\",\n" +
+	"\x06policy\x18\v \x01(\v2\x15.dfs.v1.StoragePolicyR\x06policy\x12\x12\n" +
+	"\x04huge\x18\f \x01(\bR\x04huge\",\n" +
 	"\x04Link\x12\t\n" +
 	"\x05ADDED\x10\x00\x12\f\n" +
 	"\bTOO_DEEP\x10\x01\x12\v\n" +
