@@ -54,7 +54,7 @@ type heir struct {
 	files   map[uint64]InheritedFile
 	open    map[InodeID]bool // the inodes of files: true for each
 	written []InodeID        // those of them that are open for writing
-	due     bool             // earlier processes have left sessions or handles
+	due     bool             // earlier processes have left sessions or handles, which are not taken over yet
 	done    bool             // Inherit has succeeded
 }
 
@@ -108,6 +108,10 @@ func (i Inodes) Inherit(ctx context.Context, from Inheritance) (map[uint64]Inher
 		if err := c.takeOver(ctx, h, from.Orderly); err != nil {
 			return nil, fmt.Errorf("taking over the previous process's session: %w", err)
 		}
+		h.due = false
+	}
+	if err := c.masters.Reservations.Resume(ctx); err != nil {
+		return nil, fmt.Errorf("taking over the previous process's reservations: %w", err)
 	}
 	inherited := h.files
 	for key, f := range inherited {
@@ -131,7 +135,7 @@ func (c *Client) restore(from Inheritance) *heir {
 	opened, unsynced := files.SavedInodes(from.State), files.UnsyncedInodes(from.State)
 	h.due = c.masters.Restore(from.State) || len(opened) > 0
 	c.masters.Snapshots.Restore(from.State)
-	c.masters.Permits.Restore(from.State, slices.Concat(from.Kept, opened, unsynced))
+	c.masters.Permits.Restore(from.State, slices.Concat(from.Kept, opened, unsynced, c.masters.Reservations.Restore(from.State)))
 	c.pending.Restore(from.State)
 	c.locks.Restore(from.State)
 	written := map[InodeID]bool{}

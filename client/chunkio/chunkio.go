@@ -148,6 +148,8 @@ type Config struct {
 	// AckTimeout bounds one attempt; 0 means 10 s. A write to a responsive chunkserver gets
 	// slowFactor times as long, because the server may have to find out which replica delays it.
 	AckTimeout time.Duration
+	// Guard, if set, is consulted for every mutation, before the mutation's own.
+	Guard Guard
 	// Local enables ReadLocal.
 	Local bool
 	// HedgeAfter is how long to wait before a second replica is asked; 0: adaptive; negative:

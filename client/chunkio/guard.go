@@ -25,8 +25,13 @@ type EarlierWrites interface {
 	Intact() (checkedAt uint64, wake <-chan struct{}, err error)
 }
 
-// maySend consults Follows, and then a guard, which may be nil.
-func (m *Mutation) maySend(g Guard) (uncheckedFrom uint64, wake <-chan struct{}, err error) {
+// maySend consults Config.Guard, a mutation's Follows, and then a guard, which may be nil.
+func (w *Writer) maySend(m *Mutation, g Guard) (uncheckedFrom uint64, wake <-chan struct{}, err error) {
+	if all := w.x.cfg.Guard; all != nil {
+		if wake, err := all.MaySend(); err != nil {
+			return 0, wake, err
+		}
+	}
 	if m.Follows != nil {
 		checkedAt, wake, err := m.Follows.Intact()
 		if err != nil {

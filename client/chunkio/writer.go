@@ -184,7 +184,7 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 		var kept *stream // may be holding back the mutations that block this one
 		var poll <-chan time.Time
 		if w.canSendLocked(&m) {
-			from, wake, err := m.maySend(m.Guard)
+			from, wake, err := w.maySend(&m, m.Guard)
 			if err == nil {
 				unchecked = from
 				break
@@ -494,7 +494,7 @@ func (w *Writer) recover() {
 		for _, q := range batch {
 			var refused error
 			if !q.finished && err == nil {
-				q.unchecked, wake, refused = q.m.maySend(q.guard)
+				q.unchecked, wake, refused = w.maySend(&q.m, q.guard)
 			}
 			switch {
 			case q.finished:

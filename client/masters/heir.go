@@ -92,6 +92,7 @@ func (s *Session) inherit(ctx context.Context, written []uint64, recorded bool) 
 			return nil, err
 		}
 	}
+	legacy.Locks = m.Reservations.without(legacy.Locks)
 	// The locks were with the lowest origin, which is also the one that an heir keeps.
 	legacy.Intact = legacy.Fenced && !slices.ContainsFunc(predecessors, func(r statefile.Record) bool { return r.Get(0) < legacy.origin })
 	return legacy, nil

@@ -19,12 +19,14 @@
 //
 // All types are safe for concurrent use. Some Holder and Cache methods are called with Conn.mu
 // held, as their comments say. They must not call the methods that take it: OpenSession, Lose, End,
-// DropCache and Session.Confirmed. Handles, Permits, Accesses, Snapshots and Clock have their own
-// mutexes. These are leaves, except that the Cache may be locked under that of Permits.
+// DropCache, Session.Confirmed and those of Reservations. Handles, Permits, Accesses, Snapshots and
+// Clock have their own mutexes. These are leaves, except that the Cache may be locked under that of
+// Permits.
 //
 // Each session has a keep-alive goroutine. Each stream adds one that receives and one that
 // processes recalls, and one per request about locks, names or a flush. Handles and Accesses start
-// goroutines while they have something to report. Close joins them all.
+// goroutines while they have something to report, and Reservations while a session is missing.
+// Close joins them all.
 package masters
 
 import (
@@ -145,6 +147,8 @@ type Conn struct {
 	Clock     *Clock
 	Snapshots *Snapshots
 
+	Reservations *Reservations
+
 	cfg     Config
 	holder  Holder
 	cache   Cache           // nil if the client does not cache
@@ -197,6 +201,7 @@ func New(cfg Config) *Conn {
 	m.login = login{m: m, looking: make(chan struct{}, 1)}
 	m.leader = resolver.New(resolver.Config{Seeds: cfg.Addrs, Save: m.saveMasters, Pool: cfg.Pool, Cluster: m.ownCluster})
 	m.Handles, m.Accesses, m.Permits = newHandles(m), newAccesses(m), newPermits(m)
+	m.Reservations = newReservations(m)
 	return m
 }
 

@@ -2,6 +2,7 @@ package masters
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
@@ -67,10 +68,18 @@ func (m *Conn) OpenSession(ctx context.Context) (*Session, error) {
 	if s := m.Session(); s != nil {
 		return s, nil
 	}
-	if m.stopped.Load() {
-		return nil, dfserr.Errorf(dfserr.ErrClosed, "client")
+	for {
+		switch {
+		case m.stopped.Load():
+			return nil, dfserr.Errorf(dfserr.ErrClosed, "client")
+		case m.Reservations.isFenced():
+			return nil, errFenced
+		}
+		// A new session can expire while it waits for a reservation.
+		if s, err := m.open(ctx); !errors.Is(err, dfserr.ErrUnknownSession) {
+			return s, err
+		}
 	}
-	return m.open(ctx)
 }
 
 func (m *Conn) open(ctx context.Context) (*Session, error) {
@@ -95,11 +104,18 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	if m.cfg.Rack != "" && reply.GetNearRack() == "" {
 		m.cfg.Logger.Warn("no chunkserver is in this machine's rack: check its name against 'dfs admin report'", "rack", m.cfg.Rack)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
+	life, cancel := context.WithCancel(context.Background())
 	s := &Session{
 		ID: reply.GetSession(), TTL: max(time.Second, time.Duration(reply.GetTtlMs())*time.Millisecond),
-		m: m, life: ctx, cancel: cancel, lost: make(chan struct{}), changed: make(chan struct{}), seqs: newSeqWindow(),
+		m: m, life: life, cancel: cancel, lost: make(chan struct{}), changed: make(chan struct{}), seqs: newSeqWindow(),
 		renewals: make(chan chan<- bool),
+	}
+	if err := m.Reservations.admit(ctx, s); err != nil {
+		cancel()
+		bounded, cancel := context.WithTimeout(m.ctx, m.cfg.CallTimeout)
+		defer cancel()
+		m.closeSession(bounded, s) // it may have some of the locks
+		return nil, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -115,7 +131,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	m.first.CompareAndSwap(0, s.ID)
 	m.session.Store(s)
 	m.holder.Began(asked)
-	m.wg.Go(func() { m.keepAlive(ctx, s) })
+	m.wg.Go(func() { m.keepAlive(life, s) })
 	return s, nil
 }
 
@@ -135,6 +151,7 @@ func (m *Conn) Lose(s *Session) {
 	s.stopLocked()
 	close(s.lost)
 	close(s.changed)
+	m.Reservations.lostLocked()
 }
 
 // End closes the session at the masters, on a best-effort basis until ctx ends. It follows Stop.
@@ -155,9 +172,13 @@ func (m *Conn) End(ctx context.Context) {
 	s.stopLocked()
 	inheriting := len(m.predecessors) > 0
 	m.mu.Unlock()
-	if inheriting {
-		return
+	if !inheriting {
+		m.closeSession(ctx, s)
 	}
+}
+
+// closeSession closes a session at the masters, on a best-effort basis until ctx ends.
+func (m *Conn) closeSession(ctx context.Context, s *Session) {
 	err := m.NoBarrier().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error {
 		_, err := c.CloseSession(ctx, &dfsv1.CloseSessionRequest{Session: s.ID})
 		return err

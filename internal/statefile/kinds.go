@@ -39,6 +39,8 @@ var (
 	UnsyncedWriters = Kind{Number: 26, Values: 2}  // inode in UnsyncedWrites: a program, its user
 	LostWrites      = Kind{Number: 27, Values: 3}  // inode: a program, its user, the reports that it awaits
 
+	Reservations = Kind{Number: 28, Values: 2} // the inode of a reservation's link: its key, its directory
+
 	Dialing     = Kind{Number: 30, Values: 510} // the masters and the login, as a string of bytes
 	DialingCopy = Kind{Number: 31, Values: 510} // the same, written afterwards
 )

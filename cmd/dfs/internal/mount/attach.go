@@ -32,6 +32,7 @@ type ActiveMount struct {
 
 	trouble      atomic.Pointer[string] // why the last attempt to begin has failed
 	begun        chan error             // receives nil once the mount has its client, or why a Standby worker gives up
+	fenced       chan struct{}          // closed once the client is fenced
 	stopRetrying context.CancelFunc
 	retrying     sync.WaitGroup
 }
@@ -65,7 +66,7 @@ func (m *Args) Attach(ctx context.Context, where cli.Target) (*ActiveMount, erro
 	m.Opts.ReadOnly = m.Opts.ReadOnly || c != nil && c.ReadOnly() // otherwise the master would refuse each change
 	m.Opts.DirSync = m.syncNames || m.Opts.Sync || m.Opts.Export
 	m.Opts.Sync = m.Opts.Sync || m.Opts.Export // an NFS client would not repeat a write that dies with a worker
-	a := &ActiveMount{dialErr: err, close: func() {}, begun: make(chan error, 1)}
+	a := &ActiveMount{dialErr: err, close: func() {}, begun: make(chan error, 1), fenced: make(chan struct{})}
 	m.Opts.Origin, m.Opts.Status = MountSource(where.Masters, m.Subdir), func() []byte { return a.status(m) }
 	m.Opts.Source = cmp.Or(m.spelled, m.Opts.Origin)
 	if a.mount, err = fusefs.Hold(ctx, m.Dir, m.Opts); err != nil {
@@ -194,6 +195,13 @@ func (m *Args) begin(ctx context.Context, a *ActiveMount, c *client.Client, root
 		return
 	}
 	a.begun <- nil
+	a.retrying.Go(func() {
+		select {
+		case <-c.Inodes().Fenced():
+			close(a.fenced)
+		case <-ctx.Done():
+		}
+	})
 	if os.Geteuid() != 0 {
 		return
 	}

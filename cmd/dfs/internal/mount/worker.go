@@ -82,6 +82,8 @@ func work(ctx context.Context, env *cli.Env, w *mountguard.Worker) (err error) {
 		select {
 		case <-a.mount.Done():
 		case <-ctx.Done():
+		case <-a.fenced: // Only a new mount can serve the other directories again.
+			return errors.Join(errFenced, a.Detach(context.WithoutCancel(ctx)))
 		}
 	}
 	switch cause := context.Cause(ctx); {
@@ -92,6 +94,8 @@ func work(ctx context.Context, env *cli.Env, w *mountguard.Worker) (err error) {
 	}
 	return a.Detach(context.WithoutCancel(ctx))
 }
+
+var errFenced = errors.New("the mount has ended, because another machine took over a volume that it had reserved while it could not reach the masters; mount it again")
 
 // checkOutside fails if this process needs the mount on dir for its binary or its log. After a
 // crash, the guard and the next worker would then wait for themselves.
