@@ -39,7 +39,8 @@ allowVolumeExpansion: true
 reclaimPolicy: Delete
 ---
 # Source: dfs/templates/rbac.yaml
-# The controller lists PersistentVolumes and VolumeSnapshotContents. Only the sidecars use the other permissions.
+# The controller lists PersistentVolumes and VolumeSnapshotContents, and identifies the cluster by the UID of kube-system.
+# Only the sidecars use the other permissions.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -49,6 +50,7 @@ rules:
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, update]}
   - {apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch]}
   - {apiGroups: [""], resources: [events], verbs: [create, patch]}
+  - {apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get]}
   - {apiGroups: [storage.k8s.io], resources: [storageclasses, volumeattributesclasses], verbs: [get, list, watch]}
   - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshots], verbs: [get, list, watch, update]}
   - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotclasses], verbs: [get, list, watch]}

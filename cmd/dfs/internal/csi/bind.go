@@ -115,12 +115,15 @@ type binding struct {
 	root       string // as in the mount table
 	attributes uint64
 	movable    bool // as in origin
+
+	reservation reservation // which the mount has taken for it
 }
 
 // Close discards the mount, unless it has been attached.
 func (b *binding) Close() { _ = unix.Close(b.fd) }
 
-// prepare makes the binding for a target. It changes nothing that others can see.
+// prepare makes the binding for a target. Apart from the reservation, it changes nothing that
+// others can see.
 func (n *node) prepare(ctx context.Context, from origin, target string, attributes uint64) (*binding, error) {
 	table, err := cli.MountTable()
 	if err != nil {
@@ -136,7 +139,12 @@ func (n *node) prepare(ctx context.Context, from origin, target string, attribut
 	}
 	// A target inherits the restrictions of the node's mount.
 	b := &binding{dir: path.Join(clusterPath(mount), below), root: path.Join(rootOf(mount), below), attributes: attributes | attributesOf(mount), movable: from.movable}
-	return ask(ctx, n, target, func() (*binding, error) { return b, b.open(mount.Dir, below, from) }, (*binding).Close)
+	subject := target
+	if from.reservation != 0 && b.attributes&unix.MOUNT_ATTR_RDONLY == 0 {
+		// The call must follow a release that has timed out.
+		b.reservation, subject = from.reservation, from.reservation.String()
+	}
+	return ask(ctx, n, subject, func() (*binding, error) { return b, b.open(mount.Dir, below, from) }, (*binding).Close)
 }
 
 // open works from one descriptor of the mount, so that the checks hold for what it binds, even if
@@ -179,6 +187,11 @@ func (b *binding) openAt(top int, mounted client.ClusterID, below string, from o
 			}
 		}
 	}
+	if b.reservation != 0 {
+		if err := b.reservation.take(top, dir, from.renews); err != nil {
+			return err
+		}
+	}
 	if b.fd, err = unix.OpenTree(dir, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_EMPTY_PATH); err != nil {
 		return os.NewSyscallError("open_tree", err)
 	}
@@ -208,6 +221,9 @@ func (b *binding) checkSame(m cli.Mount) error {
 
 // attach mounts the binding. It does not follow a symbolic link at target.
 func (b *binding) attach(target string, flags int) error {
+	if err := b.reservation.record(target); err != nil {
+		return err
+	}
 	return os.NewSyscallError("move_mount "+target, unix.MoveMount(b.fd, "", unix.AT_FDCWD, target, unix.MOVE_MOUNT_F_EMPTY_PATH|flags))
 }
 

@@ -33,11 +33,14 @@ type Credentials interface {
 	Login(ctx context.Context, masters []string, loginDir string, log hclog.Logger) error
 	// Keep runs from the successful dial until ctx ends.
 	Keep(ctx context.Context, c *client.Client, log hclog.Logger)
-	// VolumeHolder returns the name of a PersistentVolume that still needs the volume with an id,
-	// or "". The controller calls it concurrently, before each deletion.
-	VolumeHolder(ctx context.Context, id string) (string, error)
-	// SnapshotHolder does the same for a snapshot and the VolumeSnapshotContents.
-	SnapshotHolder(ctx context.Context, id string) (string, error)
+	// KubernetesID identifies the Kubernetes cluster, or returns "". The controller calls it and
+	// the methods below concurrently.
+	KubernetesID(ctx context.Context) (string, error)
+	// VolumeHolders returns the name of a PersistentVolume that still needs the volume with an id.
+	// If there is none, it returns the names of those that have the id.
+	VolumeHolders(ctx context.Context, id string) (holder string, due []string, err error)
+	// SnapshotHolders does the same for a snapshot and the VolumeSnapshotContents.
+	SnapshotHolders(ctx context.Context, id string) (holder string, due []string, err error)
 }
 
 // Command returns `dfs csi`. credentials may be nil.
@@ -140,7 +143,7 @@ The controller needs a provisioner's login, from 'dfs admin token client NAME --
 			}
 			ctl := newController(log)
 			if credentials != nil {
-				ctl.volumeHolder, ctl.snapshotHolder = credentials.VolumeHolder, credentials.SnapshotHolder
+				ctl.kubernetes, ctl.volumeHolders, ctl.snapshotHolders = credentials.KubernetesID, credentials.VolumeHolders, credentials.SnapshotHolders
 			}
 			ctl.connect(func(ctx context.Context) (*store, error) {
 				if credentials != nil {
@@ -216,7 +219,7 @@ func (s *store) setUp(ctx context.Context, login *join.Membership) error {
 func nodeCommand(env *cli.Env) *cobra.Command {
 	var o options
 	var noRegister bool
-	n := &node{timeout: mountTimeout}
+	n := &node{timeout: mountTimeout, unpublished: make(chan struct{}, 1)}
 	c := &cobra.Command{
 		Use: "node --node-id NAME --mount-dir DIR", Short: "Bind volumes from the node's mount into pods", Args: cobra.NoArgs,
 		Long: `Serve CSI's node service to the kubelet. The Helm chart runs this command on every node.
@@ -246,6 +249,7 @@ DIR must be where 'dfs mount' has mounted the controller's directory. The plug-i
 			ctx, cancel := context.WithCancel(cmd.Context())
 			defer cancel()
 			wg.Go(func() { n.keepBound(ctx) })
+			wg.Go(func() { n.keepReleased(ctx) })
 			return o.serve(ctx, env, log, kubelet.check, endpoints...)
 		},
 	}

@@ -27,7 +27,9 @@ type controller struct {
 	volumes   async.KeyedLocks[string]
 	snapshots async.KeyedLocks[string]
 
-	volumeHolder, snapshotHolder holderFunc
+	// These are the methods of Credentials, or nil.
+	kubernetes                     func(context.Context) (string, error)
+	volumeHolders, snapshotHolders holdersFunc
 
 	mu        sync.Mutex // guards the fields below, and creation.totals
 	store     *store     // nil until the controller has connected
@@ -162,6 +164,9 @@ func (c *controller) CreateVolume(ctx context.Context, r *spec.CreateVolumeReque
 	if err != nil {
 		return nil, err
 	}
+	if o.kubernetes, err = c.kubernetesID(ctx); err != nil {
+		return nil, err
+	}
 	for {
 		work := c.begin(s, o)
 		select {
@@ -278,33 +283,6 @@ func (c *controller) storeFor(h handle) (*store, error) {
 	return s, h.checkRoot(s.root)
 }
 
-// holderFunc returns the name of a Kubernetes object that still needs a volume or a snapshot, or
-// "". It may be nil.
-type holderFunc func(ctx context.Context, id string) (string, error)
-
-// checkUnused returns an error if an id may still be needed. A request to delete it does not say
-// whether it is for the original object or for a copy. refusal is a format for the holder's name.
-func (find holderFunc) checkUnused(ctx context.Context, id, refusal string) error {
-	if find == nil {
-		return nil
-	}
-	holder, err := find(ctx, id)
-	if err != nil {
-		return unavailable("cannot check that %s is unused: %v", id, err)
-	}
-	if holder != "" {
-		return failedPrecondition(refusal, holder)
-	}
-	return nil
-}
-
-const (
-	volumeHeld = "the files stay, because PersistentVolume %s has the same volumeHandle: " +
-		"to remove only the released PersistentVolume, set its reclaim policy to Retain, and then delete it"
-	snapshotHeld = "the snapshot stays, because VolumeSnapshotContent %s has the same snapshotHandle: " +
-		"to remove only the deleted VolumeSnapshotContent, set its deletionPolicy to Retain"
-)
-
 func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeRequest) (*spec.DeleteVolumeResponse, error) {
 	if r.GetVolumeId() == "" {
 		return nil, invalid("the request has no volume id")
@@ -317,7 +295,11 @@ func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeReque
 		return nil, err
 	}
 	return &spec.DeleteVolumeResponse{}, c.onVolume(ctx, r.GetVolumeId(), func(s *store, volume string) error {
-		if err := c.volumeHolder.checkUnused(ctx, r.GetVolumeId(), volumeHeld); err != nil {
+		data, err := s.volumeProvenance(ctx, volume)
+		if err != nil {
+			return err
+		}
+		if err := c.checkDeletion(ctx, persistentVolumes(c.volumeHolders), h, data); err != nil {
 			return err
 		}
 		c.log.Info("deleting a volume", "volume", volume, "dir", s.dir(volume))
@@ -369,6 +351,10 @@ func (c *controller) CreateSnapshot(ctx context.Context, r *spec.CreateSnapshotR
 			return nil, invalid("the VolumeSnapshotClass has the parameter %.100q: remove it, because the driver has none", key)
 		}
 	}
+	kubernetes, err := c.kubernetesID(ctx)
+	if err != nil {
+		return nil, err
+	}
 	name := fileName(r.GetName())
 	unlock, err := lock(ctx, &c.snapshots, name)
 	if err != nil {
@@ -377,7 +363,7 @@ func (c *controller) CreateSnapshot(ctx context.Context, r *spec.CreateSnapshotR
 	defer unlock()
 	reply := &spec.CreateSnapshotResponse{}
 	return reply, c.onVolume(ctx, r.GetSourceVolumeId(), func(s *store, volume string) error {
-		taken, size, err := s.takeSnapshot(ctx, volume, name)
+		taken, size, err := s.takeSnapshot(ctx, volume, name, kubernetes)
 		reply.Snapshot = &spec.Snapshot{
 			SnapshotId: s.handle(volume, name).String(), SourceVolumeId: r.GetSourceVolumeId(),
 			SizeBytes: size, CreationTime: timestamppb.New(taken.Time), ReadyToUse: true,
@@ -406,7 +392,11 @@ func (c *controller) DeleteSnapshot(ctx context.Context, r *spec.DeleteSnapshotR
 	if volumes := c.restoredFrom(r.GetSnapshotId()); len(volumes) > 0 {
 		return nil, failedPrecondition("the snapshot is being copied into %s, and can be deleted after that", strings.Join(volumes, ", "))
 	}
-	if err := c.snapshotHolder.checkUnused(ctx, r.GetSnapshotId(), snapshotHeld); err != nil {
+	data, err := s.snapshotProvenance(ctx, h.volume, h.snapshot)
+	if err != nil {
+		return nil, s.explain(err)
+	}
+	if err := c.checkDeletion(ctx, snapshotContents(c.snapshotHolders), h, data); err != nil {
 		return nil, err
 	}
 	c.log.Info("deleting a snapshot", "snapshot", h.snapshot, "volume", h.volume)

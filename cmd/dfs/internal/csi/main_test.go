@@ -87,10 +87,14 @@ type rig struct {
 }
 
 // newRig starts a cluster on loopback, or else in memory.
-func newRig(t *testing.T, loopback bool) *rig {
+func newRig(t *testing.T, loopback bool, changes ...func(*testcluster.Config)) *rig {
 	t.Helper()
 	r := &rig{t: t, ctx: t.Context(), clusterDir: t.TempDir(), loginDir: t.TempDir()}
-	c, err := testcluster.Start(r.ctx, testcluster.Config{Dir: r.clusterDir, Real: loopback, Chunkservers: 3, Certificates: true})
+	cfg := testcluster.Config{Dir: r.clusterDir, Real: loopback, Chunkservers: 3, Certificates: true}
+	for _, change := range changes {
+		change(&cfg)
+	}
+	c, err := testcluster.Start(r.ctx, cfg)
 	r.must(err)
 	r.Cluster = c
 	t.Cleanup(func() { c.Close() })
@@ -245,7 +249,9 @@ func (r *rig) layout() string {
 		entries, err := r.admin.ReadDir(r.ctx, path.Join(testRoot, dir))
 		r.must(ignoreMissing(err))
 		for _, e := range entries {
-			list = append(list, e.Name())
+			if path.Join(dir, e.Name()) != reservationsDir {
+				list = append(list, e.Name())
+			}
 		}
 		return list
 	}

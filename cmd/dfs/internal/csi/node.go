@@ -30,9 +30,12 @@ type node struct {
 	log        hclog.Logger
 
 	targets async.KeyedLocks[string] // held while a target changes, but never while a mount is asked
-	asking  async.KeyedLocks[string] // by target: held while a mount is asked
+	asking  async.KeyedLocks[string] // by target or reservation: held while a mount is asked
 	// attaching is held from the check that a volume has no other target until it has this one.
 	attaching async.KeyedLocks[string]
+	// reserving is held from taking a reservation until its target exists, and during its release.
+	reserving   async.KeyedLocks[string]
+	unpublished chan struct{} // wakes keepReleased; may be nil
 }
 
 // mountTimeout is longer than a failover of the masters, and shorter than the kubelet waits.
@@ -46,6 +49,9 @@ type origin struct {
 	// movable says that the target is known to be this static volume's. If it shows another path,
 	// an administrator has renamed its directory.
 	movable bool
+
+	reservation reservation // needed unless the target is read-only
+	renews      bool        // the target is dead, and may have the reservation only if no other node has had it
 }
 
 func dynamicOrigin(h handle) origin {
@@ -143,6 +149,7 @@ func (n *node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 		return nil, failedPrecondition("%v: the plug-in needs the kubelet's directory at the same path as on the host", err)
 	}
 	alone := r.GetVolumeCapability().GetAccessMode().GetMode() == spec.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER
+	from.reservation = reservationFor(r.GetVolumeId(), r.GetVolumeCapability())
 	if id, ours := n.recordedVolume(filepath.Dir(target)); ours && id == r.GetVolumeId() {
 		from.movable = from.static != ""
 	}
@@ -154,6 +161,11 @@ func (n *node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 
 // publish binds a volume at a target, unless it is there. With alone, it must have no other target.
 func (n *node) publish(ctx context.Context, from origin, target string, attributes uint64, alone bool) error {
+	unlockReservation, err := n.lockReservation(ctx, from.reservation)
+	if err != nil {
+		return err
+	}
+	defer unlockReservation()
 	b, err := n.prepare(ctx, from, target, attributes)
 	if err != nil {
 		return err
@@ -180,7 +192,10 @@ func (n *node) publish(ctx context.Context, from origin, target string, attribut
 		if b.succeeds(top) {
 			return b.replace(target)
 		}
-		return b.checkSame(top)
+		if err := b.checkSame(top); err != nil {
+			return err
+		}
+		return b.reservation.record(target) // release 0.8.0 may have published it
 	}
 	isTarget := func(m cli.Mount) bool { return b.shows(m) && !strings.Contains(m.Dir, "/"+subPathsDir+"/") }
 	if i := slices.IndexFunc(table, isTarget); alone && i >= 0 {
@@ -228,6 +243,10 @@ func (n *node) unpublish(ctx context.Context, target string) error {
 		if err := detach(target); err != nil {
 			return err
 		}
+	}
+	select {
+	case n.unpublished <- struct{}{}:
+	default:
 	}
 	err = unix.Rmdir(target)
 	if errors.Is(err, fs.ErrExist) { // it is not empty

@@ -30,6 +30,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/fusefs"
 	"dfs/internal/suite"
+	"dfs/testcluster"
 )
 
 // nodeRig adds a node's login, its mount in another process, and a plug-in.
@@ -41,10 +42,14 @@ type nodeRig struct {
 	mounted *exec.Cmd
 }
 
-func newNodeRig(t *testing.T) *nodeRig {
+func newNodeRig(t *testing.T, changes ...func(*testcluster.Config)) *nodeRig {
 	suite.Long(t)
 	suite.Need(t, suite.FUSE)
-	r := &nodeRig{rig: newRig(t, true)}
+	return addNode(newRig(t, true, changes...), "n1")
+}
+
+func addNode(cluster *rig, id string) *nodeRig {
+	r, t := &nodeRig{rig: cluster}, cluster.t
 	var err error
 	r.dir, err = os.MkdirTemp("", "csi") // the path of a socket must be short
 	r.must(err)
@@ -52,12 +57,12 @@ func newNodeRig(t *testing.T) *nodeRig {
 	t.Cleanup(func() { r.must(errors.Join(unix.Unmount(r.dir, unix.MNT_DETACH), os.Remove(r.dir))) })
 	r.must(unix.Mount("", r.dir, "", unix.MS_SHARED, ""))
 	r.host = r.dir + "/host"
-	r.n = &node{id: "n1", driver: "csi.dfs", mountDir: r.dir + "/mnt", kubeletDir: r.dir + "/kubelet", timeout: mountTimeout, log: hclog.NewNullLogger()}
+	r.n = &node{id: id, driver: "csi.dfs", mountDir: r.dir + "/mnt", kubeletDir: r.dir + "/kubelet", timeout: mountTimeout, log: hclog.NewNullLogger()}
 	for _, dir := range []string{r.host, r.n.mountDir, r.n.kubeletDir} {
 		r.must(os.Mkdir(dir, 0o755))
 	}
 	r.must(unix.Mount(r.n.kubeletDir, r.host, "", unix.MS_BIND, ""))
-	r.logIn(r.ctl.store.c, client.TokenOptions{NamePrefix: "k8s"}, "n1", r.dir+"/config/dfs/login")
+	r.logIn(r.ctl.store.c, client.TokenOptions{NamePrefix: "k8s"}, id, r.dir+"/config/dfs/login")
 	return r
 }
 
@@ -130,6 +135,20 @@ func (r *nodeRig) killMount() {
 	r.t.Helper()
 	kill(r.mounted)
 	r.await("the mount's end", func() bool { return fusefs.IsDead(second(fusefs.ClusterOf(r.n.mountDir))) })
+}
+
+func (r *nodeRig) freezeMount() {
+	r.t.Helper()
+	signalAll(r.mounted, syscall.SIGSTOP)
+	for _, pid := range family(r.mounted.Process.Pid) {
+		r.await("the mount to stop", func() bool {
+			threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
+			return !slices.ContainsFunc(threads, func(name string) bool {
+				text, _ := os.ReadFile(name)
+				return !bytes.Contains(text, []byte(") T ")) && !bytes.Contains(text, []byte(") Z "))
+			})
+		})
+	}
 }
 
 // target prepares a pod's directory as the kubelet does.
@@ -305,16 +324,7 @@ func TestFrozenMount(t *testing.T) {
 	r.startMount()
 	old, next := r.request("old", r.id("a")), r.request("next", r.id("a"))
 	r.must(r.publish(old))
-	signalAll(r.mounted, syscall.SIGSTOP)
-	for _, pid := range family(r.mounted.Process.Pid) {
-		r.await("the mount to stop", func() bool {
-			threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
-			return !slices.ContainsFunc(threads, func(name string) bool {
-				text, _ := os.ReadFile(name)
-				return !bytes.Contains(text, []byte(") T ")) && !bytes.Contains(text, []byte(") Z "))
-			})
-		})
-	}
+	r.freezeMount()
 	r.n.timeout = 50 * time.Millisecond
 	for range 2 {
 		r.refuses("publishing", next, codes.Unavailable, "does not answer")

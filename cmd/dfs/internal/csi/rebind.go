@@ -141,6 +141,11 @@ func (n *node) rebindTarget(ctx context.Context, old cli.Mount, id string, mount
 	} else if !slices.ContainsFunc(strings.Split(masters, ","), mount.Names) { // a static volume's id names no cluster
 		return fmt.Errorf("it was bound from %s, but the new mount is of %s", old.Source, mount.Source)
 	}
+	var err error
+	if from.reservation, err = recordedReservation(old.Dir); err != nil {
+		return err
+	}
+	from.renews = true
 	b, err := n.prepare(ctx, from, old.Dir, attributesOf(old))
 	if err != nil {
 		return err

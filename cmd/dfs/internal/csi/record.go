@@ -22,6 +22,9 @@ type volumeRecord struct {
 	Size int64  `json:"size"` // in bytes
 	// Replication is the factor from the size to the quota. 0 means the default.
 	Replication int `json:"replication,omitempty"`
+	// Kubernetes is the id of the cluster that has created the volume, and may delete it. Release
+	// 0.8.0 has not recorded it.
+	Kubernetes string `json:"kubernetes,omitempty"`
 	// Flags are those that the data directory has yet to get. They would have forbidden its rename.
 	Flags client.Flags `json:"flags,omitempty"`
 }

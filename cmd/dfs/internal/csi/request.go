@@ -136,6 +136,8 @@ type order struct {
 	name   string // from fileName
 	size   sizeRange
 	recipe recipe
+
+	kubernetes string // as in volumeRecord
 }
 
 func parseOrder(r *spec.CreateVolumeRequest) (o order, err error) {

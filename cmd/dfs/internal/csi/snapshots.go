@@ -15,6 +15,8 @@ import (
 type snapshotRecord struct {
 	Volume string `json:"volume"`
 	Size   int64  `json:"size"` // of the volume, in bytes
+	// Kubernetes is as in volumeRecord.
+	Kubernetes string `json:"kubernetes,omitempty"`
 }
 
 func (s *store) recordPath(snapshot string) string { return path.Join(s.root, snapshotsDir, snapshot) }
@@ -70,7 +72,7 @@ func (s *store) findSnapshot(ctx context.Context, volume, name string) (client.S
 }
 
 // takeSnapshot returns a new or existing snapshot, and the size of its volume at that time.
-func (s *store) takeSnapshot(ctx context.Context, volume, name string) (taken client.Snapshot, size int64, err error) {
+func (s *store) takeSnapshot(ctx context.Context, volume, name, kubernetes string) (taken client.Snapshot, size int64, err error) {
 	record, err := s.readRecord(ctx, name)
 	switch {
 	case err != nil:
@@ -87,7 +89,7 @@ func (s *store) takeSnapshot(ctx context.Context, volume, name string) (taken cl
 	}
 	r, err := s.open(ctx, volume)
 	if size = r.Size; err == nil {
-		err = s.writeRecord(ctx, name, snapshotRecord{volume, size}, record.Volume == "")
+		err = s.writeRecord(ctx, name, snapshotRecord{Volume: volume, Size: size, Kubernetes: kubernetes}, record.Volume == "")
 		if err != nil {
 			return taken, 0, err
 		}

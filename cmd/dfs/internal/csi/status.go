@@ -98,6 +98,17 @@ func isDetour(err error) bool {
 	return errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.EXDEV)
 }
 
+// isReserved reports whether another mount has a reservation.
+func isReserved(err error) bool { return errors.Is(err, unix.EAGAIN) }
+
+// wasTakenOver reports whether a reservation cannot be renewed.
+func wasTakenOver(err error) bool { return errors.Is(err, unix.ECANCELED) }
+
+// lacksAttribute reports whether a file is gone, or has no such extended attribute.
+func lacksAttribute(err error) bool {
+	return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EOPNOTSUPP)
+}
+
 // isUnknownFlag reports whether the kernel may be too old for a flag of a system call.
 func isUnknownFlag(err error) bool { return errors.Is(err, unix.EINVAL) }
 

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"google.golang.org/grpc/codes"
 
 	"dfs/client"
 	"dfs/internal/rpc"
@@ -178,29 +177,6 @@ func TestSizesFollowThePolicy(t *testing.T) {
 		passSweep()
 		r.do(create(volumeRequest("same", r.id("empty")))) // which therefore has not grown
 		expect("with 5 replicas", map[string]int64{"new": 10, "empty": 5, "same": 5, "filled": 5, "raised": 30})
-	})
-}
-
-func TestVolumeInUseIsNotDeleted(t *testing.T) {
-	inMemory(t, func(r *rig) {
-		r.do(create(volumeRequest("a", "")))
-		r.ctl.volumeHolder = func(context.Context, string) (string, error) { return "original", nil }
-		r.expect("a copied handle", remove(r.id("a"))(r.ctx, r.ctl), codes.FailedPrecondition, "original")
-		r.ctl.volumeHolder = func(context.Context, string) (string, error) { return "", errors.New("no answer") }
-		r.expect("without an API server", remove(r.id("a"))(r.ctx, r.ctl), codes.Unavailable, "no answer")
-		r.expectLayout("after both", "a[data]")
-		r.ctl.volumeHolder = func(context.Context, string) (string, error) { return "", nil }
-		r.do(remove(r.id("a")))
-		r.expectLayout("at last", "")
-	})
-}
-
-func TestSnapshotInUseIsNotDeleted(t *testing.T) {
-	inMemory(t, func(r *rig) {
-		r.do(create(volumeRequest("a", "")), snapshot(r.id("a"), "s"))
-		r.ctl.snapshotHolder = func(context.Context, string) (string, error) { return "original", nil }
-		r.expect("a copied handle", removeSnapshot(r.id("a", "s"))(r.ctx, r.ctl), codes.FailedPrecondition, "original")
-		r.expectLayout("after that", "a[data @s] @s")
 	})
 }
 

@@ -150,7 +150,7 @@ func (s *store) build(ctx context.Context, o order, progress func(client.Restore
 		return 0, err
 	}
 	incoming := path.Join(s.dir(o.name), incomingPrefix+rand.Text())
-	r := volumeRecord{recipe: o.recipe, Name: o.name, Size: size, Replication: from.record.Replication}
+	r := volumeRecord{recipe: o.recipe, Name: o.name, Size: size, Replication: from.record.Replication, Kubernetes: o.kubernetes}
 	if from.volume != "" {
 		r.Flags, err = s.copy(ctx, r, from, incoming, progress)
 	} else {

@@ -9,7 +9,7 @@ import (
 )
 
 // Kubernetes deletes a volume or a snapshot together with any object that has its id and the policy
-// Delete, even if that object is a copy of another. This file finds the other one.
+// Delete, even if that object is a copy of another. This file finds all of them.
 
 // object has the fields of a PersistentVolume and of a VolumeSnapshotContent that decide that.
 type object struct {
@@ -28,29 +28,28 @@ type object struct {
 	Status struct{ Phase, SnapshotHandle string }
 }
 
-// VolumeHolder returns the name of a PersistentVolume that has a volume's id and is not due for
-// deletion, or "". It is safe for concurrent use.
-func (k *Credentials) VolumeHolder(ctx context.Context, id string) (string, error) {
-	return k.find(ctx, "/api/v1/persistentvolumes", func(v object) bool {
-		due := v.Status.Phase == "Released" && v.Spec.PersistentVolumeReclaimPolicy == "Delete"
-		return v.Spec.CSI.VolumeHandle == id && !due
+// VolumeHolders returns the name of a PersistentVolume that has a volume's id and is not due for
+// deletion, or else the names of those that are. It is safe for concurrent use.
+func (k *Credentials) VolumeHolders(ctx context.Context, id string) (holder string, due []string, err error) {
+	return k.find(ctx, "/api/v1/persistentvolumes", func(v object) (has, due bool) {
+		return v.Spec.CSI.VolumeHandle == id, v.Status.Phase == "Released" && v.Spec.PersistentVolumeReclaimPolicy == "Delete"
 	})
 }
 
-// SnapshotHolder is VolumeHolder for a snapshot's id and the VolumeSnapshotContents.
-func (k *Credentials) SnapshotHolder(ctx context.Context, id string) (string, error) {
-	return k.find(ctx, "/apis/snapshot.storage.k8s.io/v1/volumesnapshotcontents", func(c object) bool {
+// SnapshotHolders is VolumeHolders for a snapshot's id and the VolumeSnapshotContents.
+func (k *Credentials) SnapshotHolders(ctx context.Context, id string) (holder string, due []string, err error) {
+	return k.find(ctx, "/apis/snapshot.storage.k8s.io/v1/volumesnapshotcontents", func(c object) (has, due bool) {
 		// A deleted content stays in use for as long as its VolumeSnapshot does.
 		_, released := c.Metadata.Annotations["snapshot.storage.kubernetes.io/volumesnapshot-being-deleted"]
-		due := c.Metadata.DeletionTimestamp != "" && c.Spec.DeletionPolicy == "Delete" && (released || c.Spec.VolumeSnapshotRef.UID == "")
-		return (c.Status.SnapshotHandle == id || c.Spec.Source.SnapshotHandle == id) && !due
+		due = c.Metadata.DeletionTimestamp != "" && c.Spec.DeletionPolicy == "Delete" && (released || c.Spec.VolumeSnapshotRef.UID == "")
+		return c.Status.SnapshotHandle == id || c.Spec.Source.SnapshotHandle == id, due
 	})
 }
 
-// find returns the name of the first matching object in a list of the API server, or "".
-func (k *Credentials) find(ctx context.Context, list string, matches func(object) bool) (string, error) {
+// find implements both for a list of the API server.
+func (k *Credentials) find(ctx context.Context, list string, judge func(object) (has, due bool)) (holder string, due []string, err error) {
 	if k.loginSecret == "" {
-		return "", nil
+		return "", nil, nil
 	}
 	for next := ""; ; {
 		var page struct {
@@ -58,15 +57,35 @@ func (k *Credentials) find(ctx context.Context, list string, matches func(object
 			Items    []object
 		}
 		if _, err := k.secrets.request(ctx, http.MethodGet, list+"?limit=250&continue="+url.QueryEscape(next), nil, &page); err != nil {
-			return "", fmt.Errorf("cannot list the %s: %w", path.Base(list), err)
+			return "", nil, fmt.Errorf("cannot list the %s: %w", path.Base(list), err)
 		}
 		for _, o := range page.Items {
-			if matches(o) {
-				return o.Metadata.Name, nil
+			switch has, isDue := judge(o); {
+			case has && isDue:
+				due = append(due, o.Metadata.Name)
+			case has:
+				return o.Metadata.Name, nil, nil
 			}
 		}
 		if next = page.Metadata.Continue; next == "" {
-			return "", nil
+			return "", due, nil
 		}
 	}
+}
+
+// KubernetesID returns the UID of the namespace kube-system, which lasts as long as its cluster. It
+// is safe for concurrent use.
+func (k *Credentials) KubernetesID(ctx context.Context) (string, error) {
+	if k.loginSecret == "" {
+		return "", nil
+	}
+	var namespace struct{ Metadata struct{ UID string } }
+	code, err := k.secrets.request(ctx, http.MethodGet, "/api/v1/namespaces/kube-system", nil, &namespace)
+	if code == http.StatusForbidden {
+		err = fmt.Errorf("%w. Run '%s', or apply the manifests again, to restore the driver's roles", err, k.secrets.helmUpgrade(k.loginSecret))
+	}
+	if err != nil {
+		return "", fmt.Errorf("cannot identify the Kubernetes cluster: %w", err)
+	}
+	return namespace.Metadata.UID, nil
 }

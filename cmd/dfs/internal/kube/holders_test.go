@@ -27,15 +27,15 @@ func TestVolumeHolder(t *testing.T) {
 		item := fmt.Sprintf(`{"metadata":{"name":%q},"spec":{"csi":{"volumeHandle":%q},"persistentVolumeReclaimPolicy":%q},"status":{"phase":%q}}`, volumes[i]...)
 		fmt.Fprintf(w, `{"metadata":{"continue":%q},"items":[{"spec":{"nfs":{}}},%s]}`, next, item)
 	}))}
-	for id, want := range map[string]string{"shared": "original", "retained": "kept", "deleted": "", "unknown": ""} {
-		if got, err := k.VolumeHolder(t.Context(), id); got != want || err != nil {
-			t.Errorf("the holder of %s is %q (%v), want %q", id, got, err, want)
+	for id, want := range map[string]string{"shared": "original[]", "retained": "kept[]", "deleted": "[alone]", "unknown": "[]"} {
+		if holder, due, err := k.VolumeHolders(t.Context(), id); fmt.Sprint(holder, due) != want || err != nil {
+			t.Errorf("the holders of %s are %q and %q (%v), want %s", id, holder, due, err, want)
 		}
 	}
 	k.secrets = serveAPI(t, http.NotFoundHandler())
-	_, err := k.VolumeHolder(t.Context(), "deleted")
+	_, _, err := k.VolumeHolders(t.Context(), "deleted")
 	wantError(t, err, "cannot list")
-	_, err = (&Credentials{}).VolumeHolder(t.Context(), "outside Kubernetes")
+	_, _, err = (&Credentials{}).VolumeHolders(t.Context(), "outside Kubernetes")
 	must(t, err)
 }
 
@@ -61,8 +61,22 @@ func TestSnapshotHolder(t *testing.T) {
 				"spec":{"deletionPolicy":%q,"volumeSnapshotRef":{"uid":%q},"source":{"snapshotHandle":%q}},"status":{"snapshotHandle":%q}}]}`,
 				name, c.metadata, c.policy, c.boundTo, c.source, c.status)
 		}))}
-		if got, err := k.SnapshotHolder(t.Context(), "id"); (got == name) != c.holds || err != nil {
+		if got, _, err := k.SnapshotHolders(t.Context(), "id"); (got == name) != c.holds || err != nil {
 			t.Errorf("%s: the holder is %q (%v)", name, got, err)
 		}
 	}
+}
+
+func TestKubernetesID(t *testing.T) {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /api/v1/namespaces/kube-system", func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"metadata":{"name":"kube-system","uid":"1234"}}`)
+	})
+	k := &Credentials{loginSecret: "dfs-login", secrets: serveAPI(t, mux)}
+	if id, err := k.KubernetesID(t.Context()); id != "1234" || err != nil {
+		t.Errorf("the id is %q (%v)", id, err)
+	}
+	k.secrets = serveAPI(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
+	_, err := k.KubernetesID(t.Context())
+	wantError(t, err, "helm upgrade dfs")
 }

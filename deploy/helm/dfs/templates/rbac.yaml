@@ -35,7 +35,8 @@ rules:
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-login, {{ $name }}-node-token], verbs: [get, patch]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}
 ---
-# The controller lists PersistentVolumes and VolumeSnapshotContents. Only the sidecars use the other permissions.
+# The controller lists PersistentVolumes and VolumeSnapshotContents, and identifies the cluster by the UID of kube-system.
+# Only the sidecars use the other permissions.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -45,6 +46,7 @@ rules:
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, update]}
   - {apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch]}
   - {apiGroups: [""], resources: [events], verbs: [create, patch]}
+  - {apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get]}
   - {apiGroups: [storage.k8s.io], resources: [storageclasses, volumeattributesclasses], verbs: [get, list, watch]}
   - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshots], verbs: [get, list, watch, update]}
   {{- if include "dfs.snapshots" . }}
