@@ -256,8 +256,8 @@ func (t *Reservations) fence(r Reservation) {
 	}
 }
 
-// lostLocked follows the loss of a session. It opens the next one even if the client is idle,
-// because until then another client can take the reservations over.
+// lostLocked follows the loss of a session. Unlike Conn.reopen, it tries until it has the next
+// one, because until then chunk writes wait, and another client can take the reservations over.
 func (t *Reservations) lostLocked() {
 	if len(t.held) == 0 || t.inheriting || t.m.stopped.Load() {
 		return

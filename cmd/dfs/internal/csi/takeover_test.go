@@ -57,16 +57,9 @@ func (w *writer) fenced() bool {
 	}
 }
 
-// reach cuts or heals the links to the master, or those to the chunkservers.
-func (w *writer) reach(set func(a, b string), master bool) {
-	if master {
-		set(w.host, testcluster.MasterHost)
-		return
-	}
-	for i := range 3 {
-		set(w.host, testcluster.ChunkserverHost(i))
-	}
-}
+// cut stops the traffic with the master, but not that with the chunkservers.
+func (w *writer) cut()  { w.r.Net.Cut(w.host, testcluster.MasterHost) }
+func (w *writer) heal() { w.r.Net.Heal(w.host, testcluster.MasterHost) }
 
 var writtenFile = dataOf("a") + "/d/large"
 
@@ -91,20 +84,30 @@ func (r *rig) expectWritten(want []byte) {
 
 func TestCutOffNodeGoesOn(t *testing.T) {
 	inMemory(t, func(r *rig) {
-		first, next, f := r.twoWriters()
+		first, _, f := r.twoWriters()
 		want := bytes.ToUpper(largeFile)
-		first.reach(r.Net.Cut, true)
+		first.cut()
 		time.Sleep(expiry)
 		written := make(chan error, 1)
 		go func() { written <- second(f.WriteAt(want, 0)) }()
 		time.Sleep(expiry)
-		first.reach(r.Net.Heal, true)
+		first.heal()
 		r.must(errors.Join(<-written, f.Close()))
 		r.expectWritten(want)
+	})
+}
 
-		first.reach(r.Net.Cut, true) // now it is idle
+// A client without a cache or open files has no other reason to open a session.
+func TestIdleNodeKeepsItsVolume(t *testing.T) {
+	inMemory(t, func(r *rig) {
+		r.do(create(volumeRequest("a", "")))
+		first, next := r.newWriter(1, "n1"), r.newWriter(2, "n2")
+		first.cfg.CacheNames = false
+		first.dial()
+		r.must(first.reserve())
+		first.cut()
 		time.Sleep(expiry)
-		first.reach(r.Net.Heal, true)
+		first.heal()
 		time.Sleep(expiry)
 		if err := next.reserve(); !errors.Is(err, client.ErrWouldBlock) || first.fenced() {
 			r.t.Errorf("the reservation of a node that is back: %v, fenced: %v", err, first.fenced())
@@ -116,7 +119,7 @@ func TestCutOffNodeGoesOn(t *testing.T) {
 func TestLostNodeCannotWriteAgain(t *testing.T) {
 	inMemory(t, func(r *rig) {
 		first, next, f := r.twoWriters()
-		first.reach(r.Net.Cut, true)
+		first.cut()
 		time.Sleep(expiry)
 		r.must(next.reserve())
 		results := make(chan error, 3)
@@ -124,7 +127,7 @@ func TestLostNodeCannotWriteAgain(t *testing.T) {
 		go func() { results <- errors.Join(second(f.LowLevel().WriteBackAt([]byte("late"), 100)), f.Sync(r.ctx)) }()
 		go func() { results <- first.Mkdir(r.ctx, dataOf("a")+"/late", 0o755) }()
 		time.Sleep(expiry)
-		first.reach(r.Net.Heal, true)
+		first.heal()
 		for range cap(results) {
 			if <-results == nil {
 				r.t.Error("a change of the lost node has succeeded")
@@ -136,7 +139,7 @@ func TestLostNodeCannotWriteAgain(t *testing.T) {
 	})
 }
 
-// The network holds a write back that was sent while the session lived. Another client keeps the
+// Only a new chunk version stops a write that the network has delayed. Another client keeps the
 // file open, so the leader does not finalize its tail, which would fence it too.
 func TestTakeoverFencesWritesInFlight(t *testing.T) {
 	inMemory(t, func(r *rig) {
@@ -149,7 +152,7 @@ func TestTakeoverFencesWritesInFlight(t *testing.T) {
 			r.must(err)
 			return chunks[0].Version
 		}
-		first.reach(r.Net.Cut, true)
+		first.cut()
 		r.must(second(f.WriteAt(largeFile, 0)))
 		time.Sleep(expiry)
 		before := version()
@@ -169,7 +172,7 @@ func TestHeirOfLostNodeIsFenced(t *testing.T) {
 			r.must(err)
 			first, next := r.newWriter(1, "n1"), r.newWriter(2, "n2")
 			r.must(errors.Join(second(first.Inodes().Inherit(r.ctx, client.Inheritance{State: state})), first.reserve()))
-			first.reach(r.Net.Cut, true)
+			first.cut()
 			left, err := statefile.FromBytes(state.Bytes())
 			r.must(err)
 			if time.Sleep(expiry); takeover {
