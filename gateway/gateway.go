@@ -155,7 +155,8 @@ func (g *Gateway) newServer(h http.Handler) *http.Server {
 	protocols.SetHTTP1(true) // each transfer gets its own connection and buffers
 	return &http.Server{
 		Handler: h, Protocols: &protocols, MaxHeaderBytes: 64 << 10, DisableGeneralOptionsHandler: true,
-		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, WriteTimeout: 10 * time.Minute, IdleTimeout: 2 * time.Minute, // transfers extend these
+		MaxHeaderValueCount: 2500,                                                                                                     // each key in S3's 2 KB of metadata is a header
+		ReadHeaderTimeout:   10 * time.Second, ReadTimeout: time.Minute, WriteTimeout: 10 * time.Minute, IdleTimeout: 2 * time.Minute, // transfers extend these
 		ErrorLog: g.cfg.Logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}), // unauthenticated peers cause most of these
 	}
 }

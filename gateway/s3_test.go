@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -40,6 +41,27 @@ func presignedV2(p client.Proof) with {
 		sum := auth.AWSSignV2(p.Secret, q.Method+"\n\n\n"+expires+"\n"+q.URL.Path)
 		q.URL.RawQuery = url.Values{"AWSAccessKeyId": {p.ID}, "Expires": {expires}, "Signature": {base64.StdEncoding.EncodeToString(sum)}}.Encode()
 	}
+}
+
+// Each key of an object's metadata is a header, and S3 limits only their size.
+func TestManyMetadataKeys(t *testing.T) {
+	suite.Long(t)
+	r := newRig(t, false)
+	cfg := r.g.cfg
+	cfg.S3 = S3{Listen: "127.0.0.1:0"}
+	r.serve(cfg)
+	r.must(r.admin.MkdirAll(r.Context(), "/s3/data", 0o777))
+	r.must(r.admin.Chmod(r.Context(), "/s3/data", 0o777))
+	key := r.key(r.admin.As(client.Caller{UID: ann, GID: ann}), client.KeyOptions{})
+	keys := func(n int64) with {
+		return func(q *http.Request) {
+			for i := range n {
+				q.Header.Set("x-amz-meta-"+strconv.FormatInt(i, 36), "v")
+			}
+		}
+	}
+	r.wantS3("", "PUT /data/f", keys(550), signed(key))
+	r.wantS3("MetadataTooLarge", "PUT /data/f", keys(1000), signed(key))
 }
 
 // atS3 sends a request to the S3 endpoint.

@@ -110,7 +110,7 @@ func (f *FrontEnd) operationOf(q *Request) *operation {
 }
 
 // objectSubresources are the parameters by which S3 selects another operation on an object.
-const objectSubresources = "acl attributes legal-hold renameObject restore retention select tagging torrent uploadId uploads"
+const objectSubresources = "acl annotation attributes legal-hold part renameObject restore retention select tagging torrent uploadId uploads"
 
 // strayParam returns a parameter that may select another operation than op, or "". Ignoring one
 // would let PUT ?retention overwrite an object. Like S3, a read of an object ignores all but

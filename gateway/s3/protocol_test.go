@@ -63,6 +63,8 @@ func TestRouting(t *testing.T) {
 		{"DELETE /b/k?uploadId=u&tagging", "", "", "NotImplemented"},
 		{"GET /b?inventory", "", "", "NotImplemented"},
 		{"GET /b/k?torrent=", "", "", "NotImplemented"},
+		{"GET /b/k?annotation&annotationName=a", "", "", "NotImplemented"},
+		{"GET /b/k?part&partNumber=1&uploadId=u", "", "", "NotImplemented"},
 		{"PUT /b/k", "x-amz-server-side-encryption-customer-key", "k", "NotImplemented"},
 		{"PUT /b/k", "x-amz-object-lock-mode", "COMPLIANCE", "NotImplemented"},
 		{"PUT /b/k", "x-amz-acl", "public-read", "NotImplemented"},
