@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -94,6 +95,31 @@ func TestBallastReturns(t *testing.T) {
 		s.ballastAt = s.ballastAt.Add(-ballastEvery)
 		if s.refresh(0); exists(path) != (free > 1<<30) {
 			t.Errorf("with %d MiB free, the ballast exists: %v", free>>20, exists(path))
+		}
+	}
+}
+
+// On ZFS, fallocate only sets the length, and deleting such a ballast would free nothing.
+func TestBallastHasBlocks(t *testing.T) {
+	const size = 4 << 20
+	for name, fallocate := range map[string]func(*os.File, int64) error{
+		"sparse":      (*os.File).Truncate,
+		"unsupported": func(*os.File, int64) error { return errors.ErrUnsupported },
+	} {
+		for _, leftSparse := range []bool{false, true} {
+			dir := t.TempDir()
+			path := filepath.Join(dir, ballastFile)
+			if leftSparse {
+				must(t, os.WriteFile(path, nil, 0o600))
+				must(t, os.Truncate(path, size))
+			}
+			_, err := NewSpace(dir, SpaceOptions{Ballast: size, Usage: func() (int64, int64, error) { return 1 << 40, 1 << 40, nil }, fallocate: fallocate})
+			must(t, err)
+			data, err := os.ReadFile(path)
+			must(t, err)
+			if zeros := bytes.Count(data, []byte{0}); len(data) != size || zeros > size/100 {
+				t.Errorf("%s, left sparse: %t: the ballast has %d bytes, of which %d are zeros", name, leftSparse, len(data), zeros)
+			}
 		}
 	}
 }

@@ -33,6 +33,8 @@ type SpaceOptions struct {
 	Refresh time.Duration
 	// Usage returns the capacity and the free space in bytes. nil means statfs on the directory.
 	Usage func() (capacity, free int64, err error)
+
+	fallocate func(f *os.File, size int64) error // replaces the system call in tests
 }
 
 // ballastFile is the name of the ballast in the watched directory.
@@ -70,6 +72,9 @@ func NewSpace(dir string, opts SpaceOptions) (*Space, error) {
 	}
 	if opts.Usage == nil {
 		opts.Usage = func() (int64, int64, error) { return diskUsage(dir) }
+	}
+	if opts.fallocate == nil {
+		opts.fallocate = fallocate
 	}
 	s := &Space{dir: dir, opts: opts, start: time.Now()}
 	if opts.Ballast > 0 {
@@ -137,7 +142,7 @@ func (s *Space) keepBallast(free int64) error {
 	path := filepath.Join(s.dir, ballastFile)
 	info, err := os.Stat(path)
 	switch {
-	case err == nil && (info.Size() >= size || free-(size-info.Size()) < s.RequiredFree()),
+	case err == nil && (allocated(info) >= size || free-(size-allocated(info)) < s.RequiredFree()),
 		err != nil && (!errors.Is(err, fs.ErrNotExist) || free-size < 2*s.minFree(s.floor())):
 		return nil
 	}
@@ -145,7 +150,7 @@ func (s *Space) keepBallast(free int64) error {
 	if openErr != nil {
 		return fmt.Errorf("ballast: %w", openErr)
 	}
-	failed := errors.Join(unix.Fallocate(int(f.Fd()), 0, 0, size), f.Close())
+	failed := errors.Join(s.allocate(f, size), f.Close())
 	if failed != nil && err != nil { // a smaller ballast is of use, but an empty one is not
 		return fmt.Errorf("ballast %s: %w", path, errors.Join(failed, os.Remove(path)))
 	}
