@@ -120,6 +120,19 @@ func (c *container) addDisk(name string) {
 // boot starts the machine, and waits until its boot has ended.
 func (c *container) boot() {
 	c.t.Helper()
+	c.powerOn()
+	eventually(c.t, func() error {
+		state, err := c.try("systemctl is-system-running --wait")
+		if state == "degraded\n" { // An absent disk's unit has failed.
+			return nil
+		}
+		return err
+	})
+}
+
+// powerOn starts the machine, and waits until it runs systemd.
+func (c *container) powerOn() {
+	c.t.Helper()
 	libraries := c.base + "/usr/lib/x86_64-linux-gnu"
 	args := []string{ // The container's own systemd-nspawn spares this machine an installation.
 		"-euc", `for dir in $0; do echo $$ >"$dir/cgroup.procs"; done; exec "$@" >&2`, strings.Join(c.cgroups, " "),
@@ -141,11 +154,7 @@ func (c *container) boot() {
 		if root, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", c.init)); root != "/usr/lib/systemd/systemd" {
 			return fmt.Errorf("the container still runs %s", root) // No command may run outside it.
 		}
-		state, err := c.try("systemctl is-system-running --wait")
-		if state == "degraded\n" { // An absent disk's unit has failed.
-			return nil
-		}
-		return err
+		return nil
 	})
 }
 

@@ -132,6 +132,7 @@ func TestInstalledService(t *testing.T) {
 		{"disks outside /var/lib/dfs", s.addDisks},
 		{"absent and late disks", s.loseDisks},
 		{"a master's absent disk", s.loseMasterDisk},
+		{"no time server", s.bootWithoutTimeServer},
 		{"write-back at an unmount", s.unmountWithWriteBack},
 		{"an unreachable cluster", s.cutOff},
 	}
@@ -200,6 +201,23 @@ func (s *installedSite) loseMasterDisk() {
 	n.sh("systemctl stop dfs-master; umount /var/lib/dfs/master; chown dfs-master: /var/lib/dfs/master; systemctl start dfs-master")
 	n.await("journalctl -b -u dfs-master", "is not mounted at /var/lib/dfs/master")
 	n.sh(`[ -z "$(ls -A /var/lib/dfs/master)" ]; mount /var/lib/dfs/master`)
+	s.awaitHealth()
+}
+
+// bootWithoutTimeServer boots a master's machine whose wait for the clock never ends. A container
+// shares the clock of its host, so another program does the waiting.
+func (s *installedSite) bootWithoutTimeServer() {
+	n := s.nodes[0]
+	n.write("/etc/systemd/system/systemd-time-wait-sync.service.d/never.conf",
+		"[Unit]\nConditionVirtualization=\n[Service]\nExecStart=\nExecStart=sleep infinity\n")
+	n.sh("systemctl enable systemd-time-wait-sync")
+	n.shutDown(promptShutdown)
+	n.powerOn()
+	n.await("systemctl is-active systemd-user-sessions >/dev/null && [ ! -e /run/nologin ] && echo admitted", "admitted")
+	s.t.Log(n.sh("journalctl -b -o short-precise --no-hostname | grep -e 'Wait Until Kernel Time' -e time-sync.target -e 'Permit User Sessions'"))
+	n.sh(`[ "$(systemctl is-active systemd-time-wait-sync)" = activating ]; cmp /usr/bin/bash /mnt/dfs/port1-careful.state`)
+	n.sh(`[ "$(systemctl show --value -p ExecStartPre dfs-master dfs-chunkserver | grep -c 'save-dm-tables.*code=exited ; status=0')" = 2 ]`)
+	n.sh("systemctl disable --now systemd-time-wait-sync")
 	s.awaitHealth()
 }
 

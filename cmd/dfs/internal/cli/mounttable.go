@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -18,8 +20,9 @@ type Mount struct {
 	Type   string
 	Source string
 
-	ID, Parent string // of this mount, and of the one on which it is mounted
-	Options    string // of this mount alone, such as "ro,nosuid"
+	ID, Parent   string // of this mount, and of the one on which it is mounted
+	Options      string // of this mount alone, such as "ro,nosuid"
+	SuperOptions string // of the file system, with their escapes
 }
 
 // MountTable lists the mounts of this process. Of two on one directory, the later one is usually on
@@ -29,22 +32,34 @@ func MountTable() ([]Mount, error) { return MountTableOf("/proc/self") }
 // MountTableOf is MountTable for the process with a directory in /proc.
 func MountTableOf(process string) (all []Mount, err error) {
 	text, err := os.ReadFile(process + "/mountinfo")
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`, `\043`, "#").Replace
 	for line := range strings.Lines(string(text)) {
-		mount, system, _ := strings.Cut(line, " - ")
+		mount, system, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " - ")
 		at, what := strings.Split(mount, " "), strings.Split(system, " ")
 		var major, minor uint32
-		if len(at) < 6 || len(what) < 2 {
+		if len(at) < 6 || len(what) < 3 {
 			continue
 		}
 		if _, err := fmt.Sscanf(at[2], "%d:%d", &major, &minor); err == nil {
 			all = append(all, Mount{
-				Device: unix.Mkdev(major, minor), Root: unescape(at[3]), Dir: unescape(at[4]), Type: what[0], Source: unescape(what[1]),
-				ID: at[0], Parent: at[1], Options: at[5],
+				Device: unix.Mkdev(major, minor), Root: UnescapeMountField(at[3]), Dir: UnescapeMountField(at[4]), Type: what[0], Source: UnescapeMountField(what[1]),
+				ID: at[0], Parent: at[1], Options: at[5], SuperOptions: what[2],
 			})
 		}
 	}
 	return all, err
+}
+
+// mountEscape matches an escape in a mount table or in fstab.
+var mountEscape = regexp.MustCompile(`\\([0-3][0-7]{2}|\\)`)
+
+// UnescapeMountField decodes a field of a mount table or of fstab, in which \040 is a space.
+func UnescapeMountField(field string) string {
+	return mountEscape.ReplaceAllStringFunc(field, func(escape string) string {
+		if b, err := strconv.ParseUint(escape[1:], 8, 8); err == nil {
+			return string([]byte{byte(b)})
+		}
+		return `\`
+	})
 }
 
 // IsCluster reports whether m is a mount of any cluster.

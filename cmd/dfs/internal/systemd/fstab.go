@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"dfs/cmd/dfs/internal/cli"
 )
 
 // clusterMount is a line of fstab that mounts a cluster.
@@ -22,18 +24,31 @@ func clusterMounts(fstab string) (mounts []clusterMount, _ error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`, `\\`, `\`).Replace
 	for line := range strings.Lines(string(text)) {
 		fields := strings.Fields(line)
-		if len(fields) < 4 || fields[0][0] == '#' || fields[2] != "dfs" && fields[2] != "fuse.dfs" {
+		if len(fields) < 4 || fields[0][0] == '#' {
 			continue
 		}
-		dir, options := filepath.Clean(unescape(fields[1])), strings.Split(fields[3], ",")
-		if filepath.IsAbs(dir) && dir != "/" && slices.Contains(options, "_netdev") {
-			mounts = append(mounts, clusterMount{followLinks(dir), !slices.Contains(options, "noauto") && !slices.Contains(options, "x-systemd.automount")})
+		for i, field := range fields {
+			fields[i] = cli.UnescapeMountField(field)
+		}
+		dir, kind, options := filepath.Clean(fields[1]), fields[2], strings.Split(fields[3], ",")
+		if (kind == "dfs" || kind == "fuse.dfs") && filepath.IsAbs(dir) && dir != "/" && slices.Contains(options, "_netdev") {
+			mounts = append(mounts, clusterMount{followLinks(dir), mountsAtBoot(options)})
 		}
 	}
 	return mounts, err
+}
+
+// mountsAtBoot reads the options as systemd does, for which the last of auto and noauto counts.
+func mountsAtBoot(options []string) bool {
+	auto := true
+	for _, o := range options {
+		if o == "auto" || o == "noauto" {
+			auto = o == "auto"
+		}
+	}
+	return auto && !slices.Contains(options, "x-systemd.automount")
 }
 
 // followLinks resolves the part of a mount point that exists. systemd names the unit after the

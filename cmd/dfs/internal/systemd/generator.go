@@ -39,6 +39,9 @@ func Generate(etc, out string) error {
 			continue
 		}
 		errs = append(errs, err, write(out, "dfs-"+name+".service", s.order(mounts)+s.sandbox()))
+		if name == "master" {
+			errs = append(errs, write(out, "time-sync.target", boundedClockWait))
+		}
 	}
 	return errors.Join(errs...)
 }
@@ -51,6 +54,13 @@ func write(out, unit, text string) error {
 	const header = "# dfs-generator writes this file from /etc/dfs and /etc/fstab, at each boot and each 'systemctl daemon-reload'.\n"
 	return os.WriteFile(filepath.Join(dir, dropIn), []byte(header+text), 0o644)
 }
+
+// boundedClockWait ends the master's wait for time-sync.target. The mounts follow the master, and
+// logins follow the mounts, so a machine without a time server would admit nobody. A timeout of the
+// target works with each service that waits for the clock, and leaves that service running.
+const boundedClockWait = `[Unit]
+JobTimeoutSec=90
+`
 
 // networkMount has the dependencies that systemd.mount(5) gives a network mount by default. systemd
 // would replace them with those of a local disk while the kernel's source differs from fstab's, as

@@ -43,6 +43,7 @@ func TestGenerate(t *testing.T) {
 	want := map[string]string{
 		`mnt-my\x20dfs.mount`: network + " Before=remote-fs.target",
 		"mnt-other.mount":     network,
+		"time-sync.target":    "[Unit] JobTimeoutSec=90",
 		"dfs-chunkserver.service": `[Unit] After=home-d.mount After=home.mount After=srv-disk\x2d2.mount After=srv.mount After=usr-50\x25.mount After=usr.mount ` +
 			`Before=mnt-my\x20dfs.mount Before=mnt-other.mount [Service] ProtectHome=no ProtectSystem=full ReadWritePaths="-/usr/50%%"`,
 		"dfs-master.service": `[Unit] After=mnt-other-b.mount After=mnt-other.mount After=mnt.mount After=var-lib-dfs-m.mount After=var-lib-dfs.mount ` +
@@ -77,5 +78,20 @@ func TestMountPointBehindALink(t *testing.T) {
 	got, err := generated(t, map[string]string{"fstab": "a " + dir + "/link/absent dfs _netdev"})
 	if err != nil || len(got) != 1 || got[mountUnit(dir+"/absent")] == "" {
 		t.Errorf("got %v, %v", got, err)
+	}
+}
+
+func TestFstabIsReadLikeSystemd(t *testing.T) {
+	got, err := generated(t, map[string]string{"fstab": `a /last\055wins dfs noauto,_netdev,auto
+		a /off dfs auto,_netdev,noauto
+		a /caf\303\251 dfs _netdev
+		a /lazy dfs _netdev,x-systemd.automount,auto`})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for unit, atBoot := range map[string]bool{`last\x2dwins.mount`: true, "off.mount": false, `caf\xc3\xa9.mount`: true, "lazy.mount": false} {
+		if got[unit] == "" || strings.Contains(got[unit], "Before=remote-fs.target") != atBoot {
+			t.Errorf("%s gets %q", unit, got[unit])
+		}
 	}
 }
