@@ -79,6 +79,9 @@ func kernelOptions(opts *Options) string {
 	if opts.AllowOther {
 		list += ",allow_other"
 	}
+	for _, label := range opts.SELinux {
+		list += "," + label
+	}
 	return list
 }
 
@@ -92,7 +95,7 @@ func mountAsRoot(dir string, opts *Options) (int, error) {
 	var flags uintptr
 	for flag, on := range map[uintptr]bool{
 		unix.MS_RDONLY: opts.ReadOnly, unix.MS_NOSUID: opts.NoSetuid,
-		unix.MS_NODEV: opts.NoDevices, unix.MS_NOEXEC: opts.NoExec,
+		unix.MS_NODEV: opts.NoDevices, unix.MS_NOEXEC: opts.NoExec, unix.MS_NOSYMFOLLOW: opts.NoSymlinks,
 	} {
 		if on {
 			flags |= flag

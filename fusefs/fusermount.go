@@ -60,6 +60,9 @@ func helperOptions(opts *Options) string {
 	if opts.NoExec {
 		list += ",noexec"
 	}
+	if opts.NoSymlinks {
+		list += ",nosymfollow"
+	}
 	return list
 }
 

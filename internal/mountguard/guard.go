@@ -40,6 +40,8 @@ type Config struct {
 	Hold func(device int) (Connection, error)
 	// Ready is called once, when the first worker serves, with that worker's notice for the user.
 	Ready func(notice string)
+	// KeepGroup leaves the first worker in the guard's process group until it serves.
+	KeepGroup bool
 	// RunDir is the directory for the control socket's file; "" means none.
 	RunDir string
 	// WorkerArgs are the workers' command-line arguments.

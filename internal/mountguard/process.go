@@ -86,11 +86,11 @@ func (g *guard) spawn(b *binary, role Role) (*process, error) {
 	}
 	defer theirJobs.Close()
 	// The worker gets a session of its own, so that signals from a terminal reach it only through
-	// the guard.
+	// the guard. With KeepGroup, Worker.Serving creates that session.
 	cmd := &exec.Cmd{
 		Path: fmt.Sprintf("/proc/self/fd/%d", workerBinary), Args: append([]string{WorkerName}, g.cfg.WorkerArgs...),
 		Env: append(os.Environ(), workerVariable+"=1"), ExtraFiles: []*os.File{theirs, b.file}, Stderr: g.cfg.Stderr,
-		SysProcAttr: &syscall.SysProcAttr{Setsid: true}, WaitDelay: time.Second,
+		SysProcAttr: &syscall.SysProcAttr{Setsid: role != First || !g.cfg.KeepGroup}, WaitDelay: time.Second,
 	}
 	if err := cmd.Start(); err != nil {
 		l.close()

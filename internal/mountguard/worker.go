@@ -225,6 +225,7 @@ func (w *Worker) AwaitTurn(ctx context.Context) (device int, err error) {
 
 // Serving reports that the worker answers requests. The notice is for the user, and may be empty.
 func (w *Worker) Serving(version, notice string) {
+	_, _ = unix.Setsid() // See Config.KeepGroup. It fails if this process already has its own session.
 	w.link.send(message{Kind: kindServing, Text: notice, Worker: Serving{PID: os.Getpid(), Version: version}})
 }
 

@@ -62,3 +62,11 @@ func TestConversionToLUKS(t *testing.T) {
 		}
 	}
 }
+
+// TestAutomount runs under Linux 6.1, because the kernels of test machines often lack autofs.
+func TestAutomount(t *testing.T) {
+	suite.Long(t)
+	suite.Later(t)
+	suite.Need(t, suite.Downloads, "apt-get", "cpio", "perl", "pgrep", "qemu-system-x86_64", "/usr/lib/x86_64-linux-gnu")
+	suite.Run(t, "tools/oldkernel/run", "setsid --wait internal/suite/outside/testdata/automount "+suite.Program(t))
+}

@@ -34,7 +34,7 @@ func (m *Args) spawn(ctx context.Context, env *cli.Env) error {
 	cmd.Args[0] = os.Args[0]
 	cmd.Env = append(os.Environ(), readyVariable+"=3")
 	cmd.ExtraFiles = []*os.File{w}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: !m.isHelper}
 	if err := cmd.Start(); err != nil {
 		return errors.Join(err, w.Close())
 	}
@@ -82,6 +82,9 @@ func (m *Args) serveDaemon(ctx context.Context, env *cli.Env) error {
 	serving := false
 	err = m.guard(ctx, env, logTo, func(notice string) {
 		serving = true
+		if m.isHelper {
+			_, _ = syscall.Setsid() // It fails only for the leader of a process group.
+		}
 		fmt.Fprint(tell, readyText, notice)
 		tell.Close() // the report is complete
 	})

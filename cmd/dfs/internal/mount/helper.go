@@ -2,6 +2,7 @@ package mount
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -77,11 +78,11 @@ func (m *Args) isMounted(env *cli.Env) bool {
 	return unix.Statfs(m.Dir, &st) == nil && (!m.Opts.ReadOnly || st.Flags&unix.ST_RDONLY != 0)
 }
 
-// ParseMountHelper parses the arguments from mount(8): SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE]
-// [-o OPTIONS]. With -f (fake) there is nothing to do, and it returns nil.
+// ParseMountHelper parses the arguments from mount(8): SOURCE DIR [-sfnv] [-t TYPE] [-o OPTIONS].
+// With -f (fake) there is nothing to do, and it returns nil.
 func ParseMountHelper(args []string) (*Args, error) {
 	m := NewArgs()
-	m.Background = true
+	m.Background, m.isHelper = true, true
 	// mount(8) covers the files of a mount point. A refusal would leave services on the local disk.
 	if err := m.SetOptions("nonempty"); err != nil {
 		return nil, err
@@ -93,7 +94,9 @@ func ParseMountHelper(args []string) (*Args, error) {
 		case a == "-o" && i+1 < len(args):
 			i++
 			lists = append(lists, args[i])
-		case (a == "-N" || a == "-t") && i+1 < len(args):
+		case strings.HasPrefix(a, "-N"): // mount(8) starts its helper in the caller's namespace.
+			return nil, errors.New("-N is not supported; mount inside the namespace, with: nsenter --mount --target PID mount")
+		case a == "-t" && i+1 < len(args):
 			i++
 		case strings.HasPrefix(a, "-"):
 			fake = fake || strings.Contains(a, "f")

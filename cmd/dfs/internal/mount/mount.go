@@ -171,6 +171,7 @@ func (m *Args) guard(ctx context.Context, env *cli.Env, logTo io.Writer, ready f
 	served := false
 	cfg := mountguard.Config{
 		Hold: fusefs.HoldConnection, RunDir: env.RunDir, WorkerArgs: []string{dir}, Stderr: logTo, Leave: m.leave, Logger: log,
+		KeepGroup: m.isHelper,
 		Ready: func(notice string) {
 			served = true
 			ready(notice)

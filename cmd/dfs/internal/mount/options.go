@@ -44,6 +44,8 @@ var MountOptionHelp = []struct{ Name, Usage string }{
 	{"idmap", "allow ID-mapped mounts, which container runtimes use for user namespaces; only the kernel checks permissions, and the mount sends all requests as root; requires Linux 6.12 or later, root, and a machine whose token was created with --root"},
 	{"export", "prepare the mount for NFS-Ganesha: a position in a directory stays valid after the directory is closed; implies sync and dirsync; requires a machine whose token was created with --root and no other limits, and cannot be combined with subdir or close=async"},
 	{"noexec, nosuid, nodev", "disallow program execution, setuid and setgid bits, or device files, as in mount(8)"},
+	{"nosymfollow", "do not follow symbolic links on the mount; requires Linux 5.10 or later, and the Hadoop adapter cannot use such a mount"},
+	{"context=LABEL", "set the SELinux label of all files; fscontext, defcontext and rootcontext also work as in mount(8)"},
 	{"masters=A;B", "set the addresses of the masters, separated by semicolons, for an fstab line whose source is \"dfs\""},
 	{"log_file=FILE", "write the log of a background mount to this file instead of syslog"},
 	{"log_level=LEVEL", "set the log level: off, error, warn, info, debug or trace; the default is warn"},
@@ -69,6 +71,9 @@ type Args struct {
 	takeOver bool     // --take-over
 	version  string   // of this program, in a worker
 	sourced  bool     // the command line has a source
+	// isHelper is set if mount(8) has started this process. Its caller may be an automounter. Until
+	// that has its answer, the kernel blocks all other process groups at the mount point.
+	isHelper bool
 	// spelled is the source as mount(8) has given it, which the kernel then gets. libmount
 	// remembers _netdev by that spelling. With another one, systemd would stop the network before
 	// the mount.
@@ -87,7 +92,7 @@ func NewArgs() *Args {
 var IgnoredMountOptions = []string{
 	"rw", "defaults", "_netdev", "auto", "noauto", "user", "users", "nouser", "owner", "group", "exec", "suid", "dev",
 	"atime", "diratime", "nodiratime", "relatime", "norelatime", "strictatime", "nostrictatime", "lazytime", "nolazytime", "nofail",
-	"default_permissions", "comment", "big_writes", "intr",
+	"silent", "loud", "mand", "nomand", "iversion", "noiversion", "symfollow", "seclabel", "default_permissions", "comment", "big_writes", "intr",
 }
 
 // minInodes is the lowest max_inodes.
@@ -99,13 +104,26 @@ var errUnknownOption = errors.New("unknown option")
 // SetOptions reads the value of one -o.
 func (m *Args) SetOptions(list string) error {
 	m.options = append(m.options, list)
-	for o := range strings.SplitSeq(list, ",") {
+	for _, o := range splitOptions(list) {
 		name, value, hasValue := strings.Cut(o, "=")
 		if err := m.setOption(name, value, hasValue); err != nil && !(m.sloppy && errors.Is(err, errUnknownOption)) {
 			return &cli.UsageError{Text: fmt.Sprintf("mount: -o %s: %v", o, err)}
 		}
 	}
 	return nil
+}
+
+// splitOptions splits a list at the commas outside double quotes, as mount(8) does. SELinux labels
+// can contain commas. A quote that is not closed has no effect.
+func splitOptions(list string) (options []string) {
+	for parts := strings.Split(list, ","); len(parts) > 0; {
+		n := 1
+		if strings.Count(parts[0], `"`)%2 == 1 {
+			n += 1 + slices.IndexFunc(parts[1:], func(part string) bool { return strings.Contains(part, `"`) })
+		}
+		options, parts = append(options, strings.Join(parts[:n], ",")), parts[n:]
+	}
+	return options
 }
 
 func (m *Args) setOption(name, value string, hasValue bool) (err error) {
@@ -164,6 +182,15 @@ func (m *Args) setOption(name, value string, hasValue bool) (err error) {
 		m.Opts.NoSetuid = true
 	case "nodev":
 		m.Opts.NoDevices = true
+	case "nosymfollow":
+		m.Opts.NoSymlinks = true
+	case "context", "fscontext", "defcontext", "rootcontext":
+		if value == "" || strings.Count(value, `"`)%2 == 1 {
+			return errors.New("expected a label, in double quotes if it has commas")
+		}
+		if option := name + "=" + value; !slices.Contains(m.Opts.SELinux, option) { // A takeover may repeat it.
+			m.Opts.SELinux = append(m.Opts.SELinux, option)
+		}
 	case "subdir":
 		m.Subdir = value
 	case "masters":

@@ -111,6 +111,7 @@ func (m *Args) succeed(env *cli.Env, dir string, encoded []byte) (settings, erro
 func (m *Args) checkReversals(added []string) error {
 	o := &m.Opts
 	reversed := map[string]bool{"rw": o.ReadOnly, "exec": o.NoExec, "suid": o.NoSetuid, "dev": o.NoDevices, "atime": o.NoAtime, "relatime": o.NoAtime}
+	reversed["symfollow"] = o.NoSymlinks
 	for name := range strings.SplitSeq(strings.Join(added, ","), ",") {
 		if reversed[name] {
 			return fmt.Errorf("-o %s cannot undo an option of the mount; name the masters and all options, or unmount and mount again", name)
@@ -139,6 +140,8 @@ func (m *Args) fixedOptions() []optionValue {
 		{"noexec", o.NoExec},
 		{"nosuid", o.NoSetuid},
 		{"nodev", o.NoDevices},
+		{"nosymfollow", o.NoSymlinks},
+		{"context", strings.Join(slices.Sorted(slices.Values(o.SELinux)), ",")},
 		{"max_readahead", o.MaxReadahead},
 		{"export", o.Export},
 	}
