@@ -112,6 +112,7 @@ func systemPackages(binary, arch, native, jar, version, out string) error {
 		{Source: "packages/files/dfs-mirror.timer", Destination: "/usr/lib/systemd/system/dfs-mirror.timer"},
 		{Source: "packages/files/dfs-mirror@.service", Destination: "/usr/lib/systemd/system/dfs-mirror@.service"},
 		{Source: "packages/files/dfs-mirror@.timer", Destination: "/usr/lib/systemd/system/dfs-mirror@.timer"},
+		{Source: "packages/files/save-dm-tables", Destination: "/usr/lib/dfs/save-dm-tables", FileInfo: &files.ContentFileInfo{Mode: 0o755}},
 		{Source: "packages/files/sysusers.conf", Destination: "/usr/lib/sysusers.d/dfs.conf"},
 		{Destination: "/etc/dfs", Type: files.TypeDir},
 		{Destination: "/var/lib/dfs", Type: files.TypeDir},

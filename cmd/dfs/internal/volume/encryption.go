@@ -1,11 +1,8 @@
 package volume
 
 import (
-	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -20,7 +17,7 @@ func Inspect(dir string, declared []string) dfs.Volume {
 	path, existing := resolve(dir)
 	table, _ := cli.MountTable() // Without /proc, everything is unknown.
 	at, m := locate(table, path)
-	v := dfs.Volume{Device: m.Source, Encryption: encryptionOfAll(devicesOf("/sys", m))}
+	v := dfs.Volume{Device: m.Source, Encryption: thisKernel().encryptionOfMount(m)}
 	if v.Encryption.Encrypted() {
 		return v
 	}
@@ -55,65 +52,4 @@ func Locked(dir string) bool {
 		_ = unix.Close(fd) // nothing was written
 	}
 	return vfs.IsKeyMissing(err)
-}
-
-// devicesOf returns the directories in sysfs of a mount's block devices, or nil if they are
-// unknown.
-func devicesOf(sys string, m cli.Mount) []string {
-	number := fmt.Sprintf("%s/dev/block/%d:%d", sys, unix.Major(m.Device), unix.Minor(m.Device))
-	if m.Type != "btrfs" {
-		return []string{number}
-	}
-	// Btrfs has a number of its own, and names only one of its devices as the source.
-	source, err := filepath.EvalSymlinks(m.Source)
-	if err != nil {
-		return nil
-	}
-	member, _ := filepath.Glob(sys + "/fs/btrfs/*/devices/" + filepath.Base(source))
-	if len(member) != 1 {
-		return nil
-	}
-	all, _ := filepath.Glob(filepath.Dir(member[0]) + "/*")
-	return all
-}
-
-// encryptionOfAll returns the weakest encryption among some block devices.
-func encryptionOfAll(devices []string) dfs.Encryption {
-	var found []dfs.Encryption
-	for _, device := range devices {
-		found = append(found, encryptionOf(device))
-	}
-	switch {
-	case slices.Contains(found, dfs.EncryptionPlain):
-		return dfs.EncryptionPlain
-	case len(found) == 0 || slices.Contains(found, dfs.EncryptionUnknown):
-		return dfs.EncryptionUnknown
-	}
-	return dfs.EncryptionLUKS
-}
-
-// encryptionOf follows a block device down through partitions, LVM and RAID. It needs no
-// privileges.
-func encryptionOf(device string) dfs.Encryption {
-	device, err := filepath.EvalSymlinks(device)
-	if err != nil {
-		return dfs.EncryptionUnknown
-	}
-	has := func(name string) bool {
-		_, err := os.Stat(filepath.Join(device, name))
-		return err == nil
-	}
-	uuid, _ := os.ReadFile(device + "/dm/uuid") // Only the device mapper has it.
-	lower, _ := filepath.Glob(device + "/slaves/*")
-	switch {
-	case strings.HasPrefix(string(uuid), "CRYPT-LUKS"):
-		return dfs.EncryptionLUKS
-	case strings.HasPrefix(string(uuid), "CRYPT-PLAIN"), has("loop"): // The cipher, or the disk of the backing file, is not visible.
-		return dfs.EncryptionUnknown
-	case has("partition"):
-		return encryptionOf(filepath.Dir(device))
-	case len(lower) > 0:
-		return encryptionOfAll(lower)
-	}
-	return dfs.EncryptionPlain
 }

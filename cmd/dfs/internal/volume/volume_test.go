@@ -111,6 +111,7 @@ func TestEncryptionOfDevices(t *testing.T) {
 	}
 	stack := func(name, uuid string, lower ...string) {
 		file(name+"/dm/uuid", uuid+"\n")
+		file(name+"/dm/name", name+"\n")
 		link(name+"/slaves", lower...)
 	}
 	file("sda/sda1/partition", "1\n")
@@ -124,23 +125,55 @@ func TestEncryptionOfDevices(t *testing.T) {
 	link("md0/slaves", "lvm", "luks")
 	file("md0/md0p1/partition", "1\n")
 	link("md1/slaves", "luks", "loop0")
+	stack("begun", "CRYPT-LUKS2-1-begun", "sda")
+	stack("opal", "CRYPT-LUKS2-OPAL-2-opal", "sda")
+	stack("253:1", "CRYPT-SUBDEV-3-overlay", "sda")
+	stack("rekeying", "CRYPT-LUKS2-3-rekeying", "253:1")
+	link("dev/block", "253:1")
+	k := kernel{sys, sys + "/proc", func() dmTables {
+		return parseTables("luks: 0 8 crypt\nbegun: 0 8 crypt aes\nbegun: 8 8 linear 8:0 8\nopal: 0 8 linear 8:0\nrekeying: 0 8 linear 253:1\n253:1: 0 8 crypt\n")
+	}}
 	for device, want := range map[string]dfs.Encryption{
+		"begun": "plain", "opal": "luks", "rekeying": "luks", "luks1": "luks",
 		"sda": "plain", "sda/sda1": "plain", "luks": "luks", "lvm": "luks", "extended": "plain", "integrity": "plain", "md0/md0p1": "luks",
 		"headerless": "unknown", "loop0": "unknown", "md1": "unknown", "absent": "unknown",
 	} {
-		if got := encryptionOf(filepath.Join(sys, device)); got != want {
+		if got := k.encryptionOf(filepath.Join(sys, device)); got != want {
 			t.Errorf("%s is %s, want %s", device, got, want)
 		}
 	}
 
 	btrfs := cli.Mount{Type: "btrfs", Source: filepath.Join(sys, "luks"), Device: unix.Mkdev(0, 40)}
 	link("fs/btrfs/0123/devices", "luks", "luks1")
-	if got := encryptionOfAll(devicesOf(sys, btrfs)); got != "luks" {
+	if got := k.encryptionOfMount(btrfs); got != "luks" {
 		t.Errorf("Btrfs on two LUKS volumes is %s", got)
 	}
 	link("fs/btrfs/0123/devices", "sda")
-	if got := encryptionOfAll(devicesOf(sys, btrfs)); got != "plain" {
+	if got := k.encryptionOfMount(btrfs); got != "plain" {
 		t.Errorf("Btrfs with a plain disk is %s", got)
+	}
+
+	// As in a container, no device file exists.
+	stack("dm-7", "CRYPT-LUKS2-4-log", "sda")
+	file("dm-7/dm/name", "a log\n")
+	link("class/block", "dm-7", "sda")
+	must(t, os.Symlink(sys+"/luks", sys+"/dev/block/253:0"))
+	for options, want := range map[string]dfs.Encryption{
+		"rw": "luks", `logdev=/dev/mapper/a\040log`: "luks", "rw,rtdev=/absent/sda": "plain", "logdev=/absent/sdb": "unknown",
+	} {
+		if got := k.encryptionOfMount(cli.Mount{Type: "xfs", Device: unix.Mkdev(253, 0), SuperOptions: options}); got != want {
+			t.Errorf("XFS with %s is %s, want %s", options, got, want)
+		}
+	}
+	file("fs/ext4/luks/journal_task", "0\n")
+	for _, step := range []struct {
+		journal string
+		want    dfs.Encryption
+	}{{"luks1-8", "luks"}, {"dm-7", "luks"}, {"sda", "unknown"}, {"luks-8", "luks"}} {
+		file("proc/fs/jbd2/"+step.journal+"/info", "")
+		if got := k.encryptionOfMount(cli.Mount{Type: "ext4", Device: unix.Mkdev(253, 0)}); got != step.want {
+			t.Errorf("once the journal %s exists, ext4 is %s, want %s", step.journal, got, step.want)
+		}
 	}
 }
 
