@@ -8,8 +8,8 @@ COMMIT   := $(shell git log -1 --format='-X main.commit=%H -X main.date=%cI' 2>/
 STATIC   := bin/static/dfs-amd64 bin/static/dfs-arm64
 PREFIX   ?= /usr/local
 SOURCES   = $$(git ls-files -co --exclude-standard '*.go' | grep -v '\.pb\.go$$')
-AXE      := 4.14.1
-AXE_SUM  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
+AXE      := 4.14.2
+AXE_SUM  := 4f9b0b180ddb9182920e95d5ae9cf1c4d55b71b9ceacf1d1cf42b06b13de7e34
 
 # $(call flags,ROWS MIB) passes on the variables that are set, as in -rows='^read$' -mib='64'.
 flags = $(foreach name,$(1),$(if $(value $(name)),-$(shell echo $(name) | tr A-Z_ a-z-)='$(value $(name))'))

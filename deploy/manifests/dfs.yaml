@@ -322,7 +322,7 @@ spec:
             - {name: login, mountPath: /login}
             - {name: token, mountPath: /token, readOnly: true}
         - name: provisioner
-          image: "registry.k8s.io/sig-storage/csi-provisioner:v6.3.0"
+          image: "registry.k8s.io/sig-storage/csi-provisioner:v6.4.1"
           terminationMessagePolicy: FallbackToLogsOnError
           args:
             - --csi-address=/csi/csi.sock
@@ -334,7 +334,7 @@ spec:
           volumeMounts:
             - {name: socket, mountPath: /csi}
         - name: resizer
-          image: "registry.k8s.io/sig-storage/csi-resizer:v2.2.0"
+          image: "registry.k8s.io/sig-storage/csi-resizer:v2.3.1"
           terminationMessagePolicy: FallbackToLogsOnError
           args:
             - --csi-address=/csi/csi.sock
@@ -347,7 +347,7 @@ spec:
           volumeMounts:
             - {name: socket, mountPath: /csi}
         - name: snapshotter
-          image: "registry.k8s.io/sig-storage/csi-snapshotter:v8.6.0"
+          image: "registry.k8s.io/sig-storage/csi-snapshotter:v8.7.1"
           terminationMessagePolicy: FallbackToLogsOnError
           args:
             - --csi-address=/csi/csi.sock
