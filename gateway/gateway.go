@@ -157,6 +157,9 @@ func (g *Gateway) newServer(h http.Handler) *http.Server {
 	return &http.Server{
 		Handler: h, ConnContext: withConnUser, Protocols: &protocols, MaxHeaderBytes: 64 << 10, DisableGeneralOptionsHandler: true,
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, WriteTimeout: 10 * time.Minute, IdleTimeout: 2 * time.Minute, // transfers extend these
+
+		MaxHeaderValueCount: 2500, // each key in S3's 2 KB of metadata is a header
+
 		ErrorLog: g.cfg.Logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}), // unauthenticated peers cause most of these
 	}
 }
