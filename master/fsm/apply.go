@@ -16,12 +16,13 @@ import (
 )
 
 // Encode returns the bytes to propose for a command. It drops fields of a newer client's request
-// that this version does not know, because it does not implement them.
+// that this version does not know, because it does not implement them, and the field leaderOnly.
 func Encode(cmd *dfsv1.Command) ([]byte, error) {
 	b, err := proto.Marshal(cmd)
 	if _, number := commandShape.unknown(b); number != 0 && err == nil {
 		known := &dfsv1.Command{}
 		if err = (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, known); err == nil {
+			dropLeaderOnly(known)
 			b, err = proto.Marshal(known)
 		}
 	}

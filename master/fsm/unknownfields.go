@@ -2,6 +2,8 @@ package fsm
 
 import (
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	dfsv1 "dfs/proto/dfs/v1"
@@ -21,6 +23,21 @@ type field struct {
 	of     *shape // the field's type, if it is a message
 }
 
+// leaderOnly is a field of requests that is not part of the log, because only the leader needs it.
+const leaderOnly protoreflect.FullName = "dfs.v1.Caller.unprivileged"
+
+// dropLeaderOnly clears that field in all of a command.
+func dropLeaderOnly(cmd *dfsv1.Command) {
+	_ = protorange.Range(cmd.ProtoReflect(), func(path protopath.Values) error { // the function returns no error
+		if m, ok := path.Index(-1).Value.Interface().(protoreflect.Message); ok {
+			if c, ok := m.Interface().(*dfsv1.Caller); ok {
+				c.Unprivileged = false
+			}
+		}
+		return nil
+	})
+}
+
 // commandShape describes every message that can be in the log.
 var commandShape = func() *shape {
 	return shapeOf((&dfsv1.Command{}).ProtoReflect().Descriptor(), map[protoreflect.FullName]*shape{})
@@ -34,6 +51,9 @@ func shapeOf(d protoreflect.MessageDescriptor, known map[protoreflect.FullName]*
 	known[s.name] = s
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
+		if f.FullName() == leaderOnly {
+			continue
+		}
 		for len(s.fields) <= int(f.Number()) {
 			s.fields = append(s.fields, field{})
 		}
