@@ -13,7 +13,7 @@ import (
 
 // Rolling back stopped at the quota, and then kept a file with the size and time of the original.
 func TestRollBackBelowQuota(t *testing.T) {
-	for _, line := range []string{"snapshot rollback /p good", "sync -p --delete /p/.snapshot/good /p"} {
+	for _, line := range []string{"snapshot rollback /p good", "sync -p --delete --remove-first /p/.snapshot/good /p"} {
 		t.Run(line[:4], func(t *testing.T) {
 			r := newRig(t)
 			c, ctx := r.root(), t.Context()

@@ -343,7 +343,7 @@ func TestSyncPreserves(t *testing.T) {
 		return fmt.Sprintf("%v %d:%d %q %q %q", f.Mode(), f.Attr.UID, f.Attr.GID, value, f.Attr.ACL, top.Attr.DefaultACL)
 	}
 	r.ok("sync", "/a", "/b")
-	if got, want := describe("/b"), `-r-xr----- 0:0 "" "" ""`; got != want {
+	if got, want := describe("/b"), `-r-x------ 0:0 "" "" ""`; got != want { // the mask is not for the group
 		t.Errorf("without -p: %s, want %s", got, want)
 	}
 	same := func(want, dst string) {

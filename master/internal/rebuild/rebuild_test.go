@@ -81,7 +81,7 @@ func TestRestoreKeepsTheSettingsOfDirectories(t *testing.T) {
 	var full schema.DirSums
 	suite.Fill(&full)
 	got := (&Restoration{}).dirSettings(full)
-	if lost, want := suite.ZeroFields(&got), []string{"Sums", "Parent", "Link", "Height"}; !slices.Equal(lost, want) {
+	if lost, want := suite.ZeroFields(&got), []string{"Sums", "Parent", "Link", "Height", "Huge"}; !slices.Equal(lost, want) {
 		t.Errorf("a restore clears %q, want %q", lost, want)
 	}
 }

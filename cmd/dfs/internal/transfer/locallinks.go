@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"dfs/internal/dfserr"
 )
 
 // Below an operand, put follows only the symbolic links of its caller and of root. Another user's
@@ -38,7 +40,7 @@ func statThroughOwnLinks(dir *os.File, name string) (info fs.FileInfo, err error
 			return nil, errForeignLink
 		}
 		if links++; links > maxLinks {
-			return nil, unix.ELOOP
+			return nil, dfserr.ErrLoop
 		}
 		target := make([]byte, unix.PathMax)
 		n, err := unix.Readlinkat(int(f.Fd()), "", target)
