@@ -55,7 +55,9 @@ func TestOnlySeedOnFullDisks(t *testing.T) {
 						f := w.failedWriter()
 						defer f.Close()
 						if !h.stillOpen {
-							_ = f.Close() // it may repeat the error
+							if err := f.Close(); err != nil { // it may repeat the error
+								wantErr(t, "the close", err, dfserr.ErrNoSpace)
+							}
 						}
 					}
 					if h.snapshots {

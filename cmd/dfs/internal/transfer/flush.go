@@ -127,7 +127,7 @@ func (j *Job) Flush(path string) error {
 		return err
 	}
 	if root.disk.dir == nil {
-		err = cmp.Or(err, j.disks.entry(root.shown+"/..").syncUnlessFlushed())
+		err = cmp.Or(err, j.disks.entry(root.shown+"/..").syncUnlessFlushed(), flushNames(path))
 	}
 	return cmp.Or(err, root.done())
 }
