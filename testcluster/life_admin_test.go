@@ -281,6 +281,9 @@ func (l *life) restore(ctx context.Context) {
 func (l *life) restored(ctx context.Context, f *lifeFile, then, now []dfs.ChunkID) {
 	got, err := l.admin.ReadFile(ctx, f.path)
 	l.must(err)
+	if len(f.loose) > 0 && !bytes.Equal(got, f.now) { // the writer's next sync reports that
+		f.lossSeen = true
+	}
 	for i := range min(len(then), len(now)) {
 		if then[i] != now[i] || now[i] == 0 {
 			continue

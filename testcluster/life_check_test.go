@@ -254,6 +254,8 @@ func (l *life) readAll(ctx context.Context, when string, where map[*lifeFile][]p
 		within := 2 * time.Minute
 		if !kept {
 			within = time.Second
+		} else if len(f.open)+len(f.loose) > 0 && slices.ContainsFunc(where[f], l.alone) {
+			within += 15 * time.Minute // its server may have crashed, and then waits for the others
 		}
 		short, cancel := context.WithTimeout(ctx, within)
 		began := time.Now()
@@ -293,10 +295,16 @@ type place struct {
 	needed   int
 }
 
-// unreadable reports whether too many of a chunk's machines are off.
-func (l *life) unreadable(p place) bool {
-	return len(slices.DeleteFunc(slices.Clone(p.machines), func(i int) bool { return l.machines[i].off })) < p.needed
+// running returns how many of a chunk's machines are on.
+func (l *life) running(p place) int {
+	return len(slices.DeleteFunc(slices.Clone(p.machines), func(i int) bool { return l.machines[i].off }))
 }
+
+// unreadable reports whether too many of a chunk's machines are off.
+func (l *life) unreadable(p place) bool { return l.running(p) < p.needed }
+
+// alone reports whether all but one of a chunk's several machines are off.
+func (l *life) alone(p place) bool { return len(p.machines) > 1 && l.running(p) == 1 }
 
 // codedOutOfReach reports whether a chunk has got a new stripe since its place was looked up, and
 // too many of that stripe's machines are off.
