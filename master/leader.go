@@ -2,7 +2,6 @@ package master
 
 import (
 	"context"
-	"crypto/rand"
 	"time"
 
 	"dfs/internal/auth"
@@ -115,7 +114,10 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if err != nil {
 		return nil, err
 	}
-	permits := m.permits()
+	permits, err := m.permits(v)
+	if err != nil {
+		return nil, err
+	}
 	if l.replicas, err = replicas.New(ctx, m.replicasConfig(l.Term, values, permits, admissions), l.Term); err != nil {
 		return nil, err
 	}
@@ -195,19 +197,6 @@ func (l *leader) close() {
 	l.Term.Close()
 	l.replicas.Close()
 	l.FSM.Watch(nil)
-}
-
-// permits returns the issuer of a term's permits.
-func (m *Master) permits() *auth.Permits {
-	if m.authority != nil {
-		return m.authority.Permits
-	}
-	seed, err := m.dir.KeySeed()
-	if err != nil { // A master with a full disk must still lead.
-		m.log.Warn("no key seed; other users than the servers' must mount again after the next change of leader", "error", err)
-		seed = []byte(rand.Text())
-	}
-	return auth.PermitsFromSeed(seed)
 }
 
 // replicasConfig returns the configuration for package replicas.

@@ -496,7 +496,7 @@ func (m *Master) runTerm(ctx context.Context) {
 
 // beginTerm commits what this release needs in the state, and creates the term's leader.
 func (m *Master) beginTerm(ctx context.Context) (*leader, error) {
-	for _, ensure := range []func(context.Context) error{m.ensureFormat, m.group.PrepareTerm, m.ensureSettings} {
+	for _, ensure := range []func(context.Context) error{m.ensureFormat, m.group.PrepareTerm, m.ensureSettings, m.ensurePermitSecret} {
 		if err := ensure(ctx); err != nil {
 			return nil, err
 		}

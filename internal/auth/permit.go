@@ -23,8 +23,8 @@ import (
 // chunkPermitSize is the length of a chunk permit without a snapshot's index.
 const chunkPermitSize = 16
 
-// Permits issues permits. Its key is derived from the CA's or from a seed, so all masters issue the
-// same permits, even after a restart.
+// Permits issues permits. Its key is derived from the CA's or from a replicated secret, so all
+// masters issue the same permits, even after a restart.
 type Permits struct{ secret []byte }
 
 // Permits returns the permit issuer of the CA's cluster.
@@ -39,9 +39,9 @@ func (ca *CA) Permits() (*Permits, error) {
 	return &Permits{key}, nil
 }
 
-// PermitsFromSeed returns the permit issuer of a cluster without a CA, whose masters share a seed.
-func PermitsFromSeed(seed []byte) *Permits {
-	return &Permits{(&Permits{seed}).derive("dfs permits")}
+// PermitsFromSecret returns the permit issuer of a cluster without a CA.
+func PermitsFromSecret(secret string) *Permits {
+	return &Permits{(&Permits{[]byte(secret)}).derive("dfs permits")}
 }
 
 // derive returns a key for one purpose.

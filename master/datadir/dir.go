@@ -84,6 +84,7 @@ type Dir struct {
 	Fresh    bool // Open has just created the identity
 
 	marking sync.Mutex // held by MarkFormatted
+	seeding sync.Mutex // held by KeySeed
 	backups backups
 }
 

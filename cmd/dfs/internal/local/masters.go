@@ -22,7 +22,7 @@ import (
 // This file adds the second and third master of a local cluster.
 
 // joinMaster initializes a master's directory for the first master's cluster, and copies the CA's
-// key or the key seed to it. It does nothing if the directory already has data.
+// key to it. It does nothing if the directory already has data.
 func (c *Cluster) joinMaster(ctx context.Context, n *Node) error {
 	first, err := c.node("master1")
 	if err != nil {
@@ -49,10 +49,7 @@ func (c *Cluster) joinMaster(ctx context.Context, n *Node) error {
 			return err
 		}
 	}
-	if err := master.Join(n.DataDir, cluster, 0); err != nil || c.Encrypted { // It marks the steps above as done.
-		return err
-	}
-	return master.CopyKeySeed(first.DataDir, n.DataDir)
+	return master.Join(n.DataDir, cluster, 0) // last, because it marks these steps as done
 }
 
 // relocate does the work of 'dfs relocate' for a stopped multi-master cluster whose ports are
