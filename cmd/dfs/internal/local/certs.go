@@ -16,6 +16,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
 	"dfs/cmd/dfs/internal/setup"
+	"dfs/internal/async"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/join"
@@ -26,25 +27,37 @@ import (
 
 func (c *Cluster) tlsDir(name string) string { return c.path(filepath.Join("tls", name)) }
 
-// admit waits for the master, and gets certificates for the user and for the chunkservers that have
-// none.
-func (c *Cluster) admit(ctx context.Context) error {
+func (c *Cluster) certificateFile(chunkserver *Node) string {
+	return filepath.Join(c.tlsDir(chunkserver.Name), config.ChunkserverFile)
+}
+
+// chunkserversByAdmission separates the chunkservers that can start from those that need a
+// certificate first.
+func (c *Cluster) chunkserversByAdmission() (admitted, newcomers []*Node) {
+	for _, n := range c.nodesOf(roleChunkserver) {
+		if _, err := os.Stat(c.certificateFile(n)); c.Encrypted && errors.Is(err, fs.ErrNotExist) {
+			newcomers = append(newcomers, n)
+		} else {
+			admitted = append(admitted, n)
+		}
+	}
+	return admitted, newcomers
+}
+
+// admit waits for the master, and gets certificates for the user and for new chunkservers.
+func (c *Cluster) admit(ctx context.Context, newcomers []*Node) error {
 	if !c.Encrypted {
 		return nil
 	}
 	if err := c.loginHere(ctx); err != nil {
 		return err
 	}
-	fsys, err := c.env.Dial(ctx, cli.Target{Masters: c.Masters, Source: c.path(ClusterFileName)})
+	fsys, err := c.dialAfterRestore(ctx)
 	if err != nil {
 		return err
 	}
 	defer fsys.Close() //nolint:errcheck // only made tokens
-	for _, n := range c.nodesOf(roleChunkserver) {
-		path := filepath.Join(c.tlsDir(n.Name), config.ChunkserverFile)
-		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
+	for _, n := range newcomers {
 		known, err := setup.IdentityIn(n.DataDir)
 		if err != nil {
 			return fmt.Errorf("%s: %w", n.Name, err)
@@ -60,13 +73,25 @@ func (c *Cluster) admit(ctx context.Context) error {
 		id := cmp.Or(known.Server, dfs.ServerID(max(1, rand.Uint64())))
 		member, err := join.Join(ctx, nil, c.Masters, token, id.String())
 		if err == nil {
-			err = member.Save(path)
+			err = member.Save(c.certificateFile(n))
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", n.Name, err)
 		}
 	}
 	return nil
+}
+
+// dialAfterRestore connects to the cluster. If its master is finishing a restore, it waits for up
+// to readyTimeout.
+func (c *Cluster) dialAfterRestore(ctx context.Context) (*client.Client, error) {
+	deadline := c.env.Now().Add(readyTimeout)
+	for {
+		fsys, err := c.env.Dial(ctx, cli.Target{Masters: c.Masters, Source: c.path(ClusterFileName)})
+		if !errors.Is(err, client.ErrSafeMode) || c.env.Now().After(deadline) || async.Sleep(ctx, cli.ReadyPoll) != nil {
+			return fsys, err
+		}
+	}
 }
 
 // loginHere logs the user in if necessary. It uses the CA's key, which that user owns.

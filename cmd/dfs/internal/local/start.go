@@ -26,8 +26,8 @@ import (
 // Up starts the stopped nodes. It returns when the cluster serves, every chunkserver has registered
 // and every mount is ready.
 func (c *Cluster) Up(ctx context.Context) error {
-	start := func(role string) error {
-		for _, n := range c.nodesOf(role) {
+	start := func(nodes []*Node) error {
+		for _, n := range nodes {
 			if n.Alive() {
 				continue
 			}
@@ -45,26 +45,31 @@ func (c *Cluster) Up(ctx context.Context) error {
 	if err := c.relocate(ctx); err != nil {
 		return err
 	}
-	if err := start(roleMaster); err != nil {
+	if err := start(c.nodesOf(roleMaster)); err != nil {
 		return err
 	}
-	if err := c.admit(ctx); err != nil {
+	// A restored master admits nobody until the chunkservers that it knows have reported.
+	admitted, newcomers := c.chunkserversByAdmission()
+	if err := start(admitted); err != nil {
 		return err
 	}
-	if err := start(roleChunkserver); err != nil {
+	if err := c.admit(ctx, newcomers); err != nil {
+		return err
+	}
+	if err := start(newcomers); err != nil {
 		return err
 	}
 	if err := c.WaitReady(ctx); err != nil {
 		return err
 	}
-	if err := start(roleGateway); err != nil {
+	if err := start(c.nodesOf(roleGateway)); err != nil {
 		return err
 	}
 	if err := c.waitListening(ctx); err != nil {
 		return err
 	}
 	release()
-	if err := start(RoleMount); err != nil {
+	if err := start(c.nodesOf(RoleMount)); err != nil {
 		return err
 	}
 	return c.waitMounted(ctx)
