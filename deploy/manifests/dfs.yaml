@@ -356,6 +356,7 @@ spec:
             - --leader-election
             - --timeout=60s
             - --retry-interval-max=30s
+            - --feature-gates=CSIVolumeGroupSnapshot=false
           resources: {"requests":{"cpu":"10m","memory":"32Mi"}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:

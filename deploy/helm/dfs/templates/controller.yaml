@@ -2,7 +2,7 @@
 {{- $labels := include "dfs.labels" (list . "controller") }}
 {{- $sidecars := dict "provisioner" (list) "resizer" (list "--handle-volume-inuse-error=false") }}
 {{- if include "dfs.snapshots" . }}
-{{- $_ := set $sidecars "snapshotter" (list) }}
+{{- $_ := set $sidecars "snapshotter" (list "--feature-gates=CSIVolumeGroupSnapshot=false") }}
 {{- end -}}
 apiVersion: apps/v1
 kind: Deployment
