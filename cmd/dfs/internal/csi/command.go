@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"sync"
+	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/hashicorp/go-hclog"
@@ -37,10 +38,10 @@ type Credentials interface {
 	// the methods below concurrently.
 	KubernetesID(ctx context.Context) (string, error)
 	// VolumeHolders returns the name of a PersistentVolume that still needs the volume with an id.
-	// If there is none, it returns the names of those that have the id.
-	VolumeHolders(ctx context.Context, id string) (holder string, due []string, err error)
+	// If there is none, it returns the times of creation of those that have the id, by name.
+	VolumeHolders(ctx context.Context, id string) (holder string, due map[string]time.Time, err error)
 	// SnapshotHolders does the same for a snapshot and the VolumeSnapshotContents.
-	SnapshotHolders(ctx context.Context, id string) (holder string, due []string, err error)
+	SnapshotHolders(ctx context.Context, id string) (holder string, due map[string]time.Time, err error)
 }
 
 // Command returns `dfs csi`. credentials may be nil.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 )
@@ -11,8 +12,12 @@ import (
 // in puts the controller into a Kubernetes cluster in which objects with the given names are due
 // for deletion, and holder still needs its data.
 func (r *rig) in(cluster, holder string, due ...string) {
+	created := map[string]time.Time{}
+	for _, name := range due {
+		created[name] = time.Now()
+	}
 	r.ctl.kubernetes = func(context.Context) (string, error) { return cluster, nil }
-	r.ctl.volumeHolders = func(context.Context, string) (string, []string, error) { return holder, due, nil }
+	r.ctl.volumeHolders = func(context.Context, string) (string, map[string]time.Time, error) { return holder, created, nil }
 	r.ctl.snapshotHolders = r.ctl.volumeHolders
 }
 
@@ -21,7 +26,9 @@ func TestVolumeInUseIsNotDeleted(t *testing.T) {
 		r.do(create(volumeRequest("a", "")))
 		r.in("prod", "original")
 		r.expect("a copied handle", remove(r.id("a"))(r.ctx, r.ctl), codes.FailedPrecondition, "original")
-		r.ctl.volumeHolders = func(context.Context, string) (string, []string, error) { return "", nil, errors.New("no answer") }
+		r.ctl.volumeHolders = func(context.Context, string) (string, map[string]time.Time, error) {
+			return "", nil, errors.New("no answer")
+		}
 		r.expect("without an API server", remove(r.id("a"))(r.ctx, r.ctl), codes.Unavailable, "no answer")
 		r.expectLayout("after both", "a[data]")
 		r.in("prod", "")
@@ -81,5 +88,21 @@ func TestEarlierVolumesAreDeleted(t *testing.T) {
 		r.in("prod", "", "pvc-1", "snapcontent-2")
 		r.do(remove(r.id("pvc-1")), removeSnapshot(r.id("pvc-1", "snapshot-2")))
 		r.expectLayout("at last", "")
+	})
+}
+
+// For such data, a copy with the original's name passed for the original in any cluster.
+func TestLaterObjectDeletesNoEarlierVolume(t *testing.T) {
+	inMemory(t, func(r *rig) {
+		r.do(create(volumeRequest("pvc-1", "")), snapshot(r.id("pvc-1"), "snapshot-2"))
+		later := time.Now().Add(objectDelay + time.Minute)
+		for original, deletion := range map[string]call{"pvc-1": remove(r.id("pvc-1")), "snapcontent-2": removeSnapshot(r.id("pvc-1", "snapshot-2"))} {
+			r.ctl.volumeHolders = func(context.Context, string) (string, map[string]time.Time, error) {
+				return "", map[string]time.Time{original: later}, nil
+			}
+			r.ctl.snapshotHolders = r.ctl.volumeHolders
+			r.expect(original, deletion(r.ctx, r.ctl), codes.FailedPrecondition, "only a copy")
+		}
+		r.expectLayout("after the copies", "pvc-1[data @snapshot-2] @snapshot-2")
 	})
 }

@@ -73,7 +73,9 @@ func reservationAttribute(target string) (dir, name string) {
 func (r reservation) record(target string) error {
 	dir, name := reservationAttribute(target)
 	if r == 0 {
-		_ = unix.Removexattr(dir, name) // it usually has none
+		if err := unix.Removexattr(dir, name); !lacksAttribute(err) {
+			return os.NewSyscallError("removexattr "+dir, err)
+		}
 		return nil
 	}
 	return os.NewSyscallError("setxattr "+dir, unix.Setxattr(dir, name, binary.BigEndian.AppendUint64(nil, uint64(r)), 0))

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"time"
 )
 
 // Kubernetes deletes a volume or a snapshot together with any object that has its id and the policy
@@ -15,6 +16,7 @@ import (
 type object struct {
 	Metadata struct {
 		Name, DeletionTimestamp string
+		CreationTimestamp       time.Time
 		Annotations             map[string]string
 	}
 	Spec struct {
@@ -29,15 +31,15 @@ type object struct {
 }
 
 // VolumeHolders returns the name of a PersistentVolume that has a volume's id and is not due for
-// deletion, or else the names of those that are. It is safe for concurrent use.
-func (k *Credentials) VolumeHolders(ctx context.Context, id string) (holder string, due []string, err error) {
+// deletion, or else the times of creation of those that are, by name. It is safe for concurrent use.
+func (k *Credentials) VolumeHolders(ctx context.Context, id string) (holder string, due map[string]time.Time, err error) {
 	return k.find(ctx, "/api/v1/persistentvolumes", func(v object) (has, due bool) {
 		return v.Spec.CSI.VolumeHandle == id, v.Status.Phase == "Released" && v.Spec.PersistentVolumeReclaimPolicy == "Delete"
 	})
 }
 
 // SnapshotHolders is VolumeHolders for a snapshot's id and the VolumeSnapshotContents.
-func (k *Credentials) SnapshotHolders(ctx context.Context, id string) (holder string, due []string, err error) {
+func (k *Credentials) SnapshotHolders(ctx context.Context, id string) (holder string, due map[string]time.Time, err error) {
 	return k.find(ctx, "/apis/snapshot.storage.k8s.io/v1/volumesnapshotcontents", func(c object) (has, due bool) {
 		// A deleted content stays in use for as long as its VolumeSnapshot does.
 		_, released := c.Metadata.Annotations["snapshot.storage.kubernetes.io/volumesnapshot-being-deleted"]
@@ -47,10 +49,11 @@ func (k *Credentials) SnapshotHolders(ctx context.Context, id string) (holder st
 }
 
 // find implements both for a list of the API server.
-func (k *Credentials) find(ctx context.Context, list string, judge func(object) (has, due bool)) (holder string, due []string, err error) {
+func (k *Credentials) find(ctx context.Context, list string, judge func(object) (has, due bool)) (holder string, due map[string]time.Time, err error) {
 	if k.loginSecret == "" {
 		return "", nil, nil
 	}
+	due = map[string]time.Time{}
 	for next := ""; ; {
 		var page struct {
 			Metadata struct{ Continue string }
@@ -62,7 +65,7 @@ func (k *Credentials) find(ctx context.Context, list string, judge func(object) 
 		for _, o := range page.Items {
 			switch has, isDue := judge(o); {
 			case has && isDue:
-				due = append(due, o.Metadata.Name)
+				due[o.Metadata.Name] = o.Metadata.CreationTimestamp
 			case has:
 				return o.Metadata.Name, nil, nil
 			}

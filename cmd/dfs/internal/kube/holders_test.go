@@ -24,10 +24,12 @@ func TestVolumeHolder(t *testing.T) {
 		if i+1 < len(volumes) {
 			next = fmt.Sprint("&", i+1)
 		}
-		item := fmt.Sprintf(`{"metadata":{"name":%q},"spec":{"csi":{"volumeHandle":%q},"persistentVolumeReclaimPolicy":%q},"status":{"phase":%q}}`, volumes[i]...)
+		item := fmt.Sprintf(`{"metadata":{"name":%q,"creationTimestamp":"2026-01-02T03:04:05Z"},"spec":{"csi":{"volumeHandle":%q},"persistentVolumeReclaimPolicy":%q},"status":{"phase":%q}}`, volumes[i]...)
 		fmt.Fprintf(w, `{"metadata":{"continue":%q},"items":[{"spec":{"nfs":{}}},%s]}`, next, item)
 	}))}
-	for id, want := range map[string]string{"shared": "original[]", "retained": "kept[]", "deleted": "[alone]", "unknown": "[]"} {
+	for id, want := range map[string]string{
+		"shared": "originalmap[]", "retained": "keptmap[]", "deleted": "map[alone:2026-01-02 03:04:05 +0000 UTC]", "unknown": "map[]",
+	} {
 		if holder, due, err := k.VolumeHolders(t.Context(), id); fmt.Sprint(holder, due) != want || err != nil {
 			t.Errorf("the holders of %s are %q and %q (%v), want %s", id, holder, due, err, want)
 		}
