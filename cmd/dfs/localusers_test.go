@@ -70,11 +70,13 @@ func (w *world) secondUser(masters []string, script string) (output string, err 
 type secondUsersNetwork struct{ rpc.Network }
 
 func (secondUsersNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	d := net.Dialer{Control: func(_, _ string, c syscall.RawConn) (err error) {
-		_ = c.Control(func(fd uintptr) { err = syscall.Fchown(int(fd), ordinaryUID, -1) })
-		return err
-	}}
-	return d.DialContext(ctx, "tcp", addr)
+	return (&net.Dialer{Control: ofSecondUser}).DialContext(ctx, "tcp", addr)
+}
+
+// ofSecondUser gives a new socket to the second user.
+func ofSecondUser(_, _ string, c syscall.RawConn) (err error) {
+	_ = c.Control(func(fd uintptr) { err = syscall.Fchown(int(fd), ordinaryUID, -1) })
+	return err
 }
 
 func TestMiniDistrustsOtherUsers(t *testing.T) {
@@ -151,6 +153,22 @@ func TestMiniDistrustsOtherUsers(t *testing.T) {
 			t.Errorf("flags %#x, %v", st.Flags, err)
 		}
 	})
+}
+
+// After a crash of a user's cluster, the next user's on that port got the first one's files.
+func TestCurrentClusterIsNotAnotherUsers(t *testing.T) {
+	suite.Need(t, suite.Root)
+	w := newSharedWorld(t)
+	lc := net.ListenConfig{Control: ofSecondUser}
+	taken := must(lc.Listen(t.Context(), "tcp", "127.0.0.1:0"))
+	defer taken.Close()
+	if err := os.MkdirAll(filepath.Join(w.dir, "config", "dfs"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	w.file("config/dfs/current", taken.Addr().String()+"\n")
+	if code, _, errOut := w.dfs("ls", "/"); code == 0 || !strings.Contains(errOut, "another user runs this cluster") {
+		t.Errorf("exit %d\n%s", code, errOut)
+	}
 }
 
 // checkCallsOfSecondUser makes calls with numbers that only root has been told.

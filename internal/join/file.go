@@ -57,10 +57,11 @@ type Membership struct {
 	renew         func(context.Context) (*Membership, error) // set if a local mount issued it; nil: the master renews it
 }
 
-// Dial returns the options for dialling as the member. A nil Membership dials without encryption.
+// Dial returns the options for dialling as the member. A nil Membership dials without encryption,
+// and pools that share its options stay with the servers of one user.
 func (m *Membership) Dial() rpc.PoolOptions {
 	if m == nil {
-		return rpc.PoolOptions{}
+		return rpc.PoolOptions{ServerUser: new(rpc.ServerUser)}
 	}
 	o := rpc.PoolOptions{TLS: m.Holder.Client, Held: m.Holder.Held}
 	if m.Through == nil {

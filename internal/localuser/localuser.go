@@ -35,9 +35,14 @@ var errNoSocket = errors.New("its socket is closed, or is not on this machine")
 // Client returns the user who has dialed an accepted connection. A connection in memory comes from
 // this process. After an error the peer could be anybody.
 func Client(conn net.Conn) (uid uint32, err error) {
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
 	return owner(conn, func(own, peer netip.AddrPort) (socket, error) {
 		s, err := find(peer, own)
-		if err == nil && !s.connected {
+		// isConnected must follow the lookup. A peer can send a request and reset its connection,
+		// and another user's socket can then get the same addresses.
+		if err == nil && !(s.connected && isConnected(conn)) {
 			err = errNoSocket
 		}
 		return s, err
@@ -72,15 +77,10 @@ func owner(conn net.Conn, lookUp func(own, peer netip.AddrPort) (socket, error))
 	if conn.LocalAddr().Network() != "tcp" {
 		return uint32(os.Geteuid()), nil
 	}
-	if secure, ok := conn.(*tls.Conn); ok {
-		conn = secure.NetConn()
-	}
 	s, err := lookUp(addrOf(conn.LocalAddr()), addrOf(conn.RemoteAddr()))
 	switch {
 	case err != nil:
-	// This check must follow the lookup. A peer can send a request and reset its connection, and
-	// another user's socket can then get the same addresses.
-	case !s.open || !isConnected(conn):
+	case !s.open:
 		err = errNoSocket
 	case mayBeUnmapped(s.uid):
 		err = errors.New("its user has no id in the server's user namespace")

@@ -19,8 +19,11 @@ import (
 // without proxies.
 func TCP() Network { return tcpNetwork{} }
 
+// OwnTCP is TCP that connects only to programs of its own user and root.
+func OwnTCP() Network { return tcpNetwork{checksServers: true} }
+
 // ServerTCP is TCP for a server's process. Its listeners use SpareDescriptors, and take any address
-// if the server encrypts. Otherwise it connects only to programs of its own user and root.
+// if the server encrypts. Otherwise it connects as OwnTCP does.
 func ServerTCP(encrypts bool, log hclog.Logger) Network {
 	return tcpNetwork{anywhere: encrypts, checksServers: !encrypts, log: log}
 }
@@ -100,7 +103,7 @@ func (n tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	conn, err := hosts.Try(ctx, d.DialContext, "tcp", addr)
 	if err == nil && n.checksServers {
-		if err := checkServer(conn); err != nil {
+		if err := checkServer(conn, 0); err != nil {
 			return nil, errors.Join(err, conn.Close())
 		}
 	}

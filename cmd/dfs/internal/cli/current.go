@@ -32,6 +32,7 @@ type Target struct {
 	Source      string
 	emptySource string // an option or variable that was ignored because it is empty; "" if none
 	logLevel    string
+	started     bool        // see hasStarted
 	RunDir      string      // as in Env
 	LoginDir    string      // "" means the user's login directory
 	Umask       fs.FileMode // applied to new inodes, unless a default ACL decides their mode
@@ -149,8 +150,18 @@ func (p Properties) FindCluster(env *Env, opts Options, operands []string) (t Ta
 	if t.Masters, err = ParseMasters(list); err != nil {
 		return t, UsageIfFlag(source, fmt.Errorf("%s: %w", source, err))
 	}
-	t.Source = source
+	t.Source, t.started = source, env.hasStarted(t.Masters, source)
 	return t, nil
+}
+
+// TargetAt returns the target for addresses that FindCluster has found earlier.
+func (env *Env) TargetAt(masters []string, source string) Target {
+	return Target{Masters: masters, Source: source, RunDir: env.RunDir, started: env.hasStarted(masters, source)}
+}
+
+// hasStarted reports whether addresses stand for a cluster that the user has started without TLS.
+func (env *Env) hasStarted(masters []string, source string) bool {
+	return source == env.CurrentFile() && !env.loggedIn(strings.Join(masters, ","))
 }
 
 func notInCluster(operand, authority string) error {

@@ -33,9 +33,18 @@ func (t Target) Config(network rpc.Network) client.Config {
 	return cfg
 }
 
+// Network returns the network on which to reach the cluster. Another user may have taken the
+// address of one that this user has started.
+func (t Target) Network() rpc.Network {
+	if t.started {
+		return rpc.OwnTCP()
+	}
+	return rpc.TCP()
+}
+
 // Dial connects to a cluster. Its errors name the addresses and their source.
 func Dial(ctx context.Context, where Target) (*client.Client, error) {
-	c, err := client.Dial(ctx, where.Config(rpc.TCP()))
+	c, err := client.Dial(ctx, where.Config(where.Network()))
 	if err != nil {
 		return nil, where.DialError(err)
 	}

@@ -137,7 +137,7 @@ func (m *Args) connect(ctx context.Context, where cli.Target, timeout time.Durat
 		state = w.State
 	}
 	c, err := client.Dial(ctx, client.Config{
-		CacheNames: true, State: state, MountPoint: m.Dir,
+		CacheNames: true, State: state, MountPoint: m.Dir, Network: where.Network(),
 		Masters: where.Masters, Logger: m.Opts.Logger, Caller: &client.Caller{}, DialTimeout: timeout, OpTimeout: mountOpTimeout,
 		AckTimeout: mountAckTimeout, NoLocalReads: m.allSockets, Rack: m.rack, SyncNames: m.syncNames || m.Opts.Sync || m.Opts.Export,
 		AsyncClose: m.Opts.AsyncClose, Readahead: int64(m.Opts.MaxReadahead),

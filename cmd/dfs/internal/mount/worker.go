@@ -58,7 +58,7 @@ func work(ctx context.Context, env *cli.Env, w *mountguard.Worker) (err error) {
 			return err
 		}
 	}
-	a, err := m.Attach(ctx, cli.Target{Masters: s.Masters, Source: s.Source, RunDir: env.RunDir})
+	a, err := m.Attach(ctx, env.TargetAt(s.Masters, s.Source))
 	if err != nil {
 		return err
 	}
