@@ -64,7 +64,8 @@ func TestCopiesReportClashingNames(t *testing.T) {
 		}
 	}
 	r.okAll("rm /photos/IMG.JPG", "mv /photos/other /photos/OTHER")
-	r.placeAll("/photos/" + strings.Repeat("é", 127)) // its temporary name is cut
+	r.expect("sync /photos file://"+disk.Dir+"/sync", 1, "(other)") // the kernel now remembers OTHER
+	r.placeAll("/photos/" + strings.Repeat("é", 127))               // its temporary name is cut
 	r.ok("sync", "--delete", "/photos", "file://"+disk.Dir+"/sync")
 	if entries := must(os.ReadDir(disk.Dir + "/sync")); len(entries) != 3 || entries[1].Name() != "OTHER" {
 		t.Errorf("the copy has %v", entries)
@@ -150,7 +151,7 @@ func TestCopiesToAFullDisk(t *testing.T) {
 	r.succeed(os.WriteFile(old, []byte("old"), 0o644))
 	_ = os.WriteFile(filepath.Join(disk.Dir, "filler"), make([]byte, 32<<20), 0o644) // it fails when the disk is full
 	for _, line := range []string{"get -f /large ", "getmerge /large ", "sync /large file://"} {
-		r.expect(line+old, 1, "No space left")
+		r.expect(line+old, 1, "old': No space left")
 		if got, entries := must(os.ReadFile(old)), must(os.ReadDir(disk.Dir)); string(got) != "old" || len(entries) != 2 {
 			t.Errorf("after %s, the file has %d bytes, and the disk %v", line, len(got), entries)
 		}

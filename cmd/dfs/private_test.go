@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
@@ -73,6 +75,107 @@ func TestCopiesStayPrivate(t *testing.T) {
 	)
 }
 
+// A private file became public when it was passed as standard input.
+func TestRedirectedInputStaysPrivate(t *testing.T) {
+	r := newPrivacyRig(t)
+	r.placeAll("/open")
+	key := must(os.CreateTemp(".", "key"))
+	defer key.Close()
+	r.env.In = key
+	r.okAll("put - /put", "append - /appended")
+	r.changesNothing("/open", typed{"append - /open", 1, "more users can read"})
+
+	r.succeed(os.Remove(key.Name())) // as a shell does for a here-document
+	r.okAll("put - /document", "append - /open")
+	r.wantPerms("", map[string]fs.FileMode{"put": 0o600, "appended": 0o600, "document": 0o644})
+}
+
+// The owner of a target could read what others had appended to it.
+func TestAppendsGiveTheTargetsOwnerNothing(t *testing.T) {
+	r := newPrivacyRig(t)
+	r.succeed(os.Chmod(r.local("key", "key"), 0o600))
+	r.placeAll("/d/bobs", "/d/alices", "/d/teams", "/d/empty", "/d/roots")
+	r.okAll("chmod 600 /d/bobs /d/alices /d/roots", "chmod 660 /d/teams", "chown bob /d/bobs", "chown alice /d/alices /d/teams")
+	r.changesNothing("/d",
+		typed{"append key /d/bobs", 1, "more users can read"},
+		typed{"concat /d/bobs /d/empty /d/alices", 1, "more users can read"},
+	)
+	r.okAll("append key /d/roots", "concat /d/bobs /d/empty /d/teams")
+}
+
+// A private file became public when a copy replaced it.
+func TestReplacedFilesStayPrivate(t *testing.T) {
+	r := newPrivacyRig(t)
+	r.placeAll("/open", "/put", "/cp", "/kept", "/tree/dir/f")
+	r.okAll("chmod 600 /put /cp /kept /tree/dir/f")
+	r.local("dir/f", "f")
+	r.succeed(os.Chmod(r.local("got", ""), 0o600), os.Chmod(r.local("merged", ""), 0o600))
+	r.okAll("put -f dir/f /put", "put -f dir /tree", "cp -f /open /cp", "cp -f -p /open /kept", "get -f /open got", "getmerge /open merged")
+	r.wantPerms("", map[string]fs.FileMode{"put": 0o600, "tree/dir/f": 0o600, "cp": 0o600, "kept": 0o644})
+	r.wantPerms("file://.", map[string]fs.FileMode{"got": 0o600, "merged": 0o600})
+}
+
+// getmerge took the permissions of a link for those of the file behind it.
+func TestMergeThroughLinks(t *testing.T) {
+	r := newPrivacyRig(t)
+	r.placeAll("/key", "/open", "/private/", "/public/", "/theirs/")
+	r.okAll("chmod 600 /key", "chmod 777 /theirs", "ln -s /key /private/link", "ln -s /open /public/link")
+	r.succeed(r.root().As(client.Caller{UID: 1001}).Symlink(t.Context(), "/open", "/theirs/link"))
+	r.okAll("getmerge /private private", "getmerge /public public", "getmerge /theirs theirs")
+	r.wantPerms("file://.", map[string]fs.FileMode{"private": 0o600, "public": 0o644, "theirs": 0o600})
+}
+
+// Downloads had the permissions of the umask, although a default ACL kept other users out.
+func TestDownloadsFollowADefaultACL(t *testing.T) {
+	suite.Need(t, "setfacl")
+	r := newPrivacyRig(t)
+	r.placeAll("/dir/f")
+	r.succeed(os.Mkdir("team", 0o755), exec.Command("setfacl", "-m", "d:u::rwx,d:g::rwx,d:o::-", "team").Run())
+	r.okAll("get /dir/f team", "get /dir team", "getmerge /dir team/merged")
+	r.wantPerms("file://team", map[string]fs.FileMode{"f": 0o660, "dir": 0o770, "dir/f": 0o660, "merged": 0o660})
+}
+
+// With -p, an ACL on either side silently locked the source's group out.
+func TestPreservingCopiesKeepTheReaders(t *testing.T) {
+	suite.Need(t, suite.Root, "setfacl")
+	r := newPrivacyRig(t)
+	r.placeAll("/src/team", "/src/named", "/src/open", "/shared/")
+	r.okAll("chmod 660 /src/team", "setfacl -m user:bob:--- /src/named", "setfacl -m default:user:alice:rwx /shared")
+	r.succeed(os.Mkdir("shared", 0o755), exec.Command("setfacl", "-m", "d:u:1001:rwx", "shared").Run())
+	r.okAll("cp -p /src /shared/cp", "get -p /src shared/got", "put -p shared/got /shared/put")
+	for _, copied := range []string{"/shared/cp", "file://shared/got", "/shared/put"} {
+		r.wantPerms(copied, map[string]fs.FileMode{"team": 0o660, "named": 0o644, "open": 0o644})
+	}
+	for _, name := range []string{"team", "named"} {
+		if got, want := must(r.root().Lstat(t.Context(), "/shared/put/"+name)), must(r.root().Lstat(t.Context(), "/src/"+name)); got.Attr.ACL != want.Attr.ACL {
+			t.Errorf("%s has the ACL %v, want %v", name, got.Attr.ACL.Entries(), want.Attr.ACL.Entries())
+		}
+	}
+	r.expect("getfacl /shared/cp/open", 0, "alice")
+}
+
+// A copy that could not keep its owner lost its group too.
+func TestPreservingCopiesKeepTheGroupAlone(t *testing.T) {
+	r := newRig(t)
+	r.placeAll("/team/f")
+	r.okAll("chmod 2777 /team", "chown alice:crew /team/f", "chmod 640 /team/f")
+	r.env.IDs = cli.Identity{UID: 1002, GID: 2002}
+	r.expectAll(typed{"cp -p /team/f /team/g", 1, "changing ownership"}, typed{"stat %g:%a /team/g", 0, "crew:640"})
+}
+
+// A sync into a private home opened the files that were there.
+func TestSyncKeepsOtherFilesPrivate(t *testing.T) {
+	r := newPrivacyRig(t)
+	r.placeAll("/src/f", "/home/diary", "/empty/")
+	r.okAll("chmod 700 /home /empty", "sync /src /empty")
+	for range 2 {
+		r.expect("sync /src /home", 0, "keeps its narrower permissions")
+		r.wantPerms("", map[string]fs.FileMode{"home": 0o700, "empty": 0o755})
+	}
+	r.okAll("sync --delete /src /home")
+	r.wantPerms("", map[string]fs.FileMode{"home": 0o755})
+}
+
 func TestCopiesOfPublicFilesFollowTheUmask(t *testing.T) {
 	r := newPrivacyRig(t)
 	r.env.Umask = 0o002
@@ -105,7 +208,8 @@ func TestCopiesGiveOtherGroupsNothing(t *testing.T) {
 		}
 	}
 	r.okAll("cp -p /src /owners", "sync -p /src /all")
-	r.wantPerms("/owners", map[string]fs.FileMode{"small": 0o640, "large": 0o640, "acl": 0o600, "dir": 0o750})
+	r.wantPerms("/owners", map[string]fs.FileMode{"small": 0o640, "large": 0o640, "acl": 0o640, "dir": 0o750})
+	r.expect("getfacl /owners/acl", 0, "group::---")
 	r.wantPerms("/all", map[string]fs.FileMode{"small": 0o640, "large": 0o640, "acl": 0o640, "dir": 0o750})
 
 	// The default ACL of the destination names more readers.
@@ -155,6 +259,9 @@ func TestPutFollowsOnlyTrustedLinks(t *testing.T) {
 	if mode := must(r.root().Lstat(t.Context(), "/home/own")).Mode(); !mode.IsRegular() {
 		t.Errorf("root's link was stored as %v", mode)
 	}
+	r.okAll("mkdir /matched")
+	r.expect("put home/th?irs /matched", 0, "`home/theirs': stored as a symbolic link")
+	r.expect("put home/d*/secret /matched", 1, "another user's symbolic link")
 	r.ok("put", "home/theirs", "/named")
 	r.wantContent("/named", "secret")
 }

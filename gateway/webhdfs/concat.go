@@ -33,7 +33,7 @@ func (q *request) concat(quick context.Context) error {
 
 // join runs a CONCAT, and translates its errors.
 func (q *request) join(ctx context.Context, sources []string) error {
-	err := concat.Files(ctx, q.FS, q.path, sources)
+	err := concat.Files(ctx, q.FS, q.User.UID, q.path, sources)
 	if bad, ok := errors.AsType[concat.BadOperand](err); ok {
 		return illegalArgument.errorf("concat: %v", bad)
 	}

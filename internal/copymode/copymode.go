@@ -5,13 +5,15 @@ package copymode
 
 import (
 	"io/fs"
+	"slices"
 
 	"dfs/internal/namespace"
 )
 
-// Access is what decides who, besides its owner, may use a file or directory.
+// Access is what decides who may use a file or directory.
 type Access struct {
 	Mode fs.FileMode // with the type
+	UID  uint32      // only for ExposedByAppend
 	GID  uint32
 	ACL  namespace.ACL // empty if there is none; Mode has its mask
 }
@@ -44,6 +46,13 @@ func (src Access) Limit(copied Access) fs.FileMode {
 
 // Exposes reports whether somebody could read a copy who cannot read the source.
 func (src Access) Exposes(copied Access) bool { return src.Limit(copied) != copied.Mode }
+
+// ExposedByAppend is Exposes for an existing file to which a user appends the source. Its owner may
+// be a third user, who then counts as a member of its group.
+func (src Access) ExposedByAppend(target Access, user uint32) bool {
+	group, _ := src.grantedTo(target)
+	return src.Exposes(target) || group&src.reading() == 0 && !slices.Contains([]uint32{0, user, src.UID}, target.UID)
+}
 
 // Uncovers reports whether somebody could reach the entries of dir who cannot reach those of the
 // source, which is a directory too.
@@ -88,8 +97,15 @@ func (src Access) grantedTo(copied Access) (group, others fs.FileMode) {
 			others &= granted
 		}
 	}
-	if src.GID != copied.GID || copied.ACL != "" { // anybody may be in either class
+	if src.GID != copied.GID || copied.namesOthers() { // anybody may be in either class
 		return group & others, group & others
 	}
 	return group, others
+}
+
+// namesOthers reports whether the ACL grants something to a user, or to another group than GID.
+func (src Access) namesOthers() bool {
+	return slices.ContainsFunc(src.ACL.Entries(), func(e namespace.ACLEntry) bool {
+		return e.Named() && e.Perm != 0 && (e.Tag == namespace.ACLUser || e.ID != src.GID)
+	})
 }

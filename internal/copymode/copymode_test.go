@@ -31,6 +31,19 @@ func TestLimit(t *testing.T) {
 	}
 }
 
+// A team's directory may name its own group in its default ACL.
+func TestLimitWithTheGroupNamed(t *testing.T) {
+	for named, want := range map[uint32]fs.FileMode{1: 0o660, 2: 0o600} {
+		acl, err := namespace.NewACL([]namespace.ACLEntry{
+			{Tag: namespace.ACLOwner}, {Tag: namespace.ACLMask}, {Tag: namespace.ACLOther},
+			{Tag: namespace.ACLOwnerGroup, Perm: 7}, {Tag: namespace.ACLGroup, ID: named, Perm: 7},
+		})
+		if got := (Access{Mode: 0o660, GID: 1}).Limit(Access{Mode: 0o660, GID: 1, ACL: acl}); got != want || err != nil {
+			t.Errorf("with group %d named, the copy gets %v (%v), want %v", named, got, err, want)
+		}
+	}
+}
+
 func drawAccess(t *rapid.T) Access {
 	id, perm := rapid.Uint32Range(1, 3), rapid.Uint32Range(0, 7)
 	a := Access{Mode: fs.FileMode(0o600 | perm.Draw(t, "group")<<3 | perm.Draw(t, "others")), GID: id.Draw(t, "gid")}

@@ -51,11 +51,11 @@ func sizeOf(sources []source) (bytes int64) {
 // Files appends the sources to the target, in order, and removes them. All must be different
 // regular files, and no other client may have the target open for writing. After any error but
 // Unfinished, the files have their former contents. A lock of another program on the target gives
-// client.ErrWouldBlock.
+// client.ErrWouldBlock. user is the one for whom c acts.
 //
 // If a quota has no space for a copy of all sources, Files removes each before it copies the next.
-func Files(ctx context.Context, c *client.Client, target string, paths []string) error {
-	sources, err := lookUp(ctx, c, target, paths)
+func Files(ctx context.Context, c *client.Client, user uint32, target string, paths []string) error {
+	sources, err := lookUp(ctx, c, user, target, paths)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func move(held context.Context, c *client.Client, lock *client.Lock, target stri
 }
 
 // lookUp checks the operands, and notes the state in which each source may be removed.
-func lookUp(ctx context.Context, c *client.Client, target string, paths []string) (sources []source, err error) {
+func lookUp(ctx context.Context, c *client.Client, user uint32, target string, paths []string) (sources []source, err error) {
 	seen := map[uint64]string{}
 	for i, path := range append([]string{target}, paths...) {
 		info, err := c.Lstat(ctx, path)
@@ -180,7 +180,7 @@ func lookUp(ctx context.Context, c *client.Client, target string, paths []string
 		default:
 			return nil, BadOperand("the sources " + other + " and " + path + " are the same file")
 		}
-		if i > 0 && accessOf(info).Exposes(accessOf(sources[0].info)) {
+		if i > 0 && accessOf(info).ExposedByAppend(accessOf(sources[0].info), user) {
 			return nil, BadOperand("more users can read the target " + target + " than the source " + path + "; change the permissions of one of them")
 		}
 		seen[uint64(info.Attr.Inode)] = path
@@ -190,7 +190,7 @@ func lookUp(ctx context.Context, c *client.Client, target string, paths []string
 }
 
 func accessOf(info *client.FileInfo) copymode.Access {
-	return copymode.Access{Mode: info.Mode(), GID: info.Attr.GID, ACL: info.Attr.ACL}
+	return copymode.Access{Mode: info.Mode(), UID: info.Attr.UID, GID: info.Attr.GID, ACL: info.Attr.ACL}
 }
 
 // appendAll writes the sources at the position of to, and makes the bytes and the length durable.

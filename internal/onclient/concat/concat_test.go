@@ -84,12 +84,12 @@ func (g *rig) interrupt(batches int64, target string, sources ...string) {
 		}
 		return rpc.Fault{DropRequest: stops}
 	}
-	_ = Files(ctx, g.dial(), target, sources)
+	_ = Files(ctx, g.dial(), 0, target, sources)
 }
 
 func (g *rig) wantRefusal(target string, sources ...string) {
 	g.Helper()
-	if err := Files(g.ctx, g.c, target, sources); !errors.As(err, new(BadOperand)) {
+	if err := Files(g.ctx, g.c, 0, target, sources); !errors.As(err, new(BadOperand)) {
 		g.Errorf("%s was not refused: %v", target, err)
 	}
 }
@@ -104,7 +104,7 @@ func TestTargetThatAnotherClientWrites(t *testing.T) {
 		g.must(err)
 		g.wantRefusal("/log", "/source")
 		g.must(log.Close())
-		g.must(Files(g.ctx, g.c, "/log", []string{"/source"}))
+		g.must(Files(g.ctx, g.c, 0, "/log", []string{"/source"}))
 		g.want("/log", "headtail")
 	})
 }
@@ -130,7 +130,7 @@ func TestRepeatAfterAnInterruption(t *testing.T) {
 				g.want(target, whole[:c.length]+c.foreign)
 				g.must(g.c.Truncate(g.ctx, target, 4))
 			}
-			g.must(Files(g.ctx, g.c, target, []string{a, b}))
+			g.must(Files(g.ctx, g.c, 0, target, []string{a, b}))
 			g.want(target, whole)
 			if names, err := g.c.Listxattr(g.ctx, target); err != nil || len(names) > 0 {
 				g.Errorf("%s has the attributes %q: %v", target, names, err)
@@ -147,7 +147,7 @@ func TestTargetShortenedAfterAnInterruption(t *testing.T) {
 		g.interrupt(0, "/t", "/a")
 		g.want("/t", "headtail")
 		g.must(g.c.Truncate(g.ctx, "/t", 2))
-		g.must(Files(g.ctx, g.c, "/t", []string{"/a"}))
+		g.must(Files(g.ctx, g.c, 0, "/t", []string{"/a"}))
 		g.want("/t", "hetail")
 	})
 }
@@ -165,7 +165,7 @@ func TestBytesOfRemovedSourcesStay(t *testing.T) {
 		g.append("/t", "x")
 		g.interrupt(1, "/t", parts[2:]...)
 		g.wantRefusal("/t", parts[1], parts[len(parts)-1])
-		g.must(Files(g.ctx, g.c, "/t", parts[len(parts)-2:]))
+		g.must(Files(g.ctx, g.c, 0, "/t", parts[len(parts)-2:]))
 		g.want("/t", strings.Repeat("x", len(parts)))
 	})
 }
@@ -179,11 +179,11 @@ func TestSourcesThatCannotBeRemoved(t *testing.T) {
 		_, err := g.c.CreateSnapshot(g.ctx, "/d", "s")
 		g.must(errors.Join(err, g.c.SetFlags(g.ctx, "/d/a", client.Immutable)))
 		g.wantRefusal("/t", "/d/.snapshot/s/a")
-		if Files(g.ctx, g.c, "/t", []string{"/d/a"}) == nil {
+		if Files(g.ctx, g.c, 0, "/t", []string{"/d/a"}) == nil {
 			g.Error("an immutable source was removed")
 		}
 		g.append("/t", "-") // A failure that was undone leaves no record.
-		g.must(errors.Join(g.c.SetFlags(g.ctx, "/d/a", 0), Files(g.ctx, g.c, "/t", []string{"/d/a"})))
+		g.must(errors.Join(g.c.SetFlags(g.ctx, "/d/a", 0), Files(g.ctx, g.c, 0, "/t", []string{"/d/a"})))
 		g.want("/t", "head-tail")
 	})
 }

@@ -36,7 +36,7 @@ func runConcat(ctx context.Context, sh *shell.Shell, args []string) error {
 	if len(paths) < 3 {
 		return &cli.Refusal{Text: "The number of source paths is less than 2. " + sh.Verb.Usage}
 	}
-	err := concat.Files(ctx, sh.FS.Client, paths[0], paths[1:])
+	err := concat.Files(ctx, sh.FS.Client, sh.FS.IDs.UID, paths[0], paths[1:])
 	if bad, ok := errors.AsType[concat.BadOperand](err); ok {
 		return &cli.Refusal{Text: string(bad)}
 	}

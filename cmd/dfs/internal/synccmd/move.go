@@ -141,6 +141,7 @@ func (s *syncJob) createLot(ctx context.Context, root transfer.DestEntry) error 
 	staging, err := e.MakeDir(ctx, transfer.SourceInfo{Mode: fs.ModeDir | ownerAccess})
 	if err == nil {
 		s.stagingDir, s.hidden[entryID{root.ID(), e.Base()}] = staging, true
+		s.hidden[entryID{root.ID(), strings.ToLower(e.Base())}] = true // as some disks list it
 	}
 	return err
 }
@@ -171,6 +172,9 @@ func (s *syncJob) removeLot(ctx context.Context, finish func(root transfer.DestE
 	}
 	defer dir.Close()
 	makeWritable(ctx, dir.Self())
+	if !e.Exists() {
+		return cli.Failure(e.Shown(), fs.ErrNotExist)
+	}
 	if err := e.Remove(ctx); err != nil {
 		return cli.WithPath(e.Shown(), err)
 	}

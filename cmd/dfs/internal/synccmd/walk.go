@@ -60,6 +60,9 @@ func (s *syncJob) change(ctx context.Context, dir *syncedDir, a action, do func(
 	if !s.plan {
 		dir.prepareChange(ctx)
 		if err := do(); err != nil {
+			if a.Action == "copy" && transfer.IsNotKept(err) { // it has its bytes
+				s.report(a)
+			}
 			return cli.WithPath(a.Path, err)
 		}
 	}
@@ -227,6 +230,9 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src transfer.S
 		dir.writable = s.Cover(ctx, src, dir.Self(), items)
 	}
 	pairs, extra := s.merge(dir, items, there)
+	if parent == nil && !s.deletes && len(extra) > 0 {
+		src = s.keepClosed(src, dst)
+	}
 	switch {
 	case s.retrying:
 	case !s.deletes:
@@ -252,6 +258,19 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src transfer.S
 	}
 	_, err = s.syncAttributes(ctx, src, dir.Self())
 	return err
+}
+
+// keepClosed returns the source for the attributes of a root that has entries of its own. Those
+// must not become more readable, as the files of a private home would.
+func (s *syncJob) keepClosed(src transfer.Source, dst transfer.DestEntry) transfer.Source {
+	opened := src.Info().Mode &^ dst.Info().Mode & 0o055
+	if opened == 0 {
+		return src
+	}
+	if !s.retrying {
+		s.notify(dst.Shown(), "keeps its narrower permissions, because it has entries that the source lacks")
+	}
+	return transfer.Denying(src, ^dst.Info().Mode&0o077)
 }
 
 // createDir creates dst, in place of a file or link if there is one.

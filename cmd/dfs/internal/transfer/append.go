@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"sync"
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
@@ -45,22 +46,30 @@ func RunAppend(ctx context.Context, sh *shell.Shell, args []string) error {
 // permForAppends returns the mode with which dst is created. If dst exists, it refuses the sources
 // that it would expose.
 func permForAppends(ctx context.Context, sh *shell.Shell, names []string, dst shell.Operand) (fs.FileMode, error) {
-	perm, access := sh.NewPerm(0o666), newInCluster(ctx, sh, dst)
-	if dst.Exists() {
-		perm, access = dst.Info.Mode, remoteSource{o: dst}.Info().access
-	}
+	perm, access := sh.NewPerm(0o666), sync.OnceValue(newInCluster(ctx, sh, dst))
 	for _, name := range names {
-		src, err := openLocal(cli.LocalPath(name), true)
-		if name == "-" || err != nil || src.info.IsDir() { // appendOne reports a bad source
-			continue
+		src, known := appendedInfo(sh, name)
+		switch {
+		case !known: // appendOne reports a bad source
+		case !dst.Exists():
+			perm = src.limit(perm, access)
+		case src.hasReaders() && src.access().ExposedByAppend(remoteSource{o: dst}.Info().access(), sh.FS.IDs.UID):
+			return 0, cli.Failuref(name, "nothing was appended, because more users can read %s; if you mean that, pass the data through a pipe", cli.Printable(dst.Shown))
 		}
-		limited := src.Info().limit(perm, access)
-		if limited != perm && dst.Exists() {
-			return 0, cli.Failuref(name, "nothing was appended, because more users can read %s; if you mean that, pass the file as standard input", cli.Printable(dst.Shown))
-		}
-		perm = limited
 	}
 	return perm, nil
+}
+
+// appendedInfo describes a source of append, unless it is missing or a directory.
+func appendedInfo(sh *shell.Shell, name string) (_ SourceInfo, known bool) {
+	if name == "-" {
+		return streamSource{sh.Env.In}.Info(), true
+	}
+	src, err := openLocal(cli.LocalPath(name), true)
+	if err != nil || src.info.IsDir() {
+		return SourceInfo{}, false
+	}
+	return src.Info(), true
 }
 
 // appendOne appends one local file; the source is opened before the destination is touched.

@@ -137,7 +137,7 @@ func (j *Job) downloadDir(ctx context.Context, src Source, to localEntry) error 
 		return err
 	}
 	j.tree = true
-	dir, err := to.makeDir(src.Info().limit(0o777&^j.sh.Env.Umask|0o700, to.newAccess), j.Force)
+	dir, err := to.makeDir(src.Info().limit(to.newPerm(0o777)|0o700, to.newAccess), j.Force)
 	if err != nil {
 		return cli.WithPath(to.shown, err)
 	}
@@ -203,11 +203,11 @@ func (j *Job) replaceByLink(target string, to localEntry) error {
 }
 
 func (j *Job) downloadFile(ctx context.Context, src Source, to localEntry, t localTarget) error {
-	t.finish = func(temp localEntry, f *os.File) error {
+	t.finish = func(temp localEntry, f *os.File, perm fs.FileMode) error {
 		if j.Keep.Mode {
 			return j.preserveLocal(ctx, src, temp, f.Chmod)
 		}
-		return temp.setMode(src.Info().limit(0o666&^j.sh.Env.Umask, temp.access), f.Chmod)
+		return temp.setMode(src.Info().limit(perm, temp.access), f.Chmod)
 	}
 	err := storeLocal(ctx, to, t, func(w io.Writer) error {
 		f, err := src.Open(ctx)

@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"io"
+	"io/fs"
 	"os"
 	"slices"
 
@@ -18,7 +19,11 @@ func RunGetmerge(ctx context.Context, sh *shell.Shell, args []string) error {
 	var files, dirs []SourceInfo // they decide who may read the result
 	merge := func(w io.Writer) error {
 		one := func(o shell.Operand) error {
-			files = append(files, remoteSource{o: o}.Info())
+			info, err := mergedInfo(ctx, sh, o)
+			if err != nil {
+				return err
+			}
+			files = append(files, info)
 			return WithReader(ctx, sh, o, func(r shell.Reader) error {
 				n, err := CopyFrames(ctx, w, r)
 				if err == nil && sh.Opts.On("nl") && (n > 0 || !sh.Opts.On("skip-empty-file")) {
@@ -54,8 +59,8 @@ func RunGetmerge(ctx context.Context, sh *shell.Shell, args []string) error {
 	if args[last] == "-" {
 		return merge(sh.Out)
 	}
-	finish := func(temp localEntry, f *os.File) error {
-		perm, access := 0o666&^sh.Env.Umask, temp.access()
+	finish := func(temp localEntry, f *os.File, perm fs.FileMode) error {
+		access := temp.access()
 		for _, file := range files {
 			perm = file.limit(perm, func() copymode.Access { return access })
 		}
@@ -73,4 +78,18 @@ func RunGetmerge(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	return flushNames(dst)
+}
+
+// mergedInfo describes the file whose bytes an entry adds. Another user's symbolic link could lead
+// to a file that only the caller can reach, so that counts as private.
+func mergedInfo(ctx context.Context, sh *shell.Shell, o shell.Operand) (SourceInfo, error) {
+	if o.Info.Mode&fs.ModeSymlink == 0 {
+		return remoteSource{o: o}.Info(), nil
+	}
+	if o.Info.UID != 0 && o.Info.UID != sh.FS.IDs.UID {
+		return SourceInfo{Mode: 0o600}, nil
+	}
+	target, err := sh.FS.Stat(ctx, o.Path)
+	o.Info = &target
+	return remoteSource{o: o}.Info(), err
 }

@@ -15,6 +15,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/internal/vfs"
 )
 
@@ -37,6 +38,8 @@ type localDir struct {
 	end   func() error // runs when the directory is complete; may be nil
 	disks *localDisks
 	disk  *localDisk
+
+	defaultACL func() namespace.ACL // reads it once
 
 	naming sync.Mutex      // held while a name is checked and then given
 	listed map[string]bool // guarded by naming: see checkSpelling
@@ -125,6 +128,7 @@ func (e localEntry) openDir() (*localDir, error) {
 		return nil, err
 	}
 	dir := &localDir{file: f, shown: e.shown, disks: e.disks}
+	dir.defaultACL = sync.OnceValue(func() namespace.ACL { return localACL(descriptorPath(f), namespace.DefaultACLName) })
 	if dir.disk, err = e.disks.enter(dir); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}

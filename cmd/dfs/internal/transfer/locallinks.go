@@ -4,10 +4,13 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
 )
 
@@ -20,10 +23,36 @@ var errForeignLink = errors.New("the path has another user's symbolic link")
 // maxLinks is how many links Linux follows in one path.
 const maxLinks = 40
 
-// statThroughOwnLinks describes what a name in an open directory leads to. It holds each step open,
+// openMatch is openLocal for a match of a pattern. The user has not named the links in the part
+// that the pattern has matched, so they count as below an operand.
+func openMatch(pattern, path string, follow bool) (localSource, error) {
+	for shell.HasMeta(pattern) {
+		pattern = filepath.Dir(pattern)
+	}
+	named, err := os.OpenFile(pattern, unix.O_PATH|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return localSource{}, cli.WithPath(path, err)
+	}
+	defer named.Close()
+	parent := &localSource{path: filepath.Dir(path), keepLinks: !follow}
+	between, _ := filepath.Rel(pattern, parent.path) // a match begins with the pattern's directory
+	if parent.info, err = statThroughOwnLinks(named, between); err != nil {
+		return localSource{}, cli.WithPath(path, err)
+	}
+	dir, err := parent.openDir(unix.O_PATH)
+	if err != nil {
+		return localSource{}, err
+	}
+	defer dir.Close()
+	src, err := parent.examine(dir, filepath.Base(path))
+	src.within = nil
+	return src, err
+}
+
+// statThroughOwnLinks describes what a path in an open directory leads to. It holds each step open,
 // so that nobody can exchange a link after its owner was checked.
-func statThroughOwnLinks(dir *os.File, name string) (info fs.FileInfo, err error) {
-	for names, links := []string{name}, 0; len(names) > 0; {
+func statThroughOwnLinks(dir *os.File, path string) (info fs.FileInfo, err error) {
+	for names, links := namesOf(path), 0; len(names) > 0; {
 		f, err := (&localDir{file: dir}).within(names[0]).open(unix.O_PATH|unix.O_NOFOLLOW, 0)
 		if err != nil {
 			return nil, err

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -67,5 +69,13 @@ func (e localEntry) checkSpellingLocked() error {
 	if err != nil || e.dir.listed[e.name] {
 		return err
 	}
-	return cli.Failuref(e.shown, "was not stored, because the file system cannot tell this name from another one in its directory")
+	// The kernel may remember this spelling of an entry that has just been removed.
+	if err := unix.Statx(e.at(), e.name, unix.AT_SYMLINK_NOFOLLOW|unix.AT_STATX_FORCE_SYNC, unix.STATX_BASIC_STATS, new(unix.Statx_t)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	other := ""
+	if i := slices.IndexFunc(names, func(name string) bool { return strings.EqualFold(name, e.name) }); i >= 0 {
+		other = " (" + cli.Printable(names[i]) + ")"
+	}
+	return cli.Failuref(e.shown, "was not stored, because the file system cannot tell this name from another one in its directory%s", other)
 }

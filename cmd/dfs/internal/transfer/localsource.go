@@ -27,7 +27,7 @@ type localSource struct {
 	info    fs.FileInfo
 	link    bool // path is a symbolic link, and info describes its target
 	acl     namespace.ACL
-	denied  fs.FileMode // the permissions that Cover keeps from the copy
+	denied  fs.FileMode // see Denying
 	foreign bool        // it is a symbolic link that is not followed because of its owner
 	// keepLinks means that symbolic links below the source are copied as links, not followed.
 	keepLinks bool
@@ -156,15 +156,25 @@ func (s localSource) List(ctx context.Context, failed func(error)) ([]Source, er
 	return s.list(ctx, func(string, bool) bool { return false }, failed)
 }
 
-func (s localSource) list(ctx context.Context, skip skipFunc, failed func(error)) ([]Source, error) {
-	dir, err := os.OpenFile(s.path, os.O_RDONLY|unix.O_DIRECTORY, 0)
+// openDir opens the directory s, unless a part of its path has become a link meanwhile.
+func (s localSource) openDir(flags int) (*os.File, error) {
+	dir, err := os.OpenFile(s.path, flags|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return nil, cli.WithPath(s.path, err)
 	}
-	defer dir.Close()
-	if now, err := dir.Stat(); err != nil || !os.SameFile(now, s.info) { // a part of the path may have become a link
+	if now, err := dir.Stat(); err != nil || !os.SameFile(now, s.info) {
+		dir.Close() //nolint:errcheck // nothing was written
 		return nil, cmp.Or(cli.WithPath(s.path, err), replacedError(s.path))
 	}
+	return dir, nil
+}
+
+func (s localSource) list(ctx context.Context, skip skipFunc, failed func(error)) ([]Source, error) {
+	dir, err := s.openDir(os.O_RDONLY)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
 	entries, err := dir.ReadDir(0)
 	if err != nil {
 		return nil, cli.WithPath(s.path, err)

@@ -6,6 +6,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -21,13 +22,17 @@ import (
 const unknownGroup = math.MaxUint32
 
 func (i SourceInfo) access() copymode.Access {
-	return copymode.Access{Mode: i.Mode, GID: uint32(i.GID), ACL: i.acl}
+	return copymode.Access{Mode: i.Mode, UID: uint32(i.UID), GID: uint32(i.GID), ACL: i.acl}
 }
 
+// hasReaders reports whether the source's permissions say who may read its data. Those of a pipe or
+// a device do not.
+func (i SourceInfo) hasReaders() bool { return i.Mode.IsRegular() || i.Mode.IsDir() || i.redirected }
+
 // limit returns mode without the permissions that would expose the source. It calls copied for the
-// copy's group and ACL only if they matter. A pipe or a device has no readers to compare with.
+// copy's group and ACL only if they matter.
 func (i SourceInfo) limit(mode fs.FileMode, copied func() copymode.Access) fs.FileMode {
-	if !i.Mode.IsRegular() && !i.Mode.IsDir() {
+	if !i.hasReaders() {
 		return mode
 	}
 	src := i.access()
@@ -61,13 +66,16 @@ func (j *Job) ModeFor(src SourceInfo, dst DestEntry) fs.FileMode {
 	return src.limit(mode, dst.access)
 }
 
-// filePerm returns the mode for a new file in the cluster.
+// filePerm returns the mode for a new file in the cluster. Unless it keeps its source's, it is no
+// more readable than a file that it replaces.
 func (j *Job) filePerm(ctx context.Context, src Source, target shell.Operand) fs.FileMode {
-	perm := j.sh.NewPerm(0o666)
+	perm, access := j.sh.NewPerm(0o666), sync.OnceValue(newInCluster(ctx, j.sh, target))
 	if j.Keep.Mode {
 		perm = src.Info().Mode.Perm()
+	} else if target.Exists() {
+		perm = remoteSource{o: target}.Info().limit(perm, access)
 	}
-	return src.Info().limit(perm, newInCluster(ctx, j.sh, target))
+	return src.Info().limit(perm, access)
 }
 
 // newInCluster predicts the group and the ACL of a new inode at target.
@@ -86,13 +94,30 @@ func newInCluster(ctx context.Context, sh *shell.Shell, target shell.Operand) fu
 
 // newAccess predicts the group and the ACL of a new inode with the entry's name.
 func (e localEntry) newAccess() copymode.Access {
-	dir := filepath.Dir(e.pinnedPath()) + "/."
-	info, err := os.Stat(dir)
+	info, err := os.Stat(e.parentPath())
 	if err != nil {
 		return copymode.Access{GID: unknownGroup}
 	}
-	return copymode.NewIn(localSource{info: info}.Info().access(), localACL(dir, namespace.DefaultACLName), uint32(os.Getegid()))
+	return copymode.NewIn(localSource{info: info}.Info().access(), e.inheritedACL(), uint32(os.Getegid()))
 }
+
+// newPerm returns what the default ACL of the entry's directory, or else the umask, leaves of all.
+func (e localEntry) newPerm(all fs.FileMode) fs.FileMode {
+	if acl := e.inheritedACL(); acl != "" {
+		return all & fs.FileMode(acl.Mode())
+	}
+	return all &^ e.disks.sh.Env.Umask
+}
+
+// inheritedACL returns the default ACL of the entry's directory.
+func (e localEntry) inheritedACL() namespace.ACL {
+	if e.dir != nil {
+		return e.dir.defaultACL()
+	}
+	return localACL(e.parentPath(), namespace.DefaultACLName)
+}
+
+func (e localEntry) parentPath() string { return filepath.Dir(e.pinnedPath()) + "/." }
 
 // access returns the group and the ACL of an existing entry.
 func (e localEntry) access() copymode.Access {
@@ -119,21 +144,27 @@ func localACL(path, name string) namespace.ACL {
 // true. Otherwise only their owner can use the copies of the items.
 func (j *Job) Cover(ctx context.Context, src Source, dir DestEntry, items []Source) (closed bool) {
 	info, mode := src.Info(), dir.Info().Mode
-	if searchable := mode &^ 0o066; info.limit(searchable, dir.access) == searchable {
+	if searchable := mode &^ 0o066; info.limit(searchable, dir.access) == searchable { // Uncovers, without needless lookups
 		return false
 	}
 	if j.Keep.Mode && dir.Chmod(ctx, info.limit(mode, dir.access)|0o700) == nil {
 		return true
 	}
 	for i, item := range items {
-		switch s := item.(type) {
-		case localSource:
-			s.denied = 0o077
-			items[i] = s
-		case remoteSource:
-			s.denied = 0o077
-			items[i] = s
-		}
+		items[i] = Denying(item, 0o077)
 	}
 	return false
+}
+
+// Denying returns a source whose copy lacks some permissions.
+func Denying(src Source, denied fs.FileMode) Source {
+	switch s := src.(type) {
+	case localSource:
+		s.denied |= denied
+		return s
+	case remoteSource:
+		s.denied |= denied
+		return s
+	}
+	return src
 }

@@ -10,6 +10,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 )
 
 // This file copies attributes. If the destination refuses one, the copy still gets its bytes and
@@ -48,8 +49,37 @@ func notKept(dst, what string, err error) error {
 	return &cli.OperandError{Path: dst, Text: fmt.Sprintf("cannot %s: %s", what, cli.Describe(err)), Err: notKeptError{err}}
 }
 
-func ownerNotKept(dst string, src SourceInfo, err error) error {
+// preserveOwner gives a copy that has the attributes has the owner and the group of src. If that is
+// refused, it may still get the group.
+func preserveOwner(dst string, src, has SourceInfo, chown func(uid, gid int) error) error {
+	err := chown(src.UID, src.GID)
+	if err != nil && has.UID != src.UID && has.GID != src.GID {
+		_ = chown(-1, src.GID) // the first error covers it
+	}
 	return notKept(dst, fmt.Sprintf("preserve the owner %d:%d", src.UID, src.GID), err)
+}
+
+// lacksOwner reports whether a copy needs preserveOwner.
+func (k Preserved) lacksOwner(src, has SourceInfo) bool {
+	return k.Owner && src.UID >= 0 && (has.UID != src.UID || has.GID != src.GID)
+}
+
+// matchACL gives a copy that keeps its group and mode the source's ACL, or none, if it could not
+// have that mode otherwise. The caller must set the mode afterwards.
+func (j *Job) matchACL(ctx context.Context, src SourceInfo, dst DestEntry) error {
+	from := src.access()
+	if !j.Keep.Owner || !j.Keep.Mode || j.Keep.ACL || !src.hasReaders() || !from.DependsOnGroup() {
+		return nil
+	}
+	const name = namespace.AccessACLName
+	to := dst.access()
+	if to.Mode = from.Mode; to.GID != from.GID || !from.Exposes(to) {
+		return nil
+	}
+	if from.ACL == "" {
+		return XattrError(dst, "remove", name, dst.RemoveXattr(ctx, name))
+	}
+	return XattrError(dst, "preserve", name, dst.SetXattr(ctx, name, []byte(from.ACLWith(from.Mode|0o700))))
 }
 
 // worst returns the first error that is not merely about an attribute, or else the first one.
@@ -73,8 +103,8 @@ func (j *Job) preserveLocal(ctx context.Context, src Source, at localEntry, chmo
 	if dst.info, err = at.lstat(); err != nil {
 		return err
 	}
-	if has := dst.Info(); j.Keep.Owner && (has.UID != info.UID || has.GID != info.GID) {
-		ownerErr = ownerNotKept(at.shown, info, at.chown(info.UID, info.GID))
+	if j.Keep.lacksOwner(info, dst.Info()) {
+		ownerErr = preserveOwner(at.shown, info, dst.Info(), at.chown)
 		if dst.info, err = at.lstat(); err != nil {
 			return err
 		}
@@ -82,11 +112,12 @@ func (j *Job) preserveLocal(ctx context.Context, src Source, at localEntry, chmo
 	if j.Keep.Xattrs { // after the owner, because a change of owner drops file capabilities
 		xattrErr = j.copyXattrs(ctx, src, dst)
 	}
+	aclErr := j.matchACL(ctx, info, dst)
 	timesErr := notKept(at.shown, "preserve the times", at.excuse(at.setTimes(info.atime, info.Mtime)))
 	if chmod != nil { // last, because the mode may lock this user out of a directory
 		modeErr = notKept(at.shown, "preserve the permissions", at.setMode(j.ModeFor(info, dst), chmod))
 	}
-	return worst(ownerErr, xattrErr, timesErr, modeErr)
+	return worst(ownerErr, xattrErr, aclErr, timesErr, modeErr)
 }
 
 // preserveAttributes copies the attributes that the options select from src to the path at, which
@@ -101,28 +132,13 @@ func (j *Job) preserveAttributes(ctx context.Context, src Source, target shell.O
 	isLink, mode := info.Mode&fs.ModeSymlink != 0, j.Keep.modeOf(info)
 	// Whether the copy may have that mode depends on its owner and group.
 	conditional := j.Keep.Mode && (info.access().DependsOnGroup() || mode&(fs.ModeSetuid|fs.ModeSetgid) != 0)
-	var ownerErr, xattrErr, modeErr, timesErr error
+	var accessErr, modeErr, timesErr error
 	if j.Keep.Owner || j.Keep.Xattrs || j.Keep.ACL || conditional {
-		now, err := j.sh.FS.Lstat(ctx, at)
-		if err != nil {
-			return cli.WithPath(target.Shown, err)
+		copied := target
+		copied.Path = at
+		if mode, accessErr = j.preserveAccess(unpinned, ctx, src, copied, conditional); accessErr != nil && !IsNotKept(accessErr) {
+			return accessErr
 		}
-		if j.Keep.Owner && info.UID >= 0 && (int(now.UID) != info.UID || int(now.GID) != info.GID) {
-			if ownerErr = ownerNotKept(target.Shown, info, j.sh.FS.Chown(ctx, at, info.UID, info.GID)); ownerErr == nil {
-				now.UID, now.GID = uint32(info.UID), uint32(info.GID)
-			}
-		}
-		target.Path, target.Info = at, &now
-		dst := j.ClusterDest(target)
-		if j.Keep.Xattrs || j.Keep.ACL { // after the owner, because a change of owner drops file capabilities
-			xattrErr = j.copyXattrs(unpinned, src, dst)
-		}
-		if j.Keep.ACL && conditional && now.ACL != info.acl {
-			if now, err = j.sh.FS.Lstat(ctx, at); err != nil {
-				return cli.WithPath(target.Shown, err)
-			}
-		}
-		mode = j.ModeFor(info, dst)
 	}
 	mayDiffer := conditional || info.Mode.IsDir() || j.Keep.Basic || j.Keep.Xattrs || j.Keep.ACL // sync also updates existing files
 	if j.Keep.Mode && !isLink && (mayDiffer || info.Mode&(fs.ModeSticky|j.sh.At.Umask) != 0) {
@@ -134,5 +150,35 @@ func (j *Job) preserveAttributes(ctx context.Context, src Source, target shell.O
 		}
 		timesErr = cli.WithPath(target.Shown, chtimes(ctx, at, info.atime, info.Mtime))
 	}
-	return worst(ownerErr, xattrErr, modeErr, timesErr)
+	return worst(accessErr, modeErr, timesErr)
+}
+
+// preserveAccess copies the owner, the ACLs and the other extended attributes to a file of the
+// cluster, and returns the mode that it may then have. pinned is the context for calls to it. With
+// conditional, that mode depends on the results.
+func (j *Job) preserveAccess(ctx, pinned context.Context, src Source, copied shell.Operand, conditional bool) (fs.FileMode, error) {
+	copied.Info = new(shell.FileInfo)
+	info, dst := src.Info(), j.ClusterDest(copied)
+	refresh := func() (err error) {
+		*copied.Info, err = j.sh.FS.Lstat(pinned, copied.Path)
+		return cli.WithPath(copied.Shown, err)
+	}
+	if err := refresh(); err != nil {
+		return 0, err
+	}
+	var ownerErr, xattrErr error
+	if j.Keep.lacksOwner(info, dst.Info()) {
+		ownerErr = preserveOwner(copied.Shown, info, dst.Info(), func(uid, gid int) error { return j.sh.FS.Chown(pinned, copied.Path, uid, gid) })
+		if conditional {
+			ownerErr = worst(ownerErr, refresh())
+		}
+	}
+	if j.Keep.Xattrs || j.Keep.ACL { // after the owner, because a change of owner drops file capabilities
+		xattrErr = j.copyXattrs(ctx, src, dst)
+	}
+	aclErr := j.matchACL(ctx, info, dst)
+	if conditional && copied.Info.ACL != info.acl {
+		aclErr = worst(aclErr, refresh())
+	}
+	return j.ModeFor(info, dst), worst(ownerErr, xattrErr, aclErr)
 }

@@ -25,7 +25,7 @@ func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]loc
 	if last > 0 {
 		dstArg, locals = args[last], args[:last]
 	}
-	var paths []string
+	var operands []localOperand
 	for _, arg := range locals {
 		if arg == "-" {
 			if len(locals) > 1 {
@@ -34,13 +34,10 @@ func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]loc
 			return nil, putStream(ctx, sh, dstArg)
 		}
 		for _, path := range localArgs(arg) {
-			if sh.Opts.On("P") && strings.HasSuffix(arg, "/") && path != "/" {
-				path += "/." // with a trailing slash, a link means the directory that it points to
-			}
-			paths = append(paths, path)
+			operands = append(operands, localOperand{arg, path})
 		}
 	}
-	dst, err := Destination(ctx, sh, dstArg, len(paths), sh.Opts.On("f"))
+	dst, err := Destination(ctx, sh, dstArg, len(operands), sh.Opts.On("f"))
 	if err != nil {
 		return nil, err
 	}
@@ -51,9 +48,8 @@ func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]loc
 	}
 	j.moves = moves
 	var sources []Source
-	for _, path := range paths {
-		src, err := openLocal(path, !sh.Opts.On("P"))
-		src.keepLinks = sh.Opts.On("P")
+	for _, o := range operands {
+		src, err := o.open(sh.Opts.On("P"))
 		if err != nil {
 			sh.Fail(err)
 			continue
@@ -76,6 +72,23 @@ func put(ctx context.Context, sh *shell.Shell, args []string, moves bool) ([]loc
 	}
 	err = cmp.Or(j.Wait(ctx), walkErr)
 	return j.stored, err
+}
+
+// localOperand is an argument, with its path or one of its matches.
+type localOperand struct{ arg, path string }
+
+func (o localOperand) open(keepLinks bool) (src localSource, err error) {
+	asDir := strings.HasSuffix(o.arg, "/") // a link then means the directory that it points to
+	switch pattern := cli.LocalPath(o.arg); {
+	case pattern != o.path:
+		src, err = openMatch(pattern, o.path, !keepLinks || asDir)
+	case keepLinks && asDir && o.path != "/":
+		src, err = openLocal(o.path+"/.", false)
+	default:
+		src, err = openLocal(o.path, !keepLinks)
+	}
+	src.keepLinks = keepLinks
+	return src, err
 }
 
 func (j *Job) putOne(ctx context.Context, src Source, dst shell.Operand) error {

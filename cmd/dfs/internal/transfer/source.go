@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
+	"syscall"
 	"time"
 
 	"dfs/cmd/dfs/internal/cli"
@@ -41,6 +43,7 @@ type SourceInfo struct {
 	atime, Mtime time.Time
 	UID, GID     int
 	acl          namespace.ACL
+	redirected   bool // it is read like a pipe, but is a file with these permissions
 }
 
 // sourceFile is an open source. One with holes may also implement sparseFile. Unchanged fails if
@@ -56,8 +59,21 @@ type streamSource struct{ r io.Reader }
 
 func (s streamSource) Shown() string { return "-" }
 func (s streamSource) Base() string  { return "" }
+
+// Info has the permissions of the file from which the input is redirected. One without a name is a
+// shell's here-document, which counts as a pipe.
 func (s streamSource) Info() SourceInfo {
-	return SourceInfo{Mode: fs.ModeNamedPipe, UID: -1, GID: -1}
+	i := SourceInfo{Mode: fs.ModeNamedPipe, UID: -1, GID: -1}
+	f, ok := s.r.(*os.File)
+	if !ok {
+		return i
+	}
+	if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Sys().(*syscall.Stat_t).Nlink > 0 {
+		file := localSource{path: descriptorPath(f), info: info}.withACL().Info()
+		i.Mode |= file.Mode.Perm()
+		i.UID, i.GID, i.acl, i.redirected = file.UID, file.GID, file.acl, true
+	}
+	return i
 }
 
 func (s streamSource) Open(ctx context.Context) (sourceFile, error) {
@@ -81,7 +97,7 @@ func (streamFile) Unchanged(int64) error { return nil }
 type remoteSource struct {
 	sh     *shell.Shell
 	o      shell.Operand
-	denied fs.FileMode // the permissions that Cover keeps from the copy
+	denied fs.FileMode // see Denying
 }
 
 func (s remoteSource) Shown() string { return s.o.Shown }

@@ -14,12 +14,14 @@ import (
 // localWriter writes a new local file, which may be sparse.
 type localWriter struct {
 	*os.File
-	hole bool // the file ends in a hole that its length does not cover yet
+	shown string // the name that it will get
+	hole  bool   // the file ends in a hole that its length does not cover yet
 }
 
 func (w *localWriter) Write(p []byte) (int, error) {
 	w.hole = w.hole && len(p) == 0
-	return w.File.Write(p)
+	n, err := w.File.Write(p)
+	return n, cli.WithPath(w.shown, err)
 }
 
 func (w *localWriter) Skip(n int64) error {
@@ -45,8 +47,9 @@ type localTarget struct {
 	replace bool
 	tag     string // for the temporary name
 	// finish sets the mode and other attributes before the file gets its name. If it fails, the
-	// file is stored all the same, and storeLocal then returns that error.
-	finish func(temp localEntry, f *os.File) error
+	// file is stored all the same, and storeLocal then returns that error. perm is the mode of a new
+	// file there, without what would open a file that it replaces.
+	finish func(temp localEntry, f *os.File, perm fs.FileMode) error
 	// syncsLater means that the caller calls Job.Flush afterwards. A file is still synced
 	// immediately if it replaces another, or if Job.Flush would not cover it.
 	syncsLater bool
@@ -81,7 +84,7 @@ func storeLocal(ctx context.Context, to localEntry, t localTarget, fill func(io.
 			sh.Notify("%s: `%s': cannot remove this incomplete copy (%s); delete it manually", sh.As, temp.shown, cli.Describe(removeErr))
 		}
 	}()
-	w := &localWriter{File: f}
+	w := &localWriter{File: f, shown: to.shown}
 	if err := fill(w); err != nil {
 		return err
 	}
@@ -90,7 +93,11 @@ func storeLocal(ctx context.Context, to localEntry, t localTarget, fill func(io.
 	}
 	attributes := temp
 	attributes.shown = to.shown
-	notKept := cli.WithPath(to.shown, t.finish(attributes, f))
+	perm := to.newPerm(0o666)
+	if info != nil {
+		perm = localSource{path: to.pinnedPath(), info: info}.withACL().Info().limit(perm, temp.access)
+	}
+	attributeErr := cli.WithPath(to.shown, t.finish(attributes, f, perm))
 	var written fs.FileInfo
 	later := info == nil && t.syncsLater && to.flushedLater()
 	if later {
@@ -111,10 +118,10 @@ func storeLocal(ctx context.Context, to localEntry, t localTarget, fill func(io.
 		return cli.WithPath(to.shown, err)
 	}
 	if named = true; later {
-		return cmp.Or(to.dir.disk.wrote(writtenFile{to.shown, written}), notKept)
+		return cmp.Or(to.dir.disk.wrote(writtenFile{to.shown, written}), attributeErr)
 	}
 	// mergerfs ignores the sync of a directory, but that of the file commits its rename.
-	return cmp.Or(to.syncUnlessFlushed(), notKept)
+	return cmp.Or(to.syncUnlessFlushed(), attributeErr)
 }
 
 func fillDevice(path string, fill func(io.Writer) error) error {

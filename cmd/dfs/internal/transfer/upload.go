@@ -442,7 +442,7 @@ func (j *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin [
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	into := j.sh.PinnedContext(ctx, target)
+	into, replaced := j.sh.PinnedContext(ctx, target), target
 	if !fresh { // fail before the transfer if possible; the final rename is the real check
 		now := shell.Operand{Shown: target.Shown, Path: target.Path, In: target.In}
 		if err := j.sh.Fill(ctx, &now, false); err != nil {
@@ -457,12 +457,13 @@ func (j *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin [
 		if now.Exists() && !j.Force {
 			return cli.Failure(target.Shown, fs.ErrExist)
 		}
+		replaced = now
 	}
 	if err := j.checkQuota(into, src.Info().Size, target); err != nil {
 		return err
 	}
 	temp := j.tempSibling(target)
-	w, err := j.sh.FS.Create(into, temp, j.filePerm(ctx, src, target), !src.Info().sparse)
+	w, err := j.sh.FS.Create(into, temp, j.filePerm(ctx, src, replaced), !src.Info().sparse)
 	if err != nil {
 		if !errors.Is(err, dfserr.ErrReadOnly) { // the removal would be refused too
 			j.discard(into, temp)
@@ -503,12 +504,12 @@ func (j *Job) uploadLarge(ctx context.Context, src Source, f sourceFile, begin [
 	if err := w.Close(); err != nil {
 		return cli.WithPath(target.Shown, err)
 	}
-	notKept := j.preserveAttributes(ctx, src, target, temp)
-	if notKept != nil && !IsNotKept(notKept) {
-		return notKept
+	attributeErr := j.preserveAttributes(ctx, src, target, temp)
+	if attributeErr != nil && !IsNotKept(attributeErr) {
+		return attributeErr
 	}
 	renaming = true
-	return cmp.Or(cli.WithPath(target.Shown, j.sh.FS.Rename(into, temp, target.Path, j.Force)), notKept)
+	return cmp.Or(cli.WithPath(target.Shown, j.sh.FS.Rename(into, temp, target.Path, j.Force)), attributeErr)
 }
 
 // discard removes a temporary file, even after an interrupt. It returns false if the file was
