@@ -60,12 +60,18 @@ type (
 )
 
 // ServeLogins serves logins to this machine's users until the returned function is called. loginDir
-// holds the machine's membership. ServeLogins serves nothing if there is no membership or dir
-// cannot be created.
+// holds the machine's membership. Without one the cluster has no TLS, and ServeLogins only lets
+// OnlyMounted find it. It serves nothing if dir cannot be created.
 func ServeLogins(ctx context.Context, network rpc.Network, dir, loginDir string, masters []string, failed func(error)) (stop func(), err error) {
 	m, err := Find(ctx, network, loginDir, masters)
-	if m == nil || err != nil {
+	if err != nil {
 		return func() {}, err
+	}
+	if m == nil {
+		if stop, err := announce(ctx, dir, masters); err == nil {
+			return stop, nil
+		}
+		return func() {}, nil // the users can still name the masters
 	}
 	if err := MakePublicDir(dir); err != nil {
 		return func() {}, err

@@ -139,8 +139,8 @@ func (p Properties) FindCluster(env *Env, opts Options, operands []string) (t Ta
 		source = env.CurrentFile()
 		if len(recorded) > 0 {
 			list = recorded[0]
-		} else if mounted := join.Mounted(env.RunDir); len(mounted) == 1 {
-			list, source = strings.Join(mounted[0], ","), env.RunDir
+		} else if mounted := join.OnlyMounted(env.RunDir); mounted != nil {
+			list, source = strings.Join(mounted, ","), env.RunDir
 		}
 		if list == "" {
 			return t, ErrNoCluster

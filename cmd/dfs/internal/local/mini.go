@@ -198,7 +198,7 @@ func (m *mini) mount(ctx context.Context, masters []string) (err error) {
 	}
 	args := mount.NewArgs()
 	args.Dir, args.Opts.Logger = m.mountDir, m.log.Named("mount")
-	m.activeMount, err = args.Attach(ctx, cli.Target{Masters: masters, Source: "mini"})
+	m.activeMount, err = args.Attach(ctx, cli.Target{Masters: masters, Source: "mini", RunDir: m.env.RunDir})
 	if errors.Is(err, dfserr.ErrNotEmpty) {
 		return fmt.Errorf("--mount %s: %w; choose an empty directory", m.mountDir, dfserr.ErrNotEmpty)
 	}
