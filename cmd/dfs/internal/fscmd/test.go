@@ -29,6 +29,9 @@ func runTest(ctx context.Context, sh *shell.Shell, args []string) error {
 		if ctx.Err() == nil && !errors.Is(err, fs.ErrNotExist) {
 			sh.Fail(err)
 		}
+		if errors.Is(err, shell.ErrAmbiguous) { // a script must not take it for "false"
+			return &cli.ExitError{Code: cli.ExitVerbUsage}
+		}
 		return &cli.ExitError{Code: cli.ExitFailed}
 	}
 	for _, o := range items {

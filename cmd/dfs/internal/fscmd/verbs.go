@@ -201,7 +201,7 @@ func usageVerbs() []*shell.Verb {
 		},
 		{
 			Name: "test", OnlyReads: true, Usage: "-[defswrz] <path>", Short: "Test a path, and report the result in the exit status",
-			Long: "The exit status is 0 if the condition is true, and 1 if it is false.",
+			Long: "The exit status is 0 if the condition is true, and 1 if it is false. It is 255 if a mount gives the path two meanings.",
 			Flags: []shell.Flag{
 				{Name: "d", Help: "the path is a directory"},
 				{Name: "e", Help: "the path exists"},

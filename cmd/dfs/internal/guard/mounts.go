@@ -9,7 +9,6 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/fusefs"
 )
 
 // fileSystem identifies a cluster or a local file system. An inode has the same one in the shell
@@ -63,8 +62,7 @@ func (g *Guard) LocalID(info fs.FileInfo) ID {
 	return ID{system, st.Ino}
 }
 
-// identify asks the mount of a device for its cluster. For a mount of an earlier release, only an
-// equal address proves anything.
+// identify asks the mount of a device for its cluster.
 func (g *Guard) identify(device uint64) fileSystem {
 	system := fileSystem{device: device}
 	table, _ := cli.MountTable() // Local does not trust a lineage without it
@@ -77,10 +75,10 @@ func (g *Guard) identify(device uint64) fileSystem {
 		if syscall.Stat(m.Dir, &st) != nil || st.Dev != device { // another mount covers it
 			continue
 		}
-		switch cluster, err := fusefs.ClusterOf(m.Dir); {
-		case err == nil && cluster == g.sh.FS.ClusterID(), err != nil && m.Names(g.sh.FS.Masters()[0]):
+		switch cluster, known := g.sh.ClusterOf(m); {
+		case known && cluster == g.sh.FS.ClusterID():
 			return ownCluster()
-		case err == nil:
+		case known:
 			return fileSystem{isCluster: true, cluster: cluster}
 		}
 	}

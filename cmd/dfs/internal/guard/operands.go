@@ -56,7 +56,7 @@ func Destination(ctx context.Context, sh *shell.Shell, arg string) (shell.Operan
 	if err != nil || o.Exists() || !shell.HasMeta(arg) {
 		return o, err
 	}
-	if matches, _ := sh.Expand(ctx, arg, true); len(matches) > 0 { // an error means that it matches nothing
+	if matches, _ := sh.Expand(ctx, arg, true); len(matches) > 0 && matches[0].Exists() { // an error means that it matches nothing
 		return o, cli.Failuref(arg, "is a pattern that matches %s, but the destination must be a name; put \\ before special characters to create it",
 			cli.Printable(matches[0].Shown))
 	}

@@ -174,15 +174,13 @@ func (g *Guard) addHiddenLineage(ctx context.Context, p *Place, real string) {
 // addMountedLineage adds the lineage of the cluster's directory top. It returns false unless that
 // is still what the mount on dir shows.
 func (g *Guard) addMountedLineage(ctx context.Context, p *Place, top, dir string) bool {
-	shown, localErr := os.Stat(dir)
-	info, err := g.sh.FS.Stat(ctx, top)
-	switch {
-	case localErr != nil || err != nil:
+	switch info, shown := g.sh.ShownAt(ctx, top, dir); {
+	case !shown:
 		return false
-	case client.InSnapshot(info.Inode): // each client numbers those inodes by itself
+	case client.InSnapshot(info.Inode):
 		return g.addSnapshotLineage(ctx, p, top) == nil
 	}
-	return g.LocalID(shown) == ClusterInode(info.Inode) && g.addLineage(ctx, p, top) == nil
+	return g.addLineage(ctx, p, top) == nil
 }
 
 // RealPath resolves the symbolic links and ".." in an absolute path of the cluster. It keeps the

@@ -37,6 +37,12 @@ var backslashed = regexp.MustCompile(`\\(?:\\|([\pL\pN]))`)
 // backslash is part of the name, as in /user/CORP\alice.
 func keepBackslashes(pattern string) string { return backslashed.ReplaceAllString(pattern, `\\$1`) }
 
+// special matches a character that a pattern does not take as it is.
+var special = regexp.MustCompile(`[\\*?[{]`)
+
+// escape returns the pattern that matches only s.
+func escape(s string) string { return special.ReplaceAllString(s, `\$0`) }
+
 // unescape removes the backslashes that escape characters.
 func unescape(s string) string {
 	if !strings.Contains(s, `\`) {

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 
@@ -25,13 +24,32 @@ type MountedPath struct {
 	// Certain says that the mount is of the command's cluster, and that the directory which it
 	// shows has not been moved or replaced.
 	Certain bool
+
+	real     string // the local path without symbolic links
+	top, dir string // the mount shows the cluster's directory top on the local directory dir
 }
+
+func (p MountedPath) isTop() bool { return p.real == p.dir }
+
+// url returns the path in a form that has no second meaning, for a message.
+func (p MountedPath) url() string { return cli.Printable(cli.Scheme + p.Masters + p.Path) }
 
 // OnMount translates a local path. The path, its parents and the working directory may have been
 // removed. A final symbolic link is not followed. ok is false unless the path is on a dfs mount.
-func (sh *Shell) OnMount(ctx context.Context, name string) (_ MountedPath, ok bool) {
-	table, _ := cli.MountTable() // on error the list is empty
-	if !slices.ContainsFunc(table, cli.Mount.IsCluster) {
+func (sh *Shell) OnMount(ctx context.Context, name string) (p MountedPath, ok bool) {
+	if p, ok = sh.translate(name); !ok || p.Masters != "" {
+		return p, ok
+	}
+	if p.Certain = p.top == "/"; !p.Certain {
+		_, p.Certain = sh.ShownAt(ctx, p.top, p.dir)
+	}
+	return p, true
+}
+
+// translate is like OnMount, but does not ask the cluster, and so leaves Certain false.
+func (sh *Shell) translate(name string) (_ MountedPath, ok bool) {
+	table := sh.mountTable()
+	if len(table) == 0 {
 		return MountedPath{}, false
 	}
 	if !filepath.IsAbs(name) {
@@ -51,24 +69,32 @@ func (sh *Shell) OnMount(ctx context.Context, name string) (_ MountedPath, ok bo
 		return MountedPath{}, false
 	}
 	rest, _ := cli.Below(m.Dir, real)
-	p := MountedPath{Path: path.Join(top, rest)}
-	if cluster, err := fusefs.ClusterOf(m.Dir); cluster == sh.FS.ClusterID() || err != nil && m.Names(sh.FS.Masters()[0]) {
-		p.Certain = top == "/" || sh.isShownAt(ctx, top, m.Dir)
-	} else {
+	p := MountedPath{Path: path.Join(top, rest), real: real, top: top, dir: m.Dir}
+	if cluster, known := sh.ClusterOf(m); !known || cluster != sh.FS.ClusterID() {
 		p.Masters = masters
 	}
 	return p, true
 }
 
-// isShownAt reports whether a local path on a mount of the command's cluster leads to dir.
-func (sh *Shell) isShownAt(ctx context.Context, dir, local string) bool {
+// ClusterOf asks a mount for its cluster. For a mount of an earlier release, only an address of the
+// command's cluster proves anything.
+func (sh *Shell) ClusterOf(m cli.Mount) (_ client.ClusterID, known bool) {
+	if cluster, err := fusefs.ClusterOf(m.Dir); err == nil {
+		return cluster, true
+	}
+	return sh.FS.ClusterID(), m.Names(sh.FS.Masters()[0])
+}
+
+// ShownAt looks up a directory of the cluster. ok says that a local path, which is on a mount of
+// the command's cluster, leads to it.
+func (sh *Shell) ShownAt(ctx context.Context, dir, local string) (info FileInfo, ok bool) {
 	shown, localErr := os.Stat(local)
 	info, err := sh.FS.Stat(ctx, dir)
 	if localErr != nil || err != nil {
-		return false
+		return info, false
 	}
 	// Each client numbers the inodes of snapshots by itself.
-	return client.InSnapshot(info.Inode) || shown.Sys().(*syscall.Stat_t).Ino == uint64(info.Inode)
+	return info, client.InSnapshot(info.Inode) || shown.Sys().(*syscall.Stat_t).Ino == uint64(info.Inode)
 }
 
 // OriginOf returns the masters of a cluster's mount, and the path that its top directory had in the

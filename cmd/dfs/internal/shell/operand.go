@@ -22,6 +22,10 @@ type Operand struct {
 	Info  *FileInfo // nil: it does not exist
 	AsDir bool      // it was written with a trailing slash
 	In    *Operand  // its parent directory; nil for a path from the command line
+
+	// linkTarget is the path in the cluster to which a final link leads on this machine. When Fill
+	// follows the link, that becomes Path, and linkName keeps the last name.
+	linkTarget, linkName string
 }
 
 // PinnedContext returns the context for operations on o. A path from the command line may contain
@@ -75,6 +79,9 @@ func (o Operand) child(name string) Operand {
 
 // Base returns the last component of the path, or "" for the root.
 func (o Operand) Base() string {
+	if o.linkName != "" {
+		return o.linkName
+	}
 	if b := path.Base(o.Path); b != "/" {
 		return b
 	}
@@ -136,14 +143,21 @@ func Literal(env *cli.Env, arg string) (Operand, error) {
 }
 
 // Locate is like the function of that name, but considers the mounts of the cluster.
-func (sh *Shell) Locate(ctx context.Context, arg string) (o Operand, err error) {
-	o = Locate(sh.Env, arg)
-	o.Path, err = sh.meaning(ctx, arg, o)
+func (sh *Shell) Locate(ctx context.Context, arg string) (Operand, error) {
+	o := Locate(sh.Env, arg)
+	plain, err := sh.resolve(ctx, arg, &o)
+	if plain {
+		err = sh.checkAbsolute(ctx, o)
+	}
 	return o, err
 }
 
 // Literal is like the function of that name, but considers the mounts of the cluster.
 func (sh *Shell) Literal(ctx context.Context, arg string) (Operand, error) {
+	return sh.literal(ctx, sh.escapeMountedDir(ctx, arg))
+}
+
+func (sh *Shell) literal(ctx context.Context, arg string) (Operand, error) {
 	if o, err := Literal(sh.Env, arg); err != nil {
 		return o, err
 	}
@@ -154,8 +168,9 @@ func (sh *Shell) Literal(ctx context.Context, arg string) (Operand, error) {
 // error; a plain path that does not exist yields an operand without info. With follow, a final
 // symbolic link is followed.
 func (sh *Shell) Expand(ctx context.Context, arg string, follow bool) ([]Operand, error) {
-	if !HasMeta(arg) {
-		o, err := sh.Literal(ctx, arg)
+	pattern := sh.escapeMountedDir(ctx, arg)
+	if !HasMeta(pattern) {
+		o, err := sh.literal(ctx, pattern)
 		if err != nil {
 			return nil, err
 		}
@@ -165,7 +180,7 @@ func (sh *Shell) Expand(ctx context.Context, arg string, follow bool) ([]Operand
 	if err := RefuseScheme(arg); err != nil {
 		return nil, err
 	}
-	patterns, err := ExpandBraces(arg)
+	patterns, err := ExpandBraces(pattern)
 	if err != nil {
 		return nil, err
 	}
@@ -193,6 +208,9 @@ func (sh *Shell) Fill(ctx context.Context, o *Operand, follow bool) error {
 	if follow {
 		stat = sh.FS.Stat
 	}
+	if follow && o.linkTarget != "" {
+		o.linkName, o.Path = o.Base(), o.linkTarget
+	}
 	info, err := stat(sh.PinnedContext(ctx, *o), o.Path)
 	switch {
 	case err == nil:
@@ -206,29 +224,10 @@ func (sh *Shell) Fill(ctx context.Context, o *Operand, follow bool) error {
 
 // glob finds what a pattern without braces matches, in byte order within each directory.
 func (sh *Shell) glob(ctx context.Context, pattern string, follow bool) ([]Operand, error) {
-	_, p, isURI := cli.SplitURI(pattern)
-	names := strings.FieldsFunc(p, func(r rune) bool { return r == '/' })
-	start := Operand{Shown: "/", Path: "/"}
-	plain := false // the pattern is an absolute path of the cluster
-	switch {
-	case isURI:
-		start.Shown = strings.TrimSuffix(pattern, p) + "/"
-	case !strings.HasPrefix(p, "/"):
-		start = Operand{Path: sh.Home()}
-		if err := sh.checkRelative(ctx, Locate(sh.Env, pattern)); err != nil {
-			return nil, err
-		}
-	default:
-		for len(names) > 1 && !HasMeta(names[0]) {
-			start, names = start.child(unescape(names[0])), names[1:]
-		}
-		dir, err := sh.throughMount(ctx, Operand{Shown: start.Shown, Path: CleanPath(start.Path), AsDir: true})
-		if err != nil {
-			return nil, err
-		}
-		if plain = dir == ""; !plain {
-			start.Path = dir
-		}
+	start, names := sh.splitPattern(pattern)
+	plain, err := sh.resolve(ctx, pattern, &start)
+	if err != nil {
+		return nil, err
 	}
 	level := []Operand{start}
 	for _, name := range names {
@@ -247,12 +246,34 @@ func (sh *Shell) glob(ctx context.Context, pattern string, follow bool) ([]Opera
 		level = next
 	}
 	found, err := sh.existing(ctx, level, follow)
+	if !plain || err != nil {
+		return found, err
+	}
+	if len(found) == 0 { // it may be meant to match on a mount
+		return nil, sh.checkAbsolute(ctx, Locate(sh.Env, unescape(pattern)))
+	}
 	for _, o := range found {
-		if plain && err == nil {
-			err = sh.checkAbsolute(ctx, o)
+		if err := sh.checkAbsolute(ctx, o); err != nil {
+			return nil, err
 		}
 	}
-	return found, err
+	return found, nil
+}
+
+// splitPattern returns the leading directories of a pattern that need no matching, and the names
+// after them.
+func (sh *Shell) splitPattern(pattern string) (start Operand, names []string) {
+	_, p, _ := cli.SplitURI(pattern)
+	names = strings.FieldsFunc(p, func(r rune) bool { return r == '/' })
+	start = Operand{Path: sh.Home()}
+	if strings.HasPrefix(p, "/") {
+		start = Operand{Shown: strings.TrimSuffix(pattern, p) + "/", Path: "/"}
+	}
+	for len(names) > 1 && !HasMeta(names[0]) {
+		start, names = start.child(unescape(names[0])), names[1:]
+	}
+	start.Path, start.AsDir = CleanPath(start.Path), true
+	return start, names
 }
 
 // matches lists the entries of dir whose names match. If dir is missing or not a directory, there

@@ -241,10 +241,7 @@ type Shell struct {
 	namedUser   bool         // userVariable has set the user of Env
 	processUser cli.Identity // the user without that variable, if namedUser
 
-	localRoots struct { // see mayBeMounted
-		sync.Once
-		entries []fs.DirEntry
-	}
+	local localView
 
 	// mu guards failed, messages and standard output, which the goroutines of a copy share.
 	mu       sync.Mutex
@@ -257,6 +254,7 @@ func (sh *Shell) Fail(err error) {
 	if err == nil {
 		return
 	}
+	hint := sh.mountHint(err)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	sh.Failed = true
@@ -273,7 +271,7 @@ func (sh *Shell) Fail(err error) {
 	case errors.As(err, &known):
 		text = cli.FirstLine(known.Error())
 	}
-	cli.PrintWrapped(sh.messages, "%s: %s\n", sh.As, cli.Printable(text))
+	cli.PrintWrapped(sh.messages, "%s: %s\n", sh.As, cli.Printable(text)+hint)
 }
 
 // Notify prints a message on standard error.
