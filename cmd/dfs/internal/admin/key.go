@@ -150,16 +150,26 @@ func runKeyNew(ctx context.Context, sh *shell.Shell, args []string) (err error) 
 // keyPath validates the directory that --path names. Otherwise a mistake would show only when a
 // program uses the key.
 func keyPath(ctx context.Context, sh *shell.Shell, arg string) (string, error) {
-	if !strings.HasPrefix(arg, "/") {
-		return "", cli.Usagef("--path %s: expected the absolute path of a directory", wording.Quote(arg))
+	dir, err := limitPath(ctx, sh, arg)
+	if err != nil {
+		return "", err
 	}
-	switch info, err := sh.FS.Lstat(ctx, arg); {
+	switch info, err := sh.FS.Lstat(ctx, dir); {
 	case err != nil:
 		return "", cli.WithPath(arg, err)
 	case !info.Mode.IsDir():
 		return "", cli.Failuref(arg, "is not a directory (--path does not follow symbolic links)")
 	}
-	return arg, nil
+	return dir, nil
+}
+
+// limitPath returns the path in the cluster to which --path confines a key or a token.
+func limitPath(ctx context.Context, sh *shell.Shell, arg string) (string, error) {
+	if masters, p, _ := cli.SplitURI(arg); masters != "" || !strings.HasPrefix(p, "/") {
+		return "", cli.Usagef("--path %s: expected the absolute path of a directory", wording.Quote(arg))
+	}
+	o, err := sh.Locate(ctx, arg)
+	return o.Path, err
 }
 
 func keyUser(sh *shell.Shell, k client.Key) string {

@@ -55,6 +55,11 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 	case len(args) > 1:
 		name = args[1]
 	}
+	if arg, given := sh.Opts["path"]; given {
+		if sh.Opts["path"], err = limitPath(ctx, sh, arg); err != nil {
+			return err
+		}
+	}
 	users, specified, err := usersFor(sh.Opts)
 	if err != nil {
 		return err
