@@ -19,8 +19,9 @@ import (
 )
 
 // This file walks a tree in a snapshot and rebuilds its names. It addresses both trees by inode, so
-// that no symbolic link or rename can redirect it. restoreinode.go rebuilds a single inode, and
-// restoredir.go has what is particular to directories.
+// that no symbolic link or rename can redirect it. restoreinode.go rebuilds a single inode,
+// restoredir.go and restoresettings.go have what is particular to directories, and restoreaccess.go
+// keeps private files private.
 
 // RestoreOptions configures Restore and Undelete. The client calls its functions one at a time.
 type RestoreOptions struct {
@@ -34,9 +35,12 @@ type RestoreOptions struct {
 	Skip func(path string) bool
 	// Kept, if not nil, gets the path of each existing file that stays because Replace is not set.
 	Kept func(path string)
-	// NotRestored, if not nil, gets the path of each directory that lacks a setting or its owner,
-	// or whose entries lack permissions, with a sentence that says what and why.
+	// NotRestored, if not nil, gets each path that lacks a setting, its owner or permissions, or
+	// whose entries lack permissions, with a sentence that says what and why.
 	NotRestored func(path, what string)
+	// Reopened, if not nil, gets the path of each existing file or directory that more users can
+	// read because Replace has restored its old permissions.
+	Reopened func(path string)
 	// Failed, if not nil, gets the error for each entry below the top that cannot be restored. If
 	// it returns nil, the restore continues with the other entries. Without Failed, the first error
 	// ends the restore.
@@ -58,13 +62,17 @@ type RestoreTotals struct {
 	Incomplete int64
 	// LeftLinks counts the hard links outside the restore that still lead to a replaced file.
 	LeftLinks int64
+	// NotRestored and Reopened count the reports of those names in RestoreOptions, even if the
+	// functions are nil.
+	NotRestored, Reopened int64
 }
 
 // Restore rebuilds a file or tree from a snapshot, with owners, modes, times, ACLs, extended
 // attributes, flags, holes and hard links. src is a path through .snapshot, and dst is the path
 // that it gets. If dst is empty, src returns to where it was, along with any missing directories
-// above it, and directories get their quotas and storage policies back. Final symbolic links are
-// not followed.
+// above it. In their old place, directories get their quotas and storage policies back. An entry
+// that its new directories would show to more users than its old ones did is restored only for its
+// owner. Final symbolic links are not followed.
 //
 // Restore fills directories that exist, so a second call completes an interrupted one. A regular
 // file appears complete and on stable storage, or not at all. If it was deleted, and the caller is
@@ -73,7 +81,7 @@ type RestoreTotals struct {
 // error.
 func (c *Client) Restore(ctx context.Context, src, dst string, o RestoreOptions) (RestoreTotals, error) {
 	r := &restore{
-		attrCopier: attrCopier{c, c}, o: o, inPlace: dst == "", slots: make(async.Slots, restoresAtOnce),
+		attrCopier: attrCopier{c, c}, o: o, slots: make(async.Slots, restoresAtOnce),
 		linked: map[dfs.InodeID]*linkedFile{}, namesLeft: map[dfs.InodeID]int64{},
 	}
 	err := r.run(ctx, src, dst)
@@ -168,24 +176,40 @@ func (r *restore) run(ctx context.Context, src, dst string) error {
 	if !InSnapshot(from.Attr.Inode) || r.c.masters.Snapshots.IsList(from.Attr.Inode) || !ok && dst == "" {
 		return pathErr("restore", src, dfserr.Errorf(dfserr.ErrInvalid, "the path is not in a snapshot: expected DIR/.snapshot/NAME/PATH"))
 	}
-	if dst == "" {
+	if r.inPlace = dst == "" || ok && r.samePlace(ctx, path.Clean(dst), in.Live()); dst == "" {
 		dst = in.Live()
-		if err := r.parents(ctx, path.Join(in.Dir, SnapshotDirName, in.Name), in.Dir, path.Dir(in.Rest)); err != nil {
+		if _, err := r.parents(ctx, path.Join(in.Dir, SnapshotDirName, in.Name), in.Dir, path.Dir(in.Rest)); err != nil {
 			return err
 		}
 	}
 	at, err := r.placeOf(ctx, dst)
+	if err == nil {
+		at.denied, err = r.deniedAt(ctx, &from.Attr, src, at.path)
+	}
 	if err != nil {
 		return pathErr("restore", dst, stripPath(err))
 	}
 	r.awaitFreed(ctx, &from.Attr)
 	if err = r.entry(ctx, &from.Attr, at, true); err == nil {
+		if r.o.Replace || string(at.name) != "." { // otherwise the directory has kept its mode
+			r.reportDenied(at)
+		}
 		err = r.retryRefused(ctx)
 	}
 	for _, f := range r.flagged {
 		err = cmp.Or(err, pathErr("restore", f.path, r.setFlags(ctx, f)))
 	}
 	return err
+}
+
+// samePlace reports whether two paths name the same entry of a directory, which may be missing.
+func (r *restore) samePlace(ctx context.Context, a, b string) bool {
+	if a == b {
+		return true
+	}
+	toA, errA := r.c.routeTo(ctx, a)
+	toB, errB := r.c.routeTo(ctx, b)
+	return errA == nil && errB == nil && toA.path == toB.path
 }
 
 // freeingTime bounds awaitFreed. The leader does not free a file that some program has open.
@@ -224,24 +248,33 @@ func (r *restore) placeOf(ctx context.Context, name string) (place, error) {
 }
 
 // parents creates the missing directories of a relative path below live, as they are below old.
-func (r *restore) parents(ctx context.Context, old, live, rel string) error {
+// It reports whether there were any.
+func (r *restore) parents(ctx context.Context, old, live, rel string) (created bool, _ error) {
 	name := path.Join(live, rel)
 	if _, err := r.c.Stat(ctx, name); rel == "." || !errors.Is(err, ErrNotExist) {
-		return nil // the next step reports any other error
+		return false, nil // the next step reports any other error
 	}
-	if err := r.parents(ctx, old, live, path.Dir(rel)); err != nil {
-		return err
+	inCreated, err := r.parents(ctx, old, live, path.Dir(rel))
+	if err != nil {
+		return false, err
 	}
 	from, err := r.c.Stat(ctx, path.Join(old, rel))
 	if err != nil {
-		return err
+		return false, err
 	}
 	r.awaitFreed(ctx, &from.Attr)
 	at, err := r.placeOf(ctx, name)
-	if err == nil {
-		_, err = r.mkdir(ctx, &from.Attr, at, false)
+	if err == nil && !inCreated { // The first directory protects the others.
+		at.denied, err = r.deniedAt(ctx, &from.Attr, path.Join(old, rel), name)
 	}
-	return restoreErr(name, err)
+	if err == nil {
+		_, err = r.mkdir(ctx, from.Attr.without(at.denied), at, false)
+	}
+	if err != nil {
+		return false, restoreErr(name, err)
+	}
+	r.reportDenied(at)
+	return true, nil
 }
 
 // entry restores one name, and everything below it. top says that it is the destination itself.
@@ -254,11 +287,8 @@ func (r *restore) entry(ctx context.Context, from *Attr, at place, top bool) err
 	case err != nil:
 	case live != nil && InSnapshot(live.Inode):
 		err = dfserr.Errorf(dfserr.ErrReadOnly, "the destination is in a snapshot")
-	case live != nil && live.Mode.IsDir() && from.Mode.IsDir() && r.o.Replace:
-		return r.fill(ctx, from, r.openToOwner(ctx, from, live), at.path, r.changedAttributes)
 	case live != nil && live.Mode.IsDir() && from.Mode.IsDir():
-		r.checkOwner(from, live, at.path)
-		return r.entries(ctx, from, live, at.path)
+		return r.merge(ctx, from, live, at.path)
 	case live != nil && !r.o.Replace && top:
 		err = dfserr.ErrExist
 	case live != nil && !r.o.Replace:
@@ -393,6 +423,9 @@ func (r *restore) nonDir(ctx context.Context, from, live *Attr, at place) (err e
 	if made != nil {
 		file.ref = made.ref()
 		r.flagLater(from, made, at.path)
+	}
+	if live != nil {
+		r.checkReopened(live, cmp.Or(made, from), at.path)
 	}
 	r.count(func(t *RestoreTotals) {
 		t.Files++

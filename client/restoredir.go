@@ -4,30 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 
-	"dfs/internal/copymode"
-	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// This file creates the directories of a restore, with their settings, and prepares those that
-// exist.
-
-func (a *Attr) access() copymode.Access { return copymode.Access{Mode: a.Mode, GID: a.GID, ACL: a.ACL} }
-
-// without returns the attributes without some permissions.
-func (a *Attr) without(denied fs.FileMode) *Attr {
-	if a.Mode&denied == 0 || a.Mode&fs.ModeSymlink != 0 {
-		return a
-	}
-	less := *a
-	less.Mode &^= denied
-	less.ACL = a.access().ACLWith(less.Mode)
-	return &less
-}
+// This file creates the directories of a restore, and prepares those that exist.
 
 // mkdir creates a directory with all attributes at once, so that it has them even if the restore is
 // interrupted. Only the owner's permissions are wider, so that the owner can fill it.
@@ -54,42 +37,6 @@ func (r *restore) mkdir(ctx context.Context, from *Attr, at place, replace bool)
 	return made, err
 }
 
-// limitedDir is a new directory whose quota is set at the end, because its files may exceed it.
-type limitedDir struct {
-	path   string
-	ref    *dfsv1.Ref
-	limits *dfsv1.QuotaLimits
-}
-
-// restoreSettings gives a new directory the settings of the one that it stands for. An expiry rule
-// and schedules act in the name of whoever sets them, and delete data, so those are left to the
-// user.
-func (r *restore) restoreSettings(ctx context.Context, s *dfsv1.DirectorySettings, made *Attr, path string) {
-	if p := s.GetPolicy(); p != nil {
-		if err := orRefusal(ask(ctx, r.c, dfsv1.MasterClient.SetPolicy, &dfsv1.SetPolicyRequest{Caller: r.c.caller, Ref: made.ref(), Policy: p})); err != nil {
-			r.notRestored(path, "its storage policy was not restored: "+whyNotSet(err))
-		}
-	}
-	if s.GetExpires() {
-		r.notRestored(path, "its expiry rule was not restored; set it again")
-	}
-	if s.GetTakesSnapshots() {
-		r.notRestored(path, "its schedules of snapshots, or its owner's permission to take them, were not restored; set them again")
-	}
-	if s.GetLimits() != nil {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.limited = append(r.limited, limitedDir{path, made.ref(), s.GetLimits()})
-	}
-}
-
-func whyNotSet(err error) string {
-	if errors.Is(err, ErrPermission) || errors.Is(err, dfserr.ErrNoAccess) {
-		return "only an administrator can set it"
-	}
-	return err.Error()
-}
-
 // finishDirs sets the quotas, even after an interrupt. After a failure it also removes the empty
 // directories that belong to the wrong user, so that the right one can restore them.
 func (r *restore) finishDirs(ctx context.Context, failure error) {
@@ -104,7 +51,7 @@ func (r *restore) finishDirs(ctx context.Context, failure error) {
 			return err
 		})
 		if err != nil {
-			r.notRestored(d.path, fmt.Sprintf("its quota (%s) was not restored: %s", describeLimits(d.limits), whyNotSet(err)))
+			r.quotaNotRestored(d.path, d.limits, whyNotSet(err))
 		}
 	}
 	if failure == nil && !r.failed {
@@ -122,23 +69,32 @@ func (r *restore) finishDirs(ctx context.Context, failure error) {
 	}
 }
 
-func describeLimits(l *dfsv1.QuotaLimits) string {
-	switch names, space := fmt.Sprint(l.GetNames(), " names"), fmt.Sprint(l.GetSpace(), " bytes"); {
-	case l.Names == nil:
-		return space
-	case l.Space == nil:
-		return names
-	default:
-		return names + " and " + space
-	}
-}
-
 func (r *restore) notRestored(path, what string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.o.NotRestored != nil {
+	if r.totals.NotRestored++; r.o.NotRestored != nil {
 		r.o.NotRestored(path, what)
 	}
+}
+
+// merge restores a directory into one that exists.
+func (r *restore) merge(ctx context.Context, from, live *Attr, path string) error {
+	r.completeSettings(ctx, from, live, path)
+	if !r.o.Replace {
+		r.checkOwner(from, live, path)
+		return r.entries(ctx, from, live, path)
+	}
+	opened := r.openToOwner(ctx, from, live)
+	if from.UID != live.UID && r.replaces(from, live) { // Its present owner must not get the entries.
+		if owned, err := r.owner(ctx, from, opened); err == nil {
+			opened = owned
+		}
+	}
+	if err := r.fill(ctx, from, opened, path, r.changedAttributes); err != nil {
+		return err
+	}
+	r.checkReopened(live, from, path)
+	return nil
 }
 
 // replaces reports whether a live directory is not the one of the snapshot, but another.
@@ -151,17 +107,6 @@ func (r *restore) checkOwner(from, live *Attr, path string) {
 	if r.inPlace && from.UID != live.UID && r.replaces(from, live) {
 		r.notRestored(path, fmt.Sprintf("its owner was not restored: the directory exists, and belongs to user %d instead of %d", live.UID, from.UID))
 	}
-}
-
-// deniedBelow returns the permissions that the restored entries of a directory must not have,
-// because it lets in users whom the snapshot's kept out. If it is the same directory, its owner has
-// opened it on purpose.
-func (r *restore) deniedBelow(from, live *Attr, path string) fs.FileMode {
-	if !r.replaces(from, live) || !from.access().Uncovers(live.access()) {
-		return 0
-	}
-	r.notRestored(path, "more users can enter the directory than in the snapshot, so its entries are restored only for their owners")
-	return 0o077
 }
 
 // openToOwner lets the owner change a directory's entries, closes it to those whom the snapshot's

@@ -69,6 +69,9 @@ type restoration struct {
 	completed func(totals client.RestoreTotals, line shell.Object)
 }
 
+// maxReopenedNames bounds the warnings that name an entry which a restore has opened to more users.
+const maxReopenedNames = 20
+
 // restore restores one source, and prints the totals.
 func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 	src, shown := r.src, cmp.Or(r.shown, r.dst)
@@ -76,13 +79,18 @@ func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 		s, _ := sh.FS.Client.Summary(ctx, src) // the restore reports what cannot be read
 		return s.Length
 	})
-	failed := 0
+	failed, reopened := 0, 0
 	totals, err := sh.FS.Restore(ctx, src, r.dst, client.RestoreOptions{
 		Replace:     sh.Opts.On("f") || r.rollback,
 		MakeRoom:    r.rollback,
 		Skip:        func(p string) bool { return r.rollback && !trash.Contains(r.dst) && trash.Contains(p) },
 		Progress:    func(t client.RestoreTotals) { update(t.Files, t.Adopted+t.Copied) },
 		NotRestored: func(path, what string) { sh.Notify("%s: warning: `%s': %s", sh.As, path, what) },
+		Reopened: func(path string) {
+			if reopened++; reopened <= maxReopenedNames {
+				sh.Notify("%s: warning: `%s': more users can read it than before, because it has the snapshot's permissions again", sh.As, path)
+			}
+		},
 		Failed: func(err error) error {
 			if transfer.Fatal(err) || lostSnapshot(ctx, sh, src, err) {
 				return err
@@ -93,6 +101,9 @@ func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 		},
 	})
 	stop()
+	if reopened > maxReopenedNames {
+		sh.Notify("%s: warning: more users can also read %s", sh.As, wording.Count(int64(reopened-maxReopenedNames), "other file"))
+	}
 	sh.Stored = func() string {
 		return "restored " + wording.Count(totals.Files, "file") + "; run the command again to continue"
 	}
@@ -111,6 +122,7 @@ func restore(ctx context.Context, sh *shell.Shell, r restoration) error {
 	line, text := shell.Object{
 		"left_links": totals.LeftLinks, "files": totals.Files, "directories": totals.Directories, "kept": totals.Kept, "unchanged": totals.Unchanged, "failed": failed,
 		"incomplete": totals.Incomplete, "reused_bytes": totals.Adopted, "copied_bytes": totals.Copied,
+		"not_restored": totals.NotRestored, "reopened": totals.Reopened,
 	}, summaryOf(totals, failed)
 	if r.rollback {
 		line["deleted"], text = r.deleted, fmt.Sprintf("%s; deleted %d", text, r.deleted)
