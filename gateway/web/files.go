@@ -92,7 +92,7 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 		}
 	}
 	if page.Done = outcomes[query.Get("done")]; page.Done != "" {
-		page.Done += restoreNotes(query)
+		page.Done += restoreNotes(totalsIn(query))
 	}
 	if n, _ := strconv.ParseInt(query.Get("stored"), 10, 64); n > 0 {
 		page.Done = "Stored " + count(n, "file") + "."

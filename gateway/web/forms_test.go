@@ -89,7 +89,7 @@ func TestForms(t *testing.T) {
 	suite.Long(t)
 	for name, test := range map[string]func(site){
 		"rename": renames, "delete": deletesForGood, "trash": usesTrash, "restore": restoresFiles,
-		"tree": restoresTrees, "limits": formsOfLimitedKeys, "names": oddNamesInForms,
+		"tree": restoresTrees, "limits": formsOfLimitedKeys, "names": oddNamesInForms, "warnings": showsRestoreWarnings,
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) { test(siteWithHome(t)) })
@@ -242,6 +242,20 @@ func restoresTrees(s site) {
 	s.must(errors.Join(v.FS.Remove(s.ctx, "/d/b"), v.FS.Mkdir(s.ctx, "/d/b", 0o755)))
 	v.press(form(), "Also replace changed files").is(conflict, "Parts of it may have been restored", "left out", "/d/b")
 	s.has([]byte("first"), "a", "b", "c")
+}
+
+// The page said only "Restored.", whatever the restore had left out or reopened.
+func showsRestoreWarnings(s site) {
+	v := s.ann
+	s.mkdir("x", 0o750)
+	s.put("x/f", "")
+	s.must(s.root.Admin().SetQuota(s.ctx, "/d/x", client.QuotaChange{Names: new(int64(9))}))
+	s.snapshot("s")
+	s.must(errors.Join(v.FS.RemoveAll(s.ctx, "/d/x"), v.FS.Mkdir(s.ctx, "/d/x", 0o755)))
+	const restore = "/restore/d/.snapshot/s/x"
+	v.press(v.get(restore), "Restore missing files").is(ok, "Restored.", "/d/x: its quota (9 names) was not restored", "only for their owners")
+	s.must(v.FS.Chmod(s.ctx, "/d/x", 0o700))
+	v.press(v.get(restore), "Also replace changed files").is(ok, "/d/x: more users can read it")
 }
 
 func formsOfLimitedKeys(s site) {

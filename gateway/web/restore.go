@@ -45,6 +45,26 @@ type restoreForm struct {
 	Merges   bool     // a snapshot's directory goes into one that exists
 	Confirm  string   // the URL to which the form is posted
 	Proposal string   // the value of the input field for another path
+	Warnings restoreWarnings
+	Done     string // the outcome, if the restore has finished with warnings
+	Result   string // the URL of the directory that it has changed
+}
+
+// maxRestoreWarnings bounds the warnings on a page.
+const maxRestoreWarnings = 50
+
+// restoreWarnings has what a restore from a snapshot has reported about single paths.
+type restoreWarnings struct {
+	Lines []string
+	More  int64 // the number of those that did not fit
+}
+
+func (w *restoreWarnings) add(path, what string) {
+	if len(w.Lines) == maxRestoreWarnings {
+		w.More++
+		return
+	}
+	w.Lines = append(w.Lines, text(path)+": "+what+".")
 }
 
 func (q *request) restore(p string) {
@@ -73,27 +93,38 @@ func (q *request) restore(p string) {
 		if from.Snapshot == "" {
 			err = q.restoreFromTrash(ctx, from, page.To, page.Exposure)
 		} else {
-			totals, err = q.restoreFromSnapshot(from, page.To, page.Merges)
+			totals, err = q.restoreFromSnapshot(from, page.To, page.Merges, &page.Warnings)
 		}
-		if err == nil {
-			dir := page.To.Path
-			if !from.info.IsDir() {
-				dir = path.Dir(dir)
-			}
+		dir := page.To.Path
+		if !from.info.IsDir() {
+			dir = path.Dir(dir)
+		}
+		switch {
+		case err != nil:
+			q.alert(&page.form, "restored", err)
+		case len(page.Warnings.Lines) > 0: // A redirect cannot carry them; see outcomes.
+			page.Done, page.Result = outcomes["restored"]+restoreNotes(totals), q.link("/files", dir)
+		default:
 			q.done(dir, fmt.Sprintf("restored&kept=%d&incomplete=%d", totals.Kept, totals.Incomplete))
 			return
 		}
-		q.alert(&page.form, "restored", err)
 	}
 	q.d.render(q.w, page.status, "restore", q.frame("files", "Restore "+text(p), page))
 }
 
+// totalsIn returns the totals that the redirect after a restore has put into a URL.
+func totalsIn(query url.Values) (totals client.RestoreTotals) {
+	totals.Kept, _ = strconv.ParseInt(query.Get("kept"), 10, 64) // a missing one is 0
+	totals.Incomplete, _ = strconv.ParseInt(query.Get("incomplete"), 10, 64)
+	return totals
+}
+
 // restoreNotes returns the sentences that follow the message about a finished restore.
-func restoreNotes(query url.Values) (notes string) {
-	if n, _ := strconv.ParseInt(query.Get("kept"), 10, 64); n > 0 {
+func restoreNotes(totals client.RestoreTotals) (notes string) {
+	if n := totals.Kept; n > 0 {
 		notes += " It kept " + count(n, "existing file") + "."
 	}
-	if n, _ := strconv.ParseInt(query.Get("incomplete"), 10, 64); n > 0 {
+	if n := totals.Incomplete; n > 0 {
 		notes += " Only root could restore the owner, group or attributes of " + count(n, "file") + "."
 	}
 	return notes
@@ -171,7 +202,7 @@ func (q *request) restoreFromTrash(ctx context.Context, from restorable, to dest
 
 // restoreFromSnapshot restores as much of an entry as it can. It does not check the source's
 // fingerprint, because each gateway numbers the inodes of snapshots by itself.
-func (q *request) restoreFromSnapshot(from restorable, to destination, merges bool) (totals client.RestoreTotals, err error) {
+func (q *request) restoreFromSnapshot(from restorable, to destination, merges bool, warnings *restoreWarnings) (totals client.RestoreTotals, err error) {
 	if err := q.parseForm(); err != nil {
 		return totals, err
 	}
@@ -194,13 +225,18 @@ func (q *request) restoreFromSnapshot(from restorable, to destination, merges bo
 		dst = "" // this also restores the missing directories above it
 	}
 	var skipped error
-	totals, err = q.FS.Restore(ctx, from.path, dst, client.RestoreOptions{Replace: replace, Failed: func(err error) error {
+	o := client.RestoreOptions{Replace: replace, NotRestored: warnings.add}
+	o.Reopened = func(path string) {
+		warnings.add(path, "more users can read it than before, because it has the snapshot's permissions again")
+	}
+	o.Failed = func(err error) error {
 		if !errors.Is(err, client.ErrPermission) && !errors.Is(err, client.ErrIsDir) || errors.Is(err, client.ErrNoAccess) {
 			return err // the other entries would probably fail too
 		}
 		skipped = cmp.Or(skipped, err)
 		return nil
-	}})
+	}
+	totals, err = q.FS.Restore(ctx, from.path, dst, o)
 	switch {
 	case err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded):
 		err = userError{http.StatusGatewayTimeout, "The restore has stopped after " + span(treeTimeout) + ". Repeat it to continue with the missing files, or run 'dfs snapshot restore'."}
