@@ -58,6 +58,9 @@ func addMirror(ctx context.Context, sh *shell.Shell, dir shell.Operand, source *
 	if err != nil {
 		return err
 	}
+	if err := checkExposure(ctx, sh, own, source); err != nil {
+		return err
+	}
 	if o.MaxLag == 0 {
 		o.MaxLag = own.record.MaxLag
 	}

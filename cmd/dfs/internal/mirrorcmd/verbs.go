@@ -25,11 +25,12 @@ Example:
 func Verbs() []*shell.Verb {
 	verbs := []*shell.Verb{
 		{
-			Name: "add", Usage: "[--adopt [--accept-loss]] [--max-lag <age>] dfs://<masters>/<source> <dir>",
+			Name: "add", Usage: "[--adopt [--accept-loss]] [--accept-exposure] [--max-lag <age>] dfs://<masters>/<source> <dir>",
 			Short: "Make a directory the copy of one in another cluster", Long: addHelp,
 			Flags: []shell.Flag{
 				{Name: "adopt", Help: "accept a directory that has files, and keep them in a snapshot"},
 				{Name: "accept-loss", Help: "fail back even if that deletes files that the source's promotion has left out"},
+				{Name: "accept-exposure", Help: "go on even if the directories above the copy let in users whom those above the source keep out"},
 				{Name: "max-lag", Value: "age", Help: "lag from which the cluster's health warns, such as 30m or 2d; the default is 1h"},
 			},
 			Min: 2, Max: 2, Run: runAdd,
