@@ -75,6 +75,16 @@ func (t modelTree) copyTo(from, to string) modelTree {
 	return out
 }
 
+// searchers returns the bits by which the group and the others may search all directories above a
+// name.
+func (t modelTree) searchers(name string) fs.FileMode {
+	bits := fs.FileMode(0o011)
+	for dir := path.Dir(name); t[dir] != nil; dir = path.Dir(dir) {
+		bits &= t[dir].mode
+	}
+	return bits
+}
+
 // pick returns a random path that fits, or "".
 func (t modelTree) pick(rng *rand.Rand, fits func(string, *modelInode) bool) string {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(t)), func(name string) bool { return !fits(name, t[name]) })
@@ -251,6 +261,12 @@ func (m *snapshotModel) restore(ctx context.Context, s modelSnapshot) error {
 	}
 	m.adopted += totals.Adopted
 	restored := s.tree.copyTo(from, to)
+	if top := restored[to]; top.mode&fs.ModeSymlink == 0 {
+		hidden, used := 0o011&^s.tree.searchers(from), top.mode|top.mode>>1|top.mode>>2
+		if hidden&used != 0 && hidden&m.live.searchers(to) != 0 {
+			top.mode &^= 0o077
+		}
+	}
 	maps.Copy(m.live, restored)
 	return m.compare(ctx, to, restored)
 }
