@@ -7,6 +7,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
+	"dfs/cmd/dfs/internal/reconcile"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/wording"
 )
@@ -42,24 +43,41 @@ func (s *site) promotedSnapshot() (client.Snapshot, bool) {
 	return s.trusted(s.record.Pair.Own)
 }
 
-// missingSince returns the names that were deleted since a snapshot, and not made again. The
-// masters record no list of the left-out files, so these also include what users have deleted.
+// missingSince returns the present names of what was deleted since a snapshot, and not made again.
+// The masters record no list of the left-out files, so these also include what users have deleted.
 func (s *site) missingSince(ctx context.Context, from client.Snapshot) (missing []string, _ error) {
 	changes, err := s.Diff(ctx, from, client.Snapshot{})
 	if err != nil {
 		return nil, err
 	}
-	files := map[string]bool{} // a new directory need not have the files of the old one
+	files, renamed := map[string]bool{}, map[string]string{}
 	for _, c := range changes {
-		if c.Kind != client.DiffDeleted && !c.Type.IsDir() {
+		switch {
+		case c.Kind == client.DiffRenamed && c.Type.IsDir():
+			renamed[c.OldPath] = c.NewPath
+		case c.Kind != client.DiffDeleted && !c.Type.IsDir(): // a new directory need not have the files of the old one
 			files[c.NewPath] = true
 		}
 	}
 	for _, c := range changes {
-		if c.Kind == client.DiffDeleted && !files[c.OldPath] {
-			missing = append(missing, c.OldPath)
+		if c.Kind != client.DiffDeleted {
+			continue
+		}
+		name := reconcile.Follow(renamed, c.OldPath)
+		if !files[name] || s.isPlaceholder(ctx, name, path.Join(client.SnapshotDirName, from.Name, c.OldPath)) {
+			missing = append(missing, name)
 		}
 	}
 	slices.Sort(missing)
 	return missing, nil
+}
+
+// isPlaceholder reports whether a file may be empty although the one that it stands for was not, as
+// after touch or a failed copy. Both paths are relative to the site.
+func (s *site) isPlaceholder(ctx context.Context, live, old string) bool {
+	if now, err := s.Client.Peek(ctx, path.Join(s.Path, live), true); err == nil && now.Size() > 0 {
+		return false
+	}
+	then, err := s.Client.Peek(ctx, path.Join(s.Path, old), true)
+	return err != nil || then.Size() > 0
 }

@@ -108,6 +108,25 @@ func TestFailbackWaitsForLeftOutFiles(t *testing.T) {
 	})
 }
 
+// The list kept the old name of a renamed directory, and an empty file passed for a left-out one.
+func TestFailbackFollowsLeftOutFiles(t *testing.T) {
+	suite.NoRace(t)
+	mirrored(t, setUp{}, "d/f", func(primary, standby *cluster) {
+		const adopt = "add --adopt dfs://far/p /p"
+		primary.do(primary.write("/p/d/b", 0, 9000))
+		standby.round("")
+		primary.put("/p/d/b", "newer")
+		standby.almostRound()
+		standby.outage(func() { standby.ok("promote /p", "left out 1 unreadable file") })
+		standby.do(standby.Rename(standby.ctx, "/p/d", "/p/e"))
+		primary.fails(adopt, "Missing: /p/e/b ")
+		standby.put("/p/e/b", "")
+		primary.fails(adopt, "Missing: /p/e/b ")
+		standby.put("/p/e/b", "newer")
+		primary.ok(adopt, "is now a read-only copy")
+	})
+}
+
 func TestFailbackWithoutTheSnapshotOfLeftOutFiles(t *testing.T) {
 	suite.NoRace(t)
 	mirrored(t, setUp{}, "f", func(primary, standby *cluster) {

@@ -75,7 +75,7 @@ func (j Job) loadChanges(ctx context.Context) (*changes, error) {
 		c.visitName(split(e.Path))
 	}
 	for _, d := range j.Damaged {
-		c.top.at(c.inTarget(follow(c.copyRenamed, d.Path)))
+		c.top.at(c.inTarget(Follow(c.copyRenamed, d.Path)))
 	}
 	return c, nil
 }
@@ -111,7 +111,7 @@ func (c *changes) add(ofSource, ofCopy []client.SnapshotChange) {
 	for _, one := range ofCopy {
 		if one.Kind != client.DiffDeleted && one.Kind != client.DiffModified {
 			dir, name := split(one.NewPath)
-			c.visitName(follow(c.copyRenamed, dir), name)
+			c.visitName(Follow(c.copyRenamed, dir), name)
 		}
 	}
 }
@@ -150,10 +150,10 @@ func (c *changes) addOfCopy(one client.SnapshotChange) {
 }
 
 // inTarget returns where the source's renames have taken a path of the pair.
-func (c *changes) inTarget(path string) string { return follow(c.sourceRenamed, path) }
+func (c *changes) inTarget(path string) string { return Follow(c.sourceRenamed, path) }
 
-// follow applies the rename of a path, or else that of the nearest directory above it.
-func follow(renamed map[string]string, path string) string {
+// Follow applies the rename of a path, or else that of the nearest directory above it.
+func Follow(renamed map[string]string, path string) string {
 	for above := path; above != ""; above, _ = split(above) {
 		if now, ok := renamed[above]; ok {
 			return now + path[len(above):]
