@@ -41,6 +41,7 @@ type removal struct {
 	slots   async.Slots
 	checked bool // whether the tree has passed check
 	shallow bool // whether check leaves the contents of subdirectories to its caller
+	lenient bool // whether check accepts all entries of the caller's own directories
 }
 
 // tree removes a name and everything below it, in one step if the leader can check all permissions
@@ -153,6 +154,9 @@ func (r removal) check(ctx context.Context, dir *FileInfo) error {
 	who.UID, who.GID, who.Groups = r.c.masters.Users().As(r.c.caller.GetUid(), r.c.caller.GetGid(), r.c.caller.GetGroups())
 	parent := permissionsOf(&dir.Attr)
 	forbidden := func(e *FileInfo) bool {
+		if r.lenient && dir.Attr.UID == who.UID {
+			return false
+		}
 		return namespace.CheckRemove(who, dir.Attr.Inode, parent, permissionsOf(&e.Attr)) != nil
 	}
 	return r.each(ctx, at, func(e *FileInfo) bool { return e.IsDir() || forbidden(e) }, func(ctx context.Context, e *FileInfo) error {

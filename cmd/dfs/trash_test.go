@@ -86,6 +86,21 @@ func TestRmMovesToTrash(t *testing.T) {
 	r.wantFailure("it contains the trash. Consider using -skipTrash option", "rm", "-r", "/user")
 }
 
+// The leader empties the trash as root, so rm destroyed files that its user could not remove.
+func TestTrashRefusesOthersFiles(t *testing.T) {
+	r := newTrashRig(t, "/team/shared/deep/bobs/f", "/team/own/readonly/f")
+	r.okAll("mkdir -p /user/alice", "chown -R alice /team /user/alice", "chown -R bob /team/shared/deep/bobs", "chmod 555 /team/own/readonly")
+	root, alice := r.env.IDs, cli.Identity{UID: 1001, GID: 2001}
+	for _, mode := range []string{"700", "755"} {
+		r.env.IDs = root
+		r.ok("chmod", mode, "/team/shared/deep/bobs")
+		r.env.IDs = alice
+		r.wantFailure("that you may not remove", "rm", "-r", "/team/shared")
+	}
+	r.ok("rm", "-r", "/team/own")
+	r.wantFiles("/team", "shared/deep/bobs/f")
+}
+
 func TestUnusableTrash(t *testing.T) {
 	r := newTrashRig(t, "/g/f", "/data/200101000000/f", "/user/root/f")
 	r.ok("ln", "-s", "/data", rootTrash)

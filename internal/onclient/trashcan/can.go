@@ -74,6 +74,9 @@ func (c *Can) Put(ctx context.Context, p string) (to string, err error) {
 	case strings.HasPrefix(c.Root, resolved+"/"):
 		return "", Refusal("it contains the trash")
 	}
+	if err := c.checkDiscard(ctx, p); err != nil {
+		return "", err
+	}
 	c.made = nil
 	if to, err = c.move(ctx, p, name); err != nil {
 		for _, made := range slices.Backward(c.made) { // they would use up names of a quota
@@ -81,6 +84,22 @@ func (c *Can) Put(ctx context.Context, p string) (to string, err error) {
 		}
 	}
 	return to, err
+}
+
+// checkDiscard refuses a tree with other users' files that the leader would delete, but that this
+// user could not.
+func (c *Can) checkDiscard(ctx context.Context, p string) error {
+	err := c.FS.CheckDiscard(ctx, p)
+	e, ok := errors.AsType[*fs.PathError](err)
+	switch {
+	case !ok || e.Op != "discard": // p itself is the problem
+		return err
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, dfserr.ErrNotPermitted):
+		return Refusal("it contains files that you may not remove")
+	case errors.Is(err, dfserr.ErrNotEmpty): // the rename names the snapshots
+		return nil
+	}
+	return err
 }
 
 // move renames p, which has that name in realDir, into Current.
