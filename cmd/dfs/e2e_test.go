@@ -461,3 +461,21 @@ func TestClustersStartAtOnce(t *testing.T) {
 	}
 	wg.Wait()
 }
+
+func TestLocalUpNamesOtherVersions(t *testing.T) {
+	w := newWorld(t)
+	dir := filepath.Join(w.dir, "cluster")
+	t.Cleanup(func() { w.dfs("local", "down", "--dir", dir) })
+	up := []string{"local", "up", "--dir", dir, "--chunkservers", "2", "--no-gateway"}
+	const warning = "another version"
+	if code, _, errOut := w.dfs(up...); code != 0 || strings.Contains(errOut, warning) {
+		t.Fatalf("a new cluster: exit %d\n%s", code, errOut)
+	}
+	// Release 0.8.0 records no version. The master is the first node.
+	text := string(must(os.ReadFile(filepath.Join(dir, local.ClusterFileName))))
+	w.file("cluster/"+local.ClusterFileName, strings.Replace(text, `"version"`, `"unknown"`, 1))
+	code, _, errOut := w.dfs(up...)
+	if errOut = strings.Join(strings.Fields(errOut), " "); code != 0 || !strings.Contains(errOut, warning) || !strings.Contains(errOut, "(master1)") {
+		t.Errorf("a master of another version: exit %d\n%s", code, errOut)
+	}
+}

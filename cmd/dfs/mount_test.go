@@ -451,3 +451,15 @@ setpriv --reuid=65534 --regid=65534 --clear-groups sh -eu script`)
 		t.Errorf("without /dev/fuse: %v\n%s", err, out)
 	}
 }
+
+func TestLocalUpForgetsAFailedMount(t *testing.T) {
+	w := newWorld(t)
+	dir := filepath.Join(w.dir, "cluster")
+	t.Cleanup(func() { w.dfs("local", "down", "--dir", dir) })
+	up := []string{"local", "up", "--dir", dir, "--chunkservers", "2", "--no-gateway"}
+	if code, _, errOut := w.dfs(append(up, "--mount", w.file("file", "")+"/mnt")...); code != 1 || !strings.Contains(errOut, "mount1") {
+		t.Fatalf("a mount below a file: exit %d\n%s", code, errOut)
+	}
+	w.ok(up...)
+	w.ok("ls", "/")
+}

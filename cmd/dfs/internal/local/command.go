@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -90,6 +91,7 @@ func Command(env *cli.Env) *cobra.Command {
 				}
 			}
 			c.warnOfTooFewServers()
+			c.warnOfOtherVersions()
 			c.prepareS3(ctx, isNew)
 			c.printStatus(env.Out, asJSON)
 			return nil
@@ -108,6 +110,7 @@ func Command(env *cli.Env) *cobra.Command {
 		&cobra.Command{
 			Use: "status", Short: "List the cluster's processes and their states", Args: cobra.NoArgs,
 			RunE: within(false, func(_ context.Context, c *Cluster, _ []string) error {
+				c.warnOfOtherVersions()
 				c.printStatus(env.Out, asJSON)
 				return nil
 			}),
@@ -149,6 +152,7 @@ func Command(env *cli.Env) *cobra.Command {
 				if err != nil {
 					return err
 				}
+				c.warnOfOtherVersions()
 				return c.waitServing(ctx, args)
 			}),
 		},
@@ -187,6 +191,20 @@ func (c *Cluster) warnOfTooFewServers() {
 	}
 	if n := len(c.nodesOf(roleChunkserver)); n < s.MinReplicas {
 		c.Logf("warning: files over %s cannot be written: writes need %d chunkservers (min_replicas), but the cluster has %d", cli.HumanSize(dfs.InlineMax), s.MinReplicas, n)
+	}
+}
+
+// warnOfOtherVersions names the processes that run another version of dfs.
+func (c *Cluster) warnOfOtherVersions() {
+	var names []string
+	for _, n := range c.Nodes {
+		if n.Alive() && n.Version != c.env.Version {
+			names = append(names, n.Name)
+		}
+	}
+	if len(names) > 0 {
+		c.Logf("warning: some processes still run another version of dfs (%s); restart them with 'dfs local stop' and 'dfs local start'",
+			strings.Join(names, ", "))
 	}
 }
 

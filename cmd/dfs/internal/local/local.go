@@ -63,6 +63,7 @@ type Node struct {
 	Address   string `json:"address"`              // "" for a mount
 	S3Address string `json:"s3_address,omitempty"` // only for a gateway
 	Class     string `json:"class,omitempty"`      // only for a chunkserver; "" for the default class
+	Version   string `json:"version,omitempty"`    // of its process; "" up to release 0.8.0
 	processID
 	DataDir string `json:"data_dir"` // for a mount, the mount point
 	LogFile string `json:"log_file"`
@@ -106,9 +107,6 @@ func OpenCluster(ctx context.Context, env *cli.Env, dir string, create bool) (c 
 		}
 		if err := os.MkdirAll(c.path(logsName), 0o755); err != nil {
 			return nil, nil, err
-		}
-		if err := os.Chmod(c.path(logsName), 0o700); err != nil { // Logs name files.
-			c.Logf("warning: other users may be able to read the logs: %v", err)
 		}
 	} else if _, err := os.Stat(c.path(ClusterFileName)); err != nil {
 		return nil, nil, fmt.Errorf("no local cluster in %s: %w; create one with: dfs local up --dir %s", dir, cli.Cause(err), wording.Quote(dir))

@@ -64,10 +64,26 @@ func (c *Cluster) Up(ctx context.Context) error {
 		return err
 	}
 	release()
-	if err := start(RoleMount); err != nil {
-		return err
+	var untried []string
+	for _, n := range c.nodesOf(RoleMount) {
+		if n.Pid == 0 {
+			untried = append(untried, n.Name)
+		}
 	}
-	return c.waitMounted(ctx)
+	if err = start(RoleMount); err == nil {
+		err = c.waitMounted(ctx)
+	}
+	if err != nil {
+		return errors.Join(err, c.forgetStopped(untried))
+	}
+	return nil
+}
+
+// forgetStopped removes those of the named nodes that do not run. A mount that has never worked
+// would otherwise fail every later Up.
+func (c *Cluster) forgetStopped(names []string) error {
+	c.Nodes = slices.DeleteFunc(c.Nodes, func(n Node) bool { return slices.Contains(names, n.Name) && !n.Alive() })
+	return c.save()
 }
 
 // Start launches the process of a node on its address, or on the next free one if that is taken.
@@ -210,7 +226,10 @@ func (c *Cluster) launch(n *Node) error {
 	if err != nil {
 		return err
 	}
-	log, err := os.OpenFile(n.LogFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	if err := os.Chmod(c.path(logsName), 0o700); err != nil { // Logs name files.
+		c.Logf("warning: other users may be able to read the log of %s: %v", n.Name, err)
+	}
+	log, err := os.OpenFile(n.LogFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
@@ -234,7 +253,7 @@ func (c *Cluster) launch(n *Node) error {
 	if err != nil {
 		return errors.Join(err, cmd.Process.Kill())
 	}
-	n.processID = id
+	n.processID, n.Version = id, c.env.Version
 	ended := make(chan struct{})
 	go func() {
 		cmd.Wait() // the process's log tells how it ended
