@@ -25,7 +25,7 @@ import (
 )
 
 func runBackup(ctx context.Context, sh *shell.Shell, args []string) error {
-	member, err := join.Find(ctx, nil, cmp.Or(sh.At.LoginDir, sh.Env.LoginDir()), sh.At.Masters)
+	member, err := membership(ctx, sh)
 	if err != nil {
 		return err
 	}
@@ -69,6 +69,12 @@ func runBackup(ctx context.Context, sh *shell.Shell, args []string) error {
 		fmt.Fprintf(sh.Out, "%s: %s, cluster %s as of %s\n", name, what, h.Cluster, h.Time.In(sh.Env.Zone).Format(time.DateTime))
 	}
 	return nil
+}
+
+// membership returns the certificate that the shell's client would use, for a call that bypasses
+// that client. It is nil for a cluster without TLS.
+func membership(ctx context.Context, sh *shell.Shell) (*join.Membership, error) {
+	return join.For(ctx, nil, cmp.Or(sh.At.LoginDir, sh.Env.LoginDir()), cmp.Or(sh.At.RunDir, sh.Env.RunDir), sh.At.Masters)
 }
 
 // backupFile writes a backup to a local file.

@@ -10,7 +10,6 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/join"
 	"dfs/master/backup"
 )
 
@@ -33,7 +32,7 @@ func runSaveNamespace(ctx context.Context, sh *shell.Shell, args []string) error
 	if r.Backup == nil || r.Backup.Dir == "" {
 		sh.Notify("%s: the metadata is on stable storage; no backup was written, because the leader has no backup_dir", sh.As)
 	} else {
-		member, err := join.Find(ctx, nil, cmp.Or(sh.At.LoginDir, sh.Env.LoginDir()), sh.At.Masters)
+		member, err := membership(ctx, sh)
 		if err != nil {
 			return err
 		}
