@@ -20,17 +20,23 @@ func backgroundLog(path string) (io.Writer, error) {
 	if path == "" {
 		return systemLog(), nil
 	}
-	file, err := os.OpenFile(path, logFlags, 0o644)
+	file, err := os.OpenFile(path, logFlags, logMode)
 	if err != nil {
 		return nil, err
 	}
-	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() {
+	info, err := file.Stat()
+	if err != nil || !info.Mode().IsRegular() {
 		return file, err
 	}
+	// Release 0.8.0 has let all users read it. A group, such as adm, keeps its access.
+	_ = file.Chmod(info.Mode() &^ 0o007) // Another user's file keeps the mode that they have chosen.
 	return &logFile{file, followLinks(path)}, nil
 }
 
-const logFlags = os.O_WRONLY | os.O_CREATE | os.O_APPEND
+const (
+	logFlags = os.O_WRONLY | os.O_CREATE | os.O_APPEND
+	logMode  = 0o600 // The log names the files of all users.
+)
 
 // logFile opens its path again for each write, so both of a mount's processes follow a rotation
 // without being told. If that fails, it writes to the file that it had.
@@ -42,7 +48,7 @@ type logFile struct {
 func (l *logFile) Fd() uintptr { return l.file.Fd() }
 
 func (l *logFile) Write(p []byte) (int, error) {
-	if fd, err := unix.Open(l.path, logFlags|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0o644); err == nil {
+	if fd, err := unix.Open(l.path, logFlags|unix.O_CLOEXEC|unix.O_NOFOLLOW, logMode); err == nil {
 		_ = unix.Dup3(fd, int(l.Fd()), unix.O_CLOEXEC)
 		unix.Close(fd)
 	}
