@@ -129,7 +129,7 @@ func checkEmpty(disk Disk) error {
 
 // layOut creates the directories that are missing and makes them durable.
 func layOut(disk Disk) error {
-	if err := vfs.MkdirAll(disk.FS, chunksDir, 0o755); err != nil {
+	if err := vfs.MkdirAll(disk.FS, chunksDir, 0o700); err != nil {
 		return err
 	}
 	entries, err := disk.FS.ReadDir(chunksDir)
@@ -147,7 +147,7 @@ func layOut(disk Disk) error {
 			continue
 		}
 		missing = true
-		if err := disk.FS.Mkdir(chunksDir+"/"+name, 0o755); err != nil {
+		if err := disk.FS.Mkdir(chunksDir+"/"+name, 0o700); err != nil {
 			return err
 		}
 	}

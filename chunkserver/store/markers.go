@@ -106,7 +106,7 @@ func (d *disk) startMarker(file string, b []byte, done func(d *disk)) (wait func
 	ended := d.s.detach(func() {
 		d.markerMu.Lock()
 		defer d.markerMu.Unlock()
-		if err = vfs.WriteFile(d.FS, file, b, 0o644); err != nil {
+		if err = vfs.WriteFile(d.FS, file, b, 0o600); err != nil {
 			err = diskError(d.Disk, "write to", err)
 			return
 		}

@@ -166,12 +166,12 @@ type packWriter struct {
 // begin creates a file for up to n logs. It returns nil if the file system cannot punch holes.
 func (p *packs) begin(n int) (*packWriter, error) {
 	d := p.d
-	if err := d.FS.Mkdir(packsDir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := d.FS.Mkdir(packsDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, d.classify("make "+packsDir, err)
 	}
 	p.last++
 	name := packFile(p.last) + newSuffix
-	f, err := d.FS.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := d.FS.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, d.classify("create "+name, err)
 	}

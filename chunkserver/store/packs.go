@@ -622,7 +622,7 @@ func (o *openLog) copyOut() error {
 		}
 	}
 	tmp := chunkFile(r.id) + newSuffix
-	f, err := d.FS.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := d.FS.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return d.classify("create "+tmp, err)
 	}

@@ -299,7 +299,6 @@ func newChunkserver(env *cli.Env, s *config.Chunkserver, log hclog.Logger, witho
 	}
 	dirs := &dataDirs{
 		calls: callsPerDisk(maxThreads(os.DirFS("/")), len(s.Dirs)), without: without, record: record, encryption: s.EncryptionSettings, log: log,
-		private: s.TLSDir == "",
 	}
 	giveUp := func(err error) (Server, error) { return nil, errors.Join(err, dirs.Close()) }
 	var spare vfs.FS

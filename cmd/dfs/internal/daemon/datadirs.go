@@ -30,7 +30,6 @@ type dataDirs struct {
 	record     *volume.Record
 	encryption config.EncryptionSettings
 	log        hclog.Logger
-	private    bool // close the directories to other users; with TLS, the installation does that
 
 	mu     sync.Mutex
 	opened []io.Closer // guarded by mu
@@ -62,10 +61,8 @@ func (d *dataDirs) open(dir string) (store.Disk, error) {
 			d.log.Warn("a directory that has held replicas is empty, and counts as a new disk; unless you have replaced it, check which disk is mounted there", "dir", dir)
 		}
 	}
-	if d.private {
-		if err := closeToOthers(store.Disk{Name: dir, FS: fsys}); err != nil {
-			d.log.Warn("other users of this machine may be able to read the replicas; restrict the directory to this user", "dir", dir, "error", err)
-		}
+	if err := closeToOthers(dir); err != nil {
+		d.log.Warn("other users of this machine may be able to read the replicas; restrict the directory to this user", "dir", dir, "error", err)
 	}
 	remember(d.record, dir, d.log)
 	disk := store.Disk{
@@ -111,14 +108,24 @@ func (d *dataDirs) announceTo(returned returnFunc) func([]string) {
 	return func(disks []string) { returned(disks, len(d.lateDisks()) > 0) }
 }
 
-// closeToOthers removes the permissions of other users from a data directory. It leaves a directory
-// with other contents alone, such as /tmp, which the chunkserver is going to refuse.
-func closeToOthers(disk store.Disk) error {
-	info, err := os.Stat(disk.Name)
-	if err != nil || info.Mode()&0o077 == 0 || !hasIdentity(disk.Name) && store.CheckWritable(disk) != nil {
-		return err
+// closeToOthers removes the permissions of other users from the replicas and the access record,
+// which release 0.8.0 has left readable. The directory itself keeps its mode, because it can belong
+// to root, or also hold another user's files, such as a master's backups.
+func closeToOthers(dir string) (failed error) {
+	if !hasIdentity(dir) {
+		return nil
 	}
-	return os.Chmod(disk.Name, info.Mode()&^0o077)
+	for _, name := range []string{"chunks", "packs", "access"} {
+		path := filepath.Join(dir, name)
+		info, err := os.Stat(path)
+		if err == nil && info.Mode()&0o077 != 0 {
+			err = os.Chmod(path, info.Mode()&^0o077)
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			failed = errors.Join(failed, err)
+		}
+	}
+	return failed
 }
 
 func hasIdentity(dir string) bool {
