@@ -60,16 +60,23 @@ const (
 	slotsKept = 1 << 16
 	// shortSlots is how many slots ShortNumber tells apart.
 	shortSlots = 1 << 20
+	// slotStride is 2^32 divided by the golden ratio, so its multiples lie far apart modulo 2^32.
+	slotStride = 0x9e3779b9
 )
 
 // ShortNumber returns a number below 2^53 for an inode, which JavaScript can hold. A live inode
 // keeps its own, which is below dfs.InodeLimit. Inodes in snapshots get different ones above that,
 // because no two slots that the client remembers are equal modulo shortSlots.
+//
+// cpio keeps only the low bits, and takes files in which they are equal for hard links. Each slot
+// therefore shifts the low 32 bits by an offset of its own.
 func ShortNumber(inode dfs.InodeID) dfs.InodeID {
 	if !InSnapshot(inode) {
 		return inode
 	}
-	return dfs.InodeLimit | inode%(shortSlots<<32)
+	slot := inode >> 32 % shortSlots
+	low := uint32(inode) + uint32(slot+1)*slotStride // The live tree has the offset 0.
+	return dfs.InodeLimit | slot<<32 | dfs.InodeID(low)
 }
 
 // InSnapshot reports whether a number is that of a .snapshot directory or of an inode in one.

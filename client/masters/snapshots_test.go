@@ -84,3 +84,21 @@ func TestTranslationIsFreeWithoutSnapshots(t *testing.T) {
 		t.Errorf("%v allocations, and the reply is %v", allocs, reply)
 	}
 }
+
+// cpio finds hard links by the low 32 bits of their numbers, or by 18 in its format odc.
+func TestShortNumbersDifferInTheirLowBits(t *testing.T) {
+	for _, c := range []struct{ bits, snapshots, inodes uint64 }{{32, 100, 1000}, {18, 1000, 1}} {
+		s := newSnapshots(boottime.New(nil))
+		s.made = shortSlots / 8
+		seen := map[dfs.InodeID]bool{}
+		for snapshot := range c.snapshots { // 0 is the live tree
+			for inode := range c.inodes {
+				n := ShortNumber(dfs.InodeID(s.number(inode+1, snapshot, 0)))
+				if seen[n%(1<<c.bits)] {
+					t.Fatalf("inode %d of snapshot %d has the number %#x, whose low %d bits are taken", inode+1, snapshot, n, c.bits)
+				}
+				seen[n%(1<<c.bits)] = true
+			}
+		}
+	}
+}
