@@ -43,6 +43,9 @@ func (s *Server) usageAt(ctx context.Context, who client.Caller, inode dfs.Inode
 // may have a quota of its own.
 func (s *Server) statfs(ctx context.Context, r *fuse.StatfsRequest) error {
 	who, inode := s.caller(&r.Header), s.inodeOf(r.Node)
+	if inode >= virtualDir {
+		inode = s.root
+	}
 	if inode != s.root {
 		u, err := s.usageAt(ctx, who, inode)
 		if err == nil {

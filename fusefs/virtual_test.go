@@ -39,6 +39,14 @@ func TestVirtualDirectory(t *testing.T) {
 	if got := fmt.Sprint(entries); got != "[- accesslog - config - stats]" {
 		t.Errorf(".dfs lists %s", got)
 	}
+	var root unix.Statfs_t
+	must(unix.Statfs(dir, &root))
+	for _, path := range []string{in(""), in("stats")} {
+		var got unix.Statfs_t
+		if err := unix.Statfs(path, &got); err != nil || got.Blocks == 0 || got.Bsize != root.Bsize {
+			t.Errorf("statfs of %s: %+v, %v", path, got, err)
+		}
+	}
 
 	read := func(name string) string {
 		t.Helper()
