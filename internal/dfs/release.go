@@ -8,6 +8,9 @@ import (
 // Release is the number of the next release, which this code is going to be.
 const Release = "0.9.0"
 
+// GatewayClient is the name under which a gateway opens its session.
+const GatewayClient = "dfs gateway"
+
 // ClientVersion returns the version that a client tells the leader: Release, and the commit if the
 // program was built in a checkout of dfs.
 func ClientVersion() string {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"dfs/client"
+	"dfs/internal/dfs"
 	"dfs/internal/wording"
 )
 
@@ -14,7 +15,6 @@ func (v *Verdict) upgrade(r *client.ClusterReport, masters []client.MasterInfo) 
 	if len(masters) == 0 {
 		return
 	}
-	const unfinished = "the upgrade is unfinished: "
 	release, supported := masters[0].Software, masters[0].Level
 	var releases, others []string
 	for _, m := range masters {
@@ -26,12 +26,33 @@ func (v *Verdict) upgrade(r *client.ClusterReport, masters []client.MasterInfo) 
 			others = append(others, s.Addr)
 		}
 	}
+	withoutTLS := !slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return !s.CertificateEnds.IsZero() })
+	var step string
 	switch {
 	case slices.ContainsFunc(masters, func(m client.MasterInfo) bool { return m.Software != release }):
-		v.note(unfinished + "the masters run different releases (" + abbreviate(releases) + "), so restart those with the old one, one at a time")
+		step = "the masters run different releases (" + abbreviate(releases) + "), so restart those with the old one, one at a time"
 	case r.Level < supported:
-		v.note(fmt.Sprintf("%srun 'dfs admin masters lead' to raise the apply level from %d to %d", unfinished, r.Level, supported))
+		step = fmt.Sprintf("run 'dfs admin masters lead' to raise the apply level from %d to %d", r.Level, supported)
 	case len(others) > 0:
-		v.note(fmt.Sprintf("%srestart %s with the masters' release, one at a time (%s)", unfinished, wording.Count(len(others), "chunkserver"), abbreviate(others)))
+		step = fmt.Sprintf("restart %s with the masters' release, one at a time (%s)", wording.Count(len(others), "chunkserver"), abbreviate(others))
+	case withoutTLS && supported >= levelOfLocalUsers && slices.ContainsFunc(r.ClientVersions, hasTrustingGateway):
+		step = "restart the gateways with the masters' release"
+	default:
+		return
 	}
+	if withoutTLS {
+		step += ". Without TLS, a server or gateway of release 0.8.0 or earlier trusts every local user"
+	}
+	v.note("the upgrade is unfinished: " + step)
+}
+
+// levelOfLocalUsers is the apply level of release 0.9.0, the first that tells local users apart.
+const levelOfLocalUsers = 31
+
+// hasTrustingGateway reports whether some clients are gateways of a release before 0.9.0. A gateway
+// that has only read has no session, so the report lacks it.
+func hasTrustingGateway(c client.ClientVersion) bool {
+	var major, minor int
+	_, _ = fmt.Sscanf(c.Software, "%d.%d", &major, &minor) // The oldest releases report none.
+	return major == 0 && minor < 9 && slices.Contains(c.Examples, dfs.GatewayClient)
 }

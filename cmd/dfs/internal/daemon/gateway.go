@@ -14,6 +14,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/config"
 	"dfs/gateway"
+	"dfs/internal/dfs"
 	"dfs/internal/join"
 )
 
@@ -80,7 +81,7 @@ func NewGateway(ctx context.Context, env *cli.Env, s *config.Gateway, log hclog.
 		return nil, err
 	}
 	cluster, err := client.Dial(ctx, client.Config{
-		Masters: where.Masters, LoginDir: dir, MachineDir: env.RunDir, Name: "dfs gateway", OpTimeout: gateway.Patience, Logger: log.Named("client"),
+		Masters: where.Masters, LoginDir: dir, MachineDir: env.RunDir, Name: dfs.GatewayClient, OpTimeout: gateway.Patience, Logger: log.Named("client"),
 		Proxy: true,
 	})
 	if kept, _ := join.Kept(dir, where.Masters); errors.Is(err, client.ErrNoAccess) && len(kept) == 0 {
