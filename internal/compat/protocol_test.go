@@ -74,7 +74,7 @@ func noteEnums(now facts, enums protoreflect.EnumDescriptors) {
 // of the log while a master of that release may still have to apply it.
 var newCommandFields = map[protoreflect.FullName]string{
 	"dfs.v1.Caller.unprivileged":             "fsm.Encode removes it",
-	"dfs.v1.RenameRequest.guard":             "term.withoutGuards removes it",
+	"dfs.v1.RenameRequest.guard":             "fsm.Encode removes it",
 	"dfs.v1.ServerCommand.machine":           "reports.recordMachine sets it only from fsm.LevelMachines on",
 	"dfs.v1.ServerEventCommand.absent_disks": "reports.diskEvent sets it only from fsm.LevelAbsentDisks on",
 	"dfs.v1.Command.keep_orphans":            "gc.RecordKept proposes it only from fsm.LevelKeptForUnheard on",

@@ -16,18 +16,15 @@ import (
 )
 
 // Encode returns the bytes to propose for a command. It drops fields of a newer client's request
-// that this version does not know, because it does not implement them, and the field leaderOnly.
+// that this version does not know, because it does not implement them, and those in leaderOnly.
+// The command itself keeps them, because its handler may run again.
 func Encode(cmd *dfsv1.Command) ([]byte, error) {
 	b, err := proto.Marshal(cmd)
-	if _, number := commandShape.unknown(b); number != 0 && err == nil {
-		known := &dfsv1.Command{}
-		if err = (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, known); err == nil {
-			dropLeaderOnly(known)
-			b, err = proto.Marshal(known)
-		}
-	}
 	if err != nil {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "encode command: %v", err)
+	}
+	if _, number := proposalShape.unknown(b); number != 0 {
+		b = proposalShape.withoutUnknown(b)
 	}
 	if len(b) > dfs.MaxEntrySize {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "command of %d bytes, the limit is %d", len(b), dfs.MaxEntrySize)

@@ -1,9 +1,9 @@
 package fsm
 
 import (
+	"slices"
+
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/reflect/protopath"
-	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	dfsv1 "dfs/proto/dfs/v1"
@@ -23,27 +23,18 @@ type field struct {
 	of     *shape // the field's type, if it is a message
 }
 
-// leaderOnly is a field of requests that is not part of the log, because only the leader needs it.
-const leaderOnly protoreflect.FullName = "dfs.v1.Caller.unprivileged"
+// leaderOnly lists the fields of requests that only the leader needs. They stay out of the log,
+// because a master of an earlier release would stop at them.
+var leaderOnly = []protoreflect.FullName{"dfs.v1.Caller.unprivileged", "dfs.v1.RenameRequest.guard"}
 
-// dropLeaderOnly clears that field in all of a command.
-func dropLeaderOnly(cmd *dfsv1.Command) {
-	_ = protorange.Range(cmd.ProtoReflect(), func(path protopath.Values) error { // the function returns no error
-		if m, ok := path.Index(-1).Value.Interface().(protoreflect.Message); ok {
-			if c, ok := m.Interface().(*dfsv1.Caller); ok {
-				c.Unprivileged = false
-			}
-		}
-		return nil
-	})
-}
-
-// commandShape describes every message that can be in the log.
-var commandShape = func() *shape {
-	return shapeOf((&dfsv1.Command{}).ProtoReflect().Descriptor(), map[protoreflect.FullName]*shape{})
+// commandShape describes every message that can be in the log, and proposalShape what a leader adds
+// to it. They differ because builds before release 0.8.0 have logged guards.
+var commandShape, proposalShape = func() (all, proposed *shape) {
+	command := (&dfsv1.Command{}).ProtoReflect().Descriptor()
+	return shapeOf(command, nil, map[protoreflect.FullName]*shape{}), shapeOf(command, leaderOnly, map[protoreflect.FullName]*shape{})
 }()
 
-func shapeOf(d protoreflect.MessageDescriptor, known map[protoreflect.FullName]*shape) *shape {
+func shapeOf(d protoreflect.MessageDescriptor, without []protoreflect.FullName, known map[protoreflect.FullName]*shape) *shape {
 	if s := known[d.FullName()]; s != nil {
 		return s
 	}
@@ -51,7 +42,7 @@ func shapeOf(d protoreflect.MessageDescriptor, known map[protoreflect.FullName]*
 	known[s.name] = s
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
-		if f.FullName() == leaderOnly {
+		if slices.Contains(without, f.FullName()) {
 			continue
 		}
 		for len(s.fields) <= int(f.Number()) {
@@ -60,7 +51,7 @@ func shapeOf(d protoreflect.MessageDescriptor, known map[protoreflect.FullName]*
 		to := &s.fields[f.Number()]
 		to.known, to.wire, to.packed = true, wireOf(f.Kind()), f.IsList() && wireOf(f.Kind()) != protowire.BytesType
 		if f.Message() != nil {
-			to.of = shapeOf(f.Message(), known)
+			to.of = shapeOf(f.Message(), without, known)
 		}
 	}
 	return s
@@ -79,6 +70,16 @@ func wireOf(k protoreflect.Kind) protowire.Type {
 	return protowire.VarintType
 }
 
+// lookUp returns the field for a tag. A field with the wrong wire type is unknown.
+func (s *shape) lookUp(number protowire.Number, wire protowire.Type) field {
+	if int(number) < len(s.fields) {
+		if f := s.fields[number]; wire == f.wire || f.packed && wire == protowire.BytesType {
+			return f
+		}
+	}
+	return field{}
+}
+
 // unknown searches an encoded message, at any depth, for a field that package protobuf would keep
 // as unknown. It returns the field's message type and number. The number is 0 if there is no such
 // field or the input is malformed.
@@ -92,11 +93,8 @@ func (s *shape) unknown(b []byte) (protoreflect.FullName, protowire.Number) {
 		if n = protowire.ConsumeFieldValue(number, wire, b); n < 0 {
 			return "", 0
 		}
-		var f field
-		if int(number) < len(s.fields) {
-			f = s.fields[number]
-		}
-		if !f.known || wire != f.wire && !(f.packed && wire == protowire.BytesType) {
+		f := s.lookUp(number, wire)
+		if !f.known {
 			return s.name, number
 		}
 		if f.of != nil {
@@ -108,4 +106,26 @@ func (s *shape) unknown(b []byte) (protoreflect.FullName, protowire.Number) {
 		b = b[n:]
 	}
 	return "", 0
+}
+
+// withoutUnknown returns a copy of an encoded message without the unknown fields, at any depth. It
+// keeps a malformed rest as it is.
+func (s *shape) withoutUnknown(b []byte) []byte {
+	out := make([]byte, 0, len(b))
+	for len(b) > 0 {
+		number, wire, n := protowire.ConsumeField(b)
+		if n < 0 {
+			return append(out, b...)
+		}
+		switch f := s.lookUp(number, wire); {
+		case f.of != nil:
+			_, _, tagLen := protowire.ConsumeTag(b)
+			value, _ := protowire.ConsumeBytes(b[tagLen:])
+			out = protowire.AppendBytes(append(out, b[:tagLen]...), f.of.withoutUnknown(value))
+		case f.known:
+			out = append(out, b[:n]...)
+		}
+		b = b[n:]
+	}
+	return out
 }

@@ -3,8 +3,6 @@ package term
 import (
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
 	"dfs/internal/claim"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
@@ -64,36 +62,4 @@ func dropInnerLimits(cmd *dfsv1.Command) {
 		claim.Callers(claim.Change(c), drop)
 		claim.Callers(c.GetCommit().GetRename(), drop)
 	}
-}
-
-// withoutGuards returns a command without the guards of its renames. Only the leader needs those,
-// and a master of release 0.7.0 would stop on them. The command itself keeps them, because its
-// handler may run again.
-func withoutGuards(cmd *dfsv1.Command) *dfsv1.Command {
-	if !slices.ContainsFunc(renamesOf(cmd), func(r *dfsv1.RenameRequest) bool { return r.GetGuard() != nil }) {
-		return cmd
-	}
-	cmd = proto.CloneOf(cmd)
-	for _, r := range renamesOf(cmd) {
-		r.Guard = nil
-	}
-	return cmd
-}
-
-func renamesOf(cmd *dfsv1.Command) (list []*dfsv1.RenameRequest) {
-	add := func(r *dfsv1.RenameRequest) {
-		if r != nil {
-			list = append(list, r)
-		}
-	}
-	add(cmd.GetRename())
-	add(cmd.GetCommitLength().GetRename())
-	for _, c := range cmd.GetBatch().GetChanges() {
-		add(c.GetRename())
-	}
-	for _, c := range cmd.GetChangeNames().GetChanges() {
-		add(c.GetRename())
-		add(c.GetCommit().GetRename())
-	}
-	return list
 }

@@ -177,7 +177,7 @@ func (t *Term) Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, 
 	cmd.TimeNs, cmd.TruncationsOver = t.Now().UnixNano(), t.Coherence.TakeFinishedTruncations()
 	t.Clocks.Stamp(cmd, t.Level)
 	fsm.Stamp(cmd, t.Level, t.number)
-	b, err := fsm.Encode(withoutGuards(cmd))
+	b, err := fsm.Encode(cmd)
 	if err != nil {
 		return nil, err
 	}
