@@ -60,10 +60,16 @@ func localPeer(uid uint32, groups []uint32) *Peer {
 // it.
 func MayUseSession(owner, member string) bool {
 	if owner == "" {
-		local := Identity{Role: Client, ID: localPrefix}.String() // No cluster has the id 0.
-		return !strings.HasPrefix(member, strings.TrimSuffix(local, "/0"))
+		return member == "" || !isLocalUser(member)
 	}
 	return SamePerson(owner, member)
+}
+
+// isLocalUser reports whether a result of Peer.Holder names a local user.
+func isLocalUser(holder string) bool {
+	member, _, _ := strings.Cut(holder, "#")
+	who, err := ParseIdentity(member)
+	return err == nil && who.Cluster == 0 // No cluster has that id.
 }
 
 // IsLocal reports whether the peer is a local user without a certificate. p may be nil.
