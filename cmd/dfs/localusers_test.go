@@ -60,7 +60,7 @@ func (w *world) putPrivateFiles() {
 // secondUser runs a script as the second user, for whom dfs is the command.
 func (w *world) secondUser(masters []string, script string) (output string, err error) {
 	cmd := exec.CommandContext(w.t.Context(), "sh", "-ec", script)
-	cmd.Dir, cmd.Env = w.dir, append(slices.Clone(w.env), "PATH="+w.dir+":/usr/bin:/bin", "XDG_CONFIG_HOME=/nonexistent", "DFS_MASTERS="+strings.Join(masters, ","))
+	cmd.Dir, cmd.Env = w.dir, append(slices.Clone(w.env), "PATH="+w.dir+":/usr/bin:/bin", "XDG_CONFIG_HOME=/nonexistent", "USER=", "DFS_MASTERS="+strings.Join(masters, ","))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: ordinaryUID, Gid: ordinaryUID}}
 	out, err := cmd.CombinedOutput()
 	return string(out), err
