@@ -35,8 +35,11 @@ func TestLimit(t *testing.T) {
 func TestLimitWithTheGroupNamed(t *testing.T) {
 	for named, want := range map[uint32]fs.FileMode{1: 0o660, 2: 0o600} {
 		acl, err := namespace.NewACL([]namespace.ACLEntry{
-			{Tag: namespace.ACLOwner}, {Tag: namespace.ACLMask}, {Tag: namespace.ACLOther},
-			{Tag: namespace.ACLOwnerGroup, Perm: 7}, {Tag: namespace.ACLGroup, ID: named, Perm: 7},
+			{Tag: namespace.ACLOwner},
+			{Tag: namespace.ACLMask},
+			{Tag: namespace.ACLOther},
+			{Tag: namespace.ACLOwnerGroup, Perm: 7},
+			{Tag: namespace.ACLGroup, ID: named, Perm: 7},
 		})
 		if got := (Access{Mode: 0o660, GID: 1}).Limit(Access{Mode: 0o660, GID: 1, ACL: acl}); got != want || err != nil {
 			t.Errorf("with group %d named, the copy gets %v (%v), want %v", named, got, err, want)

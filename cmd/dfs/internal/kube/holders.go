@@ -31,7 +31,8 @@ type object struct {
 }
 
 // VolumeHolders returns the name of a PersistentVolume that has a volume's id and is not due for
-// deletion, or else the times of creation of those that are, by name. It is safe for concurrent use.
+// deletion, or else the times of creation of those that are, by name. It is safe for concurrent
+// use.
 func (k *Credentials) VolumeHolders(ctx context.Context, id string) (holder string, due map[string]time.Time, err error) {
 	return k.find(ctx, "/api/v1/persistentvolumes", func(v object) (has, due bool) {
 		return v.Spec.CSI.VolumeHandle == id, v.Status.Phase == "Released" && v.Spec.PersistentVolumeReclaimPolicy == "Delete"

@@ -43,7 +43,8 @@ func checkExposure(ctx context.Context, sh *shell.Shell, own, source *site) erro
 	return nil
 }
 
-// parents returns the permissions of the directories above a site. Even a confined client sees them.
+// parents returns the permissions of the directories above a site. Even a confined client sees
+// them.
 func (s *site) parents(ctx context.Context) (all []copymode.Access, _ error) {
 	dir, err := trashcan.RealPath(ctx, s.Client, s.Path)
 	if err != nil {

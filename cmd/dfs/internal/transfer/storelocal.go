@@ -47,8 +47,8 @@ type localTarget struct {
 	replace bool
 	tag     string // for the temporary name
 	// finish sets the mode and other attributes before the file gets its name. If it fails, the
-	// file is stored all the same, and storeLocal then returns that error. perm is the mode of a new
-	// file there, without what would open a file that it replaces.
+	// file is stored all the same, and storeLocal then returns that error. perm is the mode of a
+	// new file there, without what would open a file that it replaces.
 	finish func(temp localEntry, f *os.File, perm fs.FileMode) error
 	// syncsLater means that the caller calls Job.Flush afterwards. A file is still synced
 	// immediately if it replaces another, or if Job.Flush would not cover it.
