@@ -20,7 +20,7 @@ func (a *Service) SetQuota(ctx context.Context, r *dfsv1.SetQuotaRequest) (*dfsv
 	}
 	caller := fsm.CallerOf(r.GetCaller())
 	provisioner := pki.PeerOf(ctx).IsProvisioner()
-	if caller.Within != "" && !provisioner || r.GetCaller().GetUnprivileged() || r.GetCaller().GetKey() != "" && caller.UID != 0 { // a gateway with an administrator's login acts for others
+	if caller.Within != "" && !provisioner || pki.IsOrdinary(r.GetCaller()) {
 		return nil, dfserr.Errorf(dfserr.ErrPermission, "only an administrator can set a quota")
 	}
 	if err := fsm.CheckLimits(r.GetLimits()); err != nil {

@@ -13,10 +13,16 @@ import (
 func IsAdmin(ctx context.Context, c *dfsv1.Caller) bool {
 	peer := PeerOf(ctx)
 	switch {
-	case len(c.GetWithin()) > 0 || c.GetUnprivileged() || c.GetKey() != "" && c.GetUid() != 0:
+	case len(c.GetWithin()) > 0 || IsOrdinary(c):
 		return false
 	case peer == nil || peer.Plain || peer.Identity.Role == auth.Admin:
 		return true
 	}
 	return peer.Users.Gateway && peer.Users.Everybody() && peer.Users.Path == "" && c.GetUid() == 0
+}
+
+// IsOrdinary reports whether a gateway makes a call for a user who is no administrator, whatever
+// the gateway's own login allows.
+func IsOrdinary(c *dfsv1.Caller) bool {
+	return c.GetUnprivileged() || c.GetKey() != "" && c.GetUid() != 0
 }

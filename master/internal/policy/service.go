@@ -15,6 +15,7 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/fsm"
 	"dfs/master/internal/coder"
+	"dfs/master/pki"
 	"dfs/master/replicas"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -77,7 +78,7 @@ func (s *Service) ReplicationChanged(file dfs.InodeID) {
 
 // checkAdmin refuses the users for whom a gateway acts with an administrator's login.
 func checkAdmin(c *dfsv1.Caller) error {
-	if len(c.GetWithin()) > 0 || c.GetKey() != "" && c.GetUid() != 0 {
+	if len(c.GetWithin()) > 0 || pki.IsOrdinary(c) {
 		return dfserr.Errorf(dfserr.ErrPermission, "only an administrator can manage storage policies")
 	}
 	return nil

@@ -21,6 +21,7 @@ func TestOnlyAdministratorsManagePolicies(t *testing.T) {
 		"an administrator's login": {&dfsv1.Caller{Uid: 1000}, dfserr.ErrInvalid},
 		"root's key":               {&dfsv1.Caller{Key: "k"}, dfserr.ErrInvalid},
 		"a user's key":             {&dfsv1.Caller{Key: "k", Uid: 1000}, dfserr.ErrPermission},
+		"a local user":             {&dfsv1.Caller{Uid: 1000, Unprivileged: true}, dfserr.ErrPermission},
 		"root's key for a subtree": {&dfsv1.Caller{Key: "k", Within: []byte("/d")}, dfserr.ErrPermission},
 	} {
 		expect := func(_ any, err error) {
