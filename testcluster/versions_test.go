@@ -44,12 +44,15 @@ func TestReportShowsClientVersions(t *testing.T) {
 	withCodedCluster(t, Config{Chunkservers: 1}, func(w *codedCluster) {
 		conn, err := w.pool.Get(w.cl.Masters()[0])
 		w.must(err)
-		w.must(second(dfsv1.NewMasterClient(conn).OpenSession(w.ctx, &dfsv1.OpenSessionRequest{Client: "old mount"})))
+		for _, name := range []string{"1", "2", "3", "4", "5", "6", dfs.GatewayClient, dfs.GatewayClient} {
+			w.must(second(dfsv1.NewMasterClient(conn).OpenSession(w.ctx, &dfsv1.OpenSessionRequest{Client: name})))
+		}
 		w.must(w.c.Mkdir(w.ctx, "/d", 0o755))
 		r, err := w.c.Admin().ClusterReport(w.ctx)
 		w.must(err)
 		want := []client.ClientVersion{
-			{Sessions: 1, Examples: []string{"old mount"}}, {Software: dfs.ClientVersion(), Sessions: 1, Examples: []string{w.c.Name()}},
+			{Sessions: 8, Examples: []string{"1", "2", "3", "4", "5", dfs.GatewayClient}},
+			{Software: dfs.ClientVersion(), Sessions: 1, Examples: []string{w.c.Name()}},
 		}
 		if !reflect.DeepEqual(r.ClientVersions, want) {
 			w.t.Errorf("the report has %+v, want %+v", r.ClientVersions, want)

@@ -28,7 +28,8 @@ func clientVersions(v *fsm.View) (list []*dfsv1.ClientVersion, err error) {
 			g = &dfsv1.ClientVersion{Software: s.GetSoftware()}
 			groups[s.GetSoftware()] = g
 		}
-		if g.Sessions++; len(g.Examples) < versionExamples {
+		firstGateway := s.GetClient() == dfs.GatewayClient && !slices.Contains(g.Examples, dfs.GatewayClient) // Health looks for old ones.
+		if g.Sessions++; len(g.Examples) < versionExamples || firstGateway {
 			g.Examples = append(g.Examples, s.GetClient())
 		}
 		return true

@@ -194,11 +194,12 @@ func (c *Cluster) warnOfTooFewServers() {
 	}
 }
 
-// warnOfOtherVersions names the processes that run another version of dfs.
+// warnOfOtherVersions names the servers that run another version of dfs. A mount can replace its
+// program by itself, so its recorded version says nothing.
 func (c *Cluster) warnOfOtherVersions() {
 	var names []string
 	for _, n := range c.Nodes {
-		if n.Alive() && n.Version != c.env.Version {
+		if n.Role != RoleMount && n.Alive() && n.Version != c.env.Version {
 			names = append(names, n.Name)
 		}
 	}
