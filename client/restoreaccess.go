@@ -75,6 +75,9 @@ func (r *restore) deniedAt(ctx context.Context, from *Attr, src, dst string) (fs
 	asDir := from.access()
 	asDir.Mode = fs.ModeDir | (from.Mode|from.Mode>>1|from.Mode>>2)&0o111
 	for _, dir := range old.above {
+		if r.inPlace && !r.replaces(from, dir) { // A snapshot is below the directory that it restores.
+			continue
+		}
 		matches := func(other *Attr) bool { return !r.uncovers(dir, other) }
 		if !r.c.masters.Snapshots.IsList(dir.Inode) && dir.access().Uncovers(asDir) && !slices.ContainsFunc(live.above, matches) {
 			return allButOwner, nil

@@ -64,6 +64,15 @@ func TestRestoreOutOfAPrivateDirectory(t *testing.T) {
 	r.wantPerms("", map[string]fs.FileMode{"closed/open/f": 0o644, "home/f": 0o644, "p/deep/er/f": 0o644})
 }
 
+// The present mode of the directory itself counted as that of an old parent.
+func TestRollbackRestoresTheModeOfItsTop(t *testing.T) {
+	r := newRig(t)
+	r.placeAll("/closed/f", "/listed/f")
+	r.okAll("chmod 754 /listed", "snapshot create /closed s", "snapshot create /listed s", "chmod 700 /closed", "rm /closed/f /listed/f")
+	r.okAll("snapshot rollback /closed s", "snapshot restore -f /listed/.snapshot/s")
+	r.wantPerms("", map[string]fs.FileMode{"closed": 0o755, "listed": 0o754})
+}
+
 // The owner of a new directory could read the files that came back into it.
 func TestRestoreIntoAnotherUsersDirectory(t *testing.T) {
 	r := newRig(t)
