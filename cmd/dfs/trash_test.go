@@ -95,7 +95,7 @@ func TestTrashRefusesOthersFiles(t *testing.T) {
 		r.env.IDs = root
 		r.ok("chmod", mode, "/team/shared/deep/bobs")
 		r.env.IDs = alice
-		r.wantFailure("that you may not remove", "rm", "-r", "/team/shared")
+		r.wantFailure("that you may not remove\n", "rm", "-r", "/team/shared")
 	}
 	r.ok("rm", "-r", "/team/own")
 	r.wantFiles("/team", "shared/deep/bobs/f")

@@ -46,7 +46,7 @@ func (q *request) delete(p string) {
 		case page.NoTrash != "":
 			done, err = "moved to the trash", userError{http.StatusConflict, page.NoTrash}
 		default:
-			done, err = "moved to the trash", q.moveToTrash(ctx, p)
+			done, err = "moved to the trash", q.moveToTrash(p)
 		}
 		if err == nil {
 			q.done(path.Dir(p), outcome)
@@ -74,7 +74,9 @@ func (q *request) trashFor(ctx context.Context, p string) (interval time.Duratio
 	return interval, why, err
 }
 
-func (q *request) moveToTrash(ctx context.Context, p string) error {
+func (q *request) moveToTrash(p string) error {
+	ctx, cancel := context.WithTimeout(q.r.Context(), treeTimeout) // The whole tree is checked.
+	defer cancel()
 	can := trashcan.Can{FS: q.FS, Root: q.trashRoot(), UID: q.User.UID, Names: q.d.cfg.Names, Now: time.Now}
 	to, err := can.Put(ctx, p)
 	if refusal, ok := errors.AsType[trashcan.Refusal](err); ok {

@@ -44,8 +44,12 @@ func (q *request) mkdirAll(ctx context.Context, existing *client.FileInfo, rest 
 
 // moveToTrash handles a RENAME with the option TO_TRASH. The file goes where `dfs rm` would put it,
 // because the directory that Hadoop's client has chosen may be open to other users.
-func (q *request) moveToTrash(ctx context.Context, can *trashcan.Can) error {
-	to, err := can.Put(ctx, q.path)
+func (q *request) moveToTrash(can *trashcan.Can) error {
+	var to string
+	err := q.longChange("use dfs rm -r", func(ctx context.Context) (err error) { // The whole tree is checked.
+		to, err = can.Put(ctx, q.path)
+		return withCause(ctx, err)
+	})
 	if refusal, ok := errors.AsType[trashcan.Refusal](err); ok {
 		return refused.errorf("Cannot move %s to the trash: %s", q.path, refusal)
 	}

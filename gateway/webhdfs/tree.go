@@ -101,7 +101,7 @@ func (q *request) rename(ctx context.Context) error {
 		return q.paramErr
 	}
 	if can := q.trashCan(); slices.Contains(options, "TO_TRASH") && strings.HasPrefix(to, can.Root+"/"+trash.Current+"/") {
-		return q.moveToTrash(ctx, can)
+		return q.moveToTrash(can)
 	}
 	existing, err := q.FS.Peek(ctx, to, true)
 	if absent(err) {

@@ -86,6 +86,9 @@ func (c *Can) Put(ctx context.Context, p string) (to string, err error) {
 	return to, err
 }
 
+// ErrNotRemovable refuses a tree that its user could not delete either.
+const ErrNotRemovable Refusal = "it contains files that you may not remove"
+
 // checkDiscard refuses a tree with other users' files that the leader would delete, but that this
 // user could not.
 func (c *Can) checkDiscard(ctx context.Context, p string) error {
@@ -95,7 +98,7 @@ func (c *Can) checkDiscard(ctx context.Context, p string) error {
 	case !ok || e.Op != "discard": // p itself is the problem
 		return err
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, dfserr.ErrNotPermitted):
-		return Refusal("it contains files that you may not remove")
+		return ErrNotRemovable
 	case errors.Is(err, dfserr.ErrNotEmpty): // the rename names the snapshots
 		return nil
 	}

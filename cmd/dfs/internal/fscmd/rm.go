@@ -13,6 +13,7 @@ import (
 	"dfs/cmd/dfs/internal/guard"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
+	"dfs/internal/onclient/trashcan"
 	"dfs/internal/trash"
 )
 
@@ -46,6 +47,8 @@ func runRm(ctx context.Context, sh *shell.Shell, args []string) error {
 			switch to, err := can.Put(ctx, o.Path); {
 			case errors.Is(err, dfserr.ErrNotEmpty): // it has snapshots, so -skipTrash would fail too
 				return err
+			case errors.Is(err, trashcan.ErrNotRemovable):
+				return cli.Failuref(o.Shown, "Failed to move to trash: %s", trashcan.ErrNotRemovable)
 			case err != nil:
 				return cli.Failuref(o.Shown, "Failed to move to trash: %s. Consider using -skipTrash option", cli.Describe(err))
 			case to != "":

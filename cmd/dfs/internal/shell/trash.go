@@ -78,7 +78,7 @@ func (t *Trash) Open(ctx context.Context) (Operand, error) {
 // explain words an error of package trashcan as FS would.
 func (t *Trash) explain(ctx context.Context, err error) error {
 	if refusal, ok := errors.AsType[trashcan.Refusal](err); ok {
-		return &cli.Refusal{Text: string(refusal)}
+		return &cli.Refusal{Text: string(refusal), Err: err}
 	}
 	switch e, ok := errors.AsType[*fs.PathError](err); {
 	case !ok:
