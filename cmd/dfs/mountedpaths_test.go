@@ -117,6 +117,18 @@ func TestMountPointInTheCluster(t *testing.T) {
 	})
 }
 
+// A local file system that hung stopped commands on a directory of the cluster with the same path.
+func TestHungLocalPath(t *testing.T) {
+	suite.Need(t, suite.Root)
+	m := newMountedWorld(t)
+	const hung = `mkdir -p hung; dfs mkdir -p dfs://$PWD/hung; exec 9<>/dev/fuse
+		mount -i -t fuse -o fd=9,rootmode=40000,user_id=0,group_id=0 none hung; trap 'exec 9<&-; umount -l hung' EXIT; `
+	m.check([]pathCase{
+		{m.world, hung + `dfs cat $PWD/hung/missing`, 1, "No such file"},
+		{m.world, hung + `dfs mkdir -p $PWD/hung/a/b && dfs ls -C dfs://$PWD/hung/a`, 0, "hung/a/b"},
+	})
+}
+
 // In the directory q[1], dfs rm "$PWD/f" removed q1/f.
 func TestDirectoryOnAMountIsNoPattern(t *testing.T) {
 	m := newMountedWorld(t)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
@@ -24,6 +25,7 @@ type localView struct {
 	working     workingMount
 
 	firstNames sync.Map // from a name in the cluster's root to a func() error that looks it up
+	hung       sync.Map // the first names for which hangs has waited in vain
 }
 
 // mountTable returns this machine's mounts, or none if no cluster is among them.
@@ -46,6 +48,29 @@ func firstName(absolute string) string {
 // mayBeMounted reports whether this machine has a mount of any cluster, and a path's first name.
 func (sh *Shell) mayBeMounted(absolute string) bool {
 	return len(sh.mountTable()) > 0 && slices.ContainsFunc(sh.local.roots, func(e fs.DirEntry) bool { return e.Name() == firstName(absolute) })
+}
+
+// localPatience is how long a command waits for a local path that it may not even mean.
+const localPatience = 3 * time.Second
+
+// hangs reports whether the local file system does not answer for an absolute path. After that it
+// says so for all paths with the same first name, without a further wait.
+func (sh *Shell) hangs(absolute string) bool {
+	if _, known := sh.local.hung.Load(firstName(absolute)); known {
+		return true
+	}
+	answered := make(chan struct{})
+	go func() { // It may last as long as the process.
+		_, _ = os.Stat(absolute)
+		close(answered)
+	}()
+	select {
+	case <-answered:
+		return false
+	case <-time.After(localPatience):
+		sh.local.hung.Store(firstName(absolute), true)
+		return true
+	}
 }
 
 // isOnlyLocal reports whether a path may be on a mount and cannot be one of the cluster, because

@@ -13,8 +13,8 @@ import (
 )
 
 // Where a cluster is mounted, an argument can mean one path as a path of the cluster, and another
-// as a local one. This file decides which. A verb that only reads asks the cluster before it
-// touches a local path, so that a mount which hangs does not stop it from reading the cluster.
+// as a local one. This file decides which. It asks the cluster before it touches a local path, so
+// that a file system which hangs does not stop the commands that have nothing to do with it.
 
 // ErrAmbiguous is the cause of each refusal of an operand whose meaning is not certain.
 var ErrAmbiguous = errors.New("ambiguous path")
@@ -90,13 +90,19 @@ func (sh *Shell) checkAbsolute(ctx context.Context, o Operand) error {
 	if sh.Verb.OnlyReads || !sh.mayBeMounted(o.Path) {
 		return nil
 	}
+	nearest, info, err := sh.nearestExisting(ctx, o.Path) // This waits for a failover, as a mount would.
+	if err != nil {
+		return nil // the caller's own lookup meets the error again
+	}
+	if sh.hangs(o.Path) {
+		if cli.MountWith(sh.mountTable(), o.Path).IsCluster() {
+			return ambiguous(o, "is also a path on a mount, which does not answer; for the path in the cluster, put %s before it", cli.Scheme)
+		}
+		return nil
+	}
 	mounted, ok := sh.atOrBehind(ctx, o.Path)
 	if !ok || mounted.Masters == "" && mounted.Path == o.Path {
 		return nil
-	}
-	nearest, info, err := sh.nearestExisting(ctx, o.Path)
-	if err != nil {
-		return nil // the caller's own lookup meets the error again
 	}
 	inBoth := false
 	if other, ok := sh.atOrBehind(ctx, nearest); ok && other.Masters == "" {
@@ -168,7 +174,7 @@ func escapeAdvice(p string) string {
 // exists as a local path on a mount. For a destination, its directory must exist there.
 func (sh *Shell) mountHint(err error) string {
 	missing, ok := errors.AsType[*cli.OperandError](err)
-	if !ok || sh.FS == nil || !errors.Is(err, fs.ErrNotExist) || !path.IsAbs(missing.Path) || !sh.mayBeMounted(missing.Path) {
+	if !ok || sh.FS == nil || !errors.Is(err, fs.ErrNotExist) || !path.IsAbs(missing.Path) || !sh.mayBeMounted(missing.Path) || sh.hangs(missing.Path) {
 		return ""
 	}
 	wanted := missing.Path
@@ -191,7 +197,7 @@ func (sh *Shell) escapeMountedDir(ctx context.Context, arg string) string {
 	if !strings.HasPrefix(arg, "/") || escape(arg) == arg {
 		return arg
 	}
-	if clean := CleanPath(arg); !sh.mayBeMounted(clean) || sh.Verb.OnlyReads && !sh.isOnlyLocal(ctx, clean) {
+	if clean := CleanPath(arg); !sh.mayBeMounted(clean) || !sh.isOnlyLocal(ctx, clean) && (sh.Verb.OnlyReads || sh.hangs(clean)) {
 		return arg
 	}
 	for dir := arg; escape(dir) != dir; dir = ParentOf(dir) {
