@@ -113,6 +113,22 @@ func TestReplacedFilesStayPrivate(t *testing.T) {
 	r.okAll("put -f dir/f /put", "put -f dir /tree", "cp -f /open /cp", "cp -f -p /open /kept", "get -f /open got", "getmerge /open merged")
 	r.wantPerms("", map[string]fs.FileMode{"put": 0o600, "tree/dir/f": 0o600, "cp": 0o600, "kept": 0o644})
 	r.wantPerms("file://.", map[string]fs.FileMode{"got": 0o600, "merged": 0o600})
+
+	// The group of a replaced file is not locked out of a public source.
+	r.okAll("chmod 640 /cp", "chgrp crew /cp", "cp -f /open /cp")
+	r.wantPerms("", map[string]fs.FileMode{"cp": 0o644})
+}
+
+// A team silently lost its access to a file that a member had downloaded and uploaded.
+func TestUploadsSayWhomTheyLockOut(t *testing.T) {
+	r := newPrivacyRig(t)
+	r.placeAll("/team/doc")
+	r.okAll("chgrp -R crew /team", "chmod 2770 /team", "chmod 660 /team/doc", "get /team/doc doc")
+	r.expect("put -f doc /team/doc", 0, "`/team/doc' is only for its owner")
+	r.warnsOfNothing("put doc /team/new", "put -f doc /team/new")
+	r.succeed(os.Chmod("doc", 0o660))
+	r.expect("put doc /team/other", 0, "`/team/other' is only for its owner")
+	r.warnsOfNothing("put -p doc /team/kept")
 }
 
 // getmerge took the permissions of a link for those of the file behind it.
@@ -152,6 +168,8 @@ func TestPreservingCopiesKeepTheReaders(t *testing.T) {
 		}
 	}
 	r.expect("getfacl /shared/cp/open", 0, "alice")
+	r.okAll("setfacl -m default:other::--- /shared", "cp -p /src/open /shared/p", "cp -pp /src/open /shared/pp")
+	r.wantPerms("/shared", map[string]fs.FileMode{"p": 0o644, "pp": 0o644})
 }
 
 // A copy that could not keep its owner lost its group too.
@@ -166,11 +184,12 @@ func TestPreservingCopiesKeepTheGroupAlone(t *testing.T) {
 // A sync into a private home opened the files that were there.
 func TestSyncKeepsOtherFilesPrivate(t *testing.T) {
 	r := newPrivacyRig(t)
-	r.placeAll("/src/f", "/home/diary", "/empty/")
-	r.okAll("chmod 700 /home /empty", "sync /src /empty")
+	r.placeAll("/src/sub/f", "/home/diary", "/home/sub/key", "/empty/", "/group/diary", "/crews/")
+	r.okAll("chmod 700 /home /home/sub /empty", "sync /src /empty", "chmod 750 /group /crews", "chgrp crew /crews")
 	for range 2 {
-		r.expect("sync /src /home", 0, "keeps its narrower permissions")
-		r.wantPerms("", map[string]fs.FileMode{"home": 0o700, "empty": 0o755})
+		r.expect("sync /src /home", 0, "keeps narrower permissions")
+		r.expect("sync -p /crews /group", 0, "keeps narrower permissions")
+		r.wantPerms("", map[string]fs.FileMode{"home": 0o700, "home/sub": 0o700, "empty": 0o755, "group": 0o700})
 	}
 	r.okAll("sync --delete /src /home")
 	r.wantPerms("", map[string]fs.FileMode{"home": 0o755})
@@ -264,6 +283,13 @@ func TestPutFollowsOnlyTrustedLinks(t *testing.T) {
 	r.expect("put home/d*/secret /matched", 1, "another user's symbolic link")
 	r.ok("put", "home/theirs", "/named")
 	r.wantContent("/named", "secret")
+}
+
+func TestPutMatchesBelowAnEscapedName(t *testing.T) {
+	r := newPrivacyRig(t)
+	r.local("run[1]/a", "a")
+	r.okAll("mkdir /x", `put run\[1\]/* /x`)
+	r.wantContent("/x/a", "a")
 }
 
 // A user could replace a directory by a link after the walk had examined it.

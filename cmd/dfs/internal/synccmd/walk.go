@@ -230,8 +230,11 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src transfer.S
 		dir.writable = s.Cover(ctx, src, dir.Self(), items)
 	}
 	pairs, extra := s.merge(dir, items, there)
-	if parent == nil && !s.deletes && len(extra) > 0 {
-		src = s.keepClosed(src, dst)
+	if !s.deletes && len(extra) > 0 {
+		var narrowed bool
+		if src, narrowed = s.KeepClosed(src, dir.Self()); narrowed && !s.retrying {
+			s.notify(dst.Shown(), "keeps narrower permissions than its source, because it has entries that the source lacks")
+		}
 	}
 	switch {
 	case s.retrying:
@@ -258,19 +261,6 @@ func (s *syncJob) syncDir(ctx context.Context, parent *syncedDir, src transfer.S
 	}
 	_, err = s.syncAttributes(ctx, src, dir.Self())
 	return err
-}
-
-// keepClosed returns the source for the attributes of a root that has entries of its own. Those
-// must not become more readable, as the files of a private home would.
-func (s *syncJob) keepClosed(src transfer.Source, dst transfer.DestEntry) transfer.Source {
-	opened := src.Info().Mode &^ dst.Info().Mode & 0o055
-	if opened == 0 {
-		return src
-	}
-	if !s.retrying {
-		s.notify(dst.Shown(), "keeps its narrower permissions, because it has entries that the source lacks")
-	}
-	return transfer.Denying(src, ^dst.Info().Mode&0o077)
 }
 
 // createDir creates dst, in place of a file or link if there is one.

@@ -26,16 +26,17 @@ const maxLinks = 40
 // openMatch is openLocal for a match of a pattern. The user has not named the links in the part
 // that the pattern has matched, so they count as below an operand.
 func openMatch(pattern, path string, follow bool) (localSource, error) {
+	start := path // the pattern's leading directories, without escapes
 	for shell.HasMeta(pattern) {
-		pattern = filepath.Dir(pattern)
+		pattern, start = filepath.Dir(pattern), filepath.Dir(start)
 	}
-	named, err := os.OpenFile(pattern, unix.O_PATH|unix.O_DIRECTORY, 0)
+	named, err := os.OpenFile(start, unix.O_PATH|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return localSource{}, cli.WithPath(path, err)
 	}
 	defer named.Close()
 	parent := &localSource{path: filepath.Dir(path), keepLinks: !follow}
-	between, _ := filepath.Rel(pattern, parent.path) // a match begins with the pattern's directory
+	between, _ := filepath.Rel(start, parent.path) // it fails only for unrelated paths
 	if parent.info, err = statThroughOwnLinks(named, between); err != nil {
 		return localSource{}, cli.WithPath(path, err)
 	}

@@ -27,7 +27,7 @@ type localSource struct {
 	info    fs.FileInfo
 	link    bool // path is a symbolic link, and info describes its target
 	acl     namespace.ACL
-	denied  fs.FileMode // see Denying
+	denied  fs.FileMode // see denying
 	foreign bool        // it is a symbolic link that is not followed because of its owner
 	// keepLinks means that symbolic links below the source are copied as links, not followed.
 	keepLinks bool

@@ -6,7 +6,6 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -20,6 +19,9 @@ import (
 
 // unknownGroup stands for the group of a copy if that cannot be found out.
 const unknownGroup = math.MaxUint32
+
+// readByOthers is the permission to read for all but the owner.
+const readByOthers fs.FileMode = 0o044
 
 func (i SourceInfo) access() copymode.Access {
 	return copymode.Access{Mode: i.Mode, UID: uint32(i.UID), GID: uint32(i.GID), ACL: i.acl}
@@ -66,16 +68,32 @@ func (j *Job) ModeFor(src SourceInfo, dst DestEntry) fs.FileMode {
 	return src.limit(mode, dst.access)
 }
 
-// filePerm returns the mode for a new file in the cluster. Unless it keeps its source's, it is no
-// more readable than a file that it replaces.
-func (j *Job) filePerm(ctx context.Context, src Source, target shell.Operand) fs.FileMode {
-	perm, access := j.sh.NewPerm(0o666), sync.OnceValue(newInCluster(ctx, j.sh, target))
-	if j.Keep.Mode {
-		perm = src.Info().Mode.Perm()
-	} else if target.Exists() {
-		perm = remoteSource{o: target}.Info().limit(perm, access)
+// inPlaceOf returns perm for a file that replaces old. A private file stays private.
+func inPlaceOf(old, perm fs.FileMode) fs.FileMode {
+	if old.IsRegular() && old&readByOthers == 0 {
+		return perm &^ 0o077
 	}
-	return src.Info().limit(perm, access)
+	return perm
+}
+
+// filePerm returns the mode for a new file in the cluster. It warns once if only the owner gets
+// what the source's group, or the readers of a replaced file, have had.
+func (j *Job) filePerm(ctx context.Context, src Source, target shell.Operand) fs.FileMode {
+	info, perm := src.Info(), j.sh.NewPerm(0o666)
+	if j.Keep.Mode {
+		perm = info.Mode.Perm()
+	} else if target.Exists() {
+		perm = inPlaceOf(target.Info.Mode, perm)
+	}
+	limited := info.limit(perm, newInCluster(ctx, j.sh, target))
+	wasShared := info.Mode&readByOthers != 0 || target.Exists() && target.Info.Mode&readByOthers != 0
+	if wasShared && limited != perm && limited&readByOthers == 0 && !j.Keep.Owner {
+		j.lockedOut.Do(func() {
+			j.sh.Notify("%s: warning: `%s' is only for its owner, because its group or others could not read the source; "+
+				"further copies may be too, so run dfs chmod to share them", j.sh.As, target.Shown)
+		})
+	}
+	return limited
 }
 
 // newInCluster predicts the group and the ACL of a new inode at target.
@@ -151,13 +169,25 @@ func (j *Job) Cover(ctx context.Context, src Source, dir DestEntry, items []Sour
 		return true
 	}
 	for i, item := range items {
-		items[i] = Denying(item, 0o077)
+		items[i] = denying(item, 0o077)
 	}
 	return false
 }
 
-// Denying returns a source whose copy lacks some permissions.
-func Denying(src Source, denied fs.FileMode) Source {
+// KeepClosed returns the source for the attributes of a directory that has entries of its own, such
+// as a private home. Those must not become more readable. narrowed says that this changes anything.
+func (j *Job) KeepClosed(src Source, dir DestEntry) (_ Source, narrowed bool) {
+	from, has := src.Info().access(), dir.access()
+	next := has
+	if next.Mode = from.Mode; j.Keep.Owner {
+		next.GID, next.ACL = from.GID, from.ACL
+	}
+	denied := next.Mode &^ has.Limit(next)
+	return denying(src, denied), denied != 0
+}
+
+// denying returns a source whose copy lacks some permissions.
+func denying(src Source, denied fs.FileMode) Source {
 	switch s := src.(type) {
 	case localSource:
 		s.denied |= denied

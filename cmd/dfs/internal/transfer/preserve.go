@@ -124,61 +124,63 @@ func (j *Job) preserveLocal(ctx context.Context, src Source, at localEntry, chmo
 // is target or will be renamed to it.
 func (j *Job) preserveAttributes(ctx context.Context, src Source, target shell.Operand, at string) error {
 	// A context pins directories by path, so the target's would misdirect calls to another cluster.
-	unpinned := ctx
-	ctx, info := j.sh.PinnedContext(ctx, target), src.Info()
-	if done, err := j.commitAttributes(ctx, info, at); done || err != nil {
+	pinned, info := j.sh.PinnedContext(ctx, target), src.Info()
+	if done, err := j.commitAttributes(pinned, info, at); done || err != nil {
 		return cli.WithPath(target.Shown, err)
 	}
-	isLink, mode := info.Mode&fs.ModeSymlink != 0, j.Keep.modeOf(info)
-	// Whether the copy may have that mode depends on its owner and group.
-	conditional := j.Keep.Mode && (info.access().DependsOnGroup() || mode&(fs.ModeSetuid|fs.ModeSetgid) != 0)
-	var accessErr, modeErr, timesErr error
-	if j.Keep.Owner || j.Keep.Xattrs || j.Keep.ACL || conditional {
-		copied := target
-		copied.Path = at
-		if mode, accessErr = j.preserveAccess(unpinned, ctx, src, copied, conditional); accessErr != nil && !IsNotKept(accessErr) {
+	isLink := info.Mode&fs.ModeSymlink != 0
+	var accessErr, timesErr error
+	if j.Keep.Owner || !isLink && (j.Keep.Mode || j.Keep.Xattrs) {
+		if accessErr = j.preserveAccess(ctx, src, target, at); accessErr != nil && !IsNotKept(accessErr) {
 			return accessErr
 		}
-	}
-	mayDiffer := conditional || info.Mode.IsDir() || j.Keep.Basic || j.Keep.Xattrs || j.Keep.ACL // sync also updates existing files
-	if j.Keep.Mode && !isLink && (mayDiffer || info.Mode&(fs.ModeSticky|j.sh.At.Umask) != 0) {
-		modeErr = cli.WithPath(target.Shown, j.sh.FS.Chmod(ctx, at, mode))
 	}
 	if chtimes := j.sh.FS.Chtimes; j.Keep.Times {
 		if isLink {
 			chtimes = j.sh.FS.Lchtimes
 		}
-		timesErr = cli.WithPath(target.Shown, chtimes(ctx, at, info.atime, info.Mtime))
+		timesErr = cli.WithPath(target.Shown, chtimes(pinned, at, info.atime, info.Mtime))
 	}
-	return worst(accessErr, modeErr, timesErr)
+	return worst(accessErr, timesErr)
 }
 
-// preserveAccess copies the owner, the ACLs and the other extended attributes to a file of the
-// cluster, and returns the mode that it may then have. pinned is the context for calls to it. With
-// conditional, that mode depends on the results.
-func (j *Job) preserveAccess(ctx, pinned context.Context, src Source, copied shell.Operand, conditional bool) (fs.FileMode, error) {
-	copied.Info = new(shell.FileInfo)
-	info, dst := src.Info(), j.ClusterDest(copied)
+// preserveAccess is the part of preserveAttributes for the owner, the extended attributes and the
+// mode. Each step can change what the next one finds.
+func (j *Job) preserveAccess(ctx context.Context, src Source, target shell.Operand, at string) error {
+	pinned, info := j.sh.PinnedContext(ctx, target), src.Info()
+	target.Path, target.Info = at, new(shell.FileInfo)
+	dst := j.ClusterDest(target)
 	refresh := func() (err error) {
-		*copied.Info, err = j.sh.FS.Lstat(pinned, copied.Path)
-		return cli.WithPath(copied.Shown, err)
+		*target.Info, err = j.sh.FS.Lstat(pinned, at)
+		return cli.WithPath(target.Shown, err)
 	}
 	if err := refresh(); err != nil {
-		return 0, err
+		return err
 	}
-	var ownerErr, xattrErr error
+	// Whether the copy may have the source's mode depends on its owner, group and ACL.
+	conditional := j.Keep.Mode && (info.access().DependsOnGroup() || j.Keep.modeOf(info)&(fs.ModeSetuid|fs.ModeSetgid) != 0)
+	var ownerErr, xattrErr, modeErr error
 	if j.Keep.lacksOwner(info, dst.Info()) {
-		ownerErr = preserveOwner(copied.Shown, info, dst.Info(), func(uid, gid int) error { return j.sh.FS.Chown(pinned, copied.Path, uid, gid) })
+		ownerErr = preserveOwner(target.Shown, info, dst.Info(), func(uid, gid int) error { return j.sh.FS.Chown(pinned, at, uid, gid) })
 		if conditional {
-			ownerErr = worst(ownerErr, refresh())
+			if err := refresh(); err != nil {
+				return err
+			}
 		}
 	}
-	if j.Keep.Xattrs || j.Keep.ACL { // after the owner, because a change of owner drops file capabilities
+	copiesXattrs := j.Keep.Xattrs || j.Keep.ACL
+	if copiesXattrs { // after the owner, because a change of owner drops file capabilities
 		xattrErr = j.copyXattrs(ctx, src, dst)
 	}
 	aclErr := j.matchACL(ctx, info, dst)
-	if conditional && copied.Info.ACL != info.acl {
-		aclErr = worst(aclErr, refresh())
+	if conditional && target.Info.ACL != info.acl {
+		if err := refresh(); err != nil {
+			return err
+		}
 	}
-	return j.ModeFor(info, dst), worst(ownerErr, xattrErr, aclErr)
+	mode := j.ModeFor(info, dst)
+	if j.Keep.Mode && info.Mode&fs.ModeSymlink == 0 && (copiesXattrs || cli.ModeBits(mode) != cli.ModeBits(target.Info.Mode)) {
+		modeErr = cli.WithPath(target.Shown, j.sh.FS.Chmod(pinned, at, mode))
+	}
+	return worst(ownerErr, xattrErr, aclErr, modeErr)
 }

@@ -97,7 +97,7 @@ func (streamFile) Unchanged(int64) error { return nil }
 type remoteSource struct {
 	sh     *shell.Shell
 	o      shell.Operand
-	denied fs.FileMode // see Denying
+	denied fs.FileMode // see denying
 }
 
 func (s remoteSource) Shown() string { return s.o.Shown }

@@ -48,7 +48,7 @@ type localTarget struct {
 	tag     string // for the temporary name
 	// finish sets the mode and other attributes before the file gets its name. If it fails, the
 	// file is stored all the same, and storeLocal then returns that error. perm is the mode of a
-	// new file there, without what would open a file that it replaces.
+	// new file there; see inPlaceOf.
 	finish func(temp localEntry, f *os.File, perm fs.FileMode) error
 	// syncsLater means that the caller calls Job.Flush afterwards. A file is still synced
 	// immediately if it replaces another, or if Job.Flush would not cover it.
@@ -95,7 +95,7 @@ func storeLocal(ctx context.Context, to localEntry, t localTarget, fill func(io.
 	attributes.shown = to.shown
 	perm := to.newPerm(0o666)
 	if info != nil {
-		perm = localSource{path: to.pinnedPath(), info: info}.withACL().Info().limit(perm, temp.access)
+		perm = inPlaceOf(info.Mode(), perm)
 	}
 	attributeErr := cli.WithPath(to.shown, t.finish(attributes, f, perm))
 	var written fs.FileInfo

@@ -49,6 +49,7 @@ type Job struct {
 	Keep          Preserved
 	tree          bool // a directory is being downloaded
 	disks         *localDisks
+	lockedOut     sync.Once     // the warning of filePerm
 	large         chan struct{} // semaphore that limits concurrent uploads of large files
 	smallFiles    *commitGroups
 	Guard         *guard.Guard
