@@ -136,7 +136,7 @@ func mayImport() map[string][]string {
 		"master/expiry": {"master/term", "master/meta", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
 		"master/internal/policy": {
 			"master/internal/retained", "master/internal/records", "master/internal/fleet",
-			"master/term", "master/replicas", "master/internal/coder", "master/repair", "master/chunks", "master/cluster", "master/fsm", "proto/…", "internal/…",
+			"master/term", "master/replicas", "master/internal/coder", "master/repair", "master/chunks", "master/cluster", "master/fsm", "master/pki", "proto/…", "internal/…",
 		},
 		"master/snapdir": {"master/fsm", "proto/…", "internal/…"},
 		"master/snapshots": {
