@@ -130,5 +130,3 @@ out/axe/axe.js: Makefile
 	echo '$(AXE_SUM)  $@.new' | sha256sum --check --quiet && mv $@.new $@
 
 .PHONY: help build install hadoop packages demo $(TIERS) sim interop bench lint fmt gen clean bin/dfs bin/static/dfs $(STATIC)
-
--include tools/former-targets.mk

@@ -10,8 +10,7 @@ import (
 	"testing"
 )
 
-// The comments of the large types list their calls by task. They must link to every call that is
-// not deprecated, and to no other.
+// The comments of the large types list their calls by task. They must link to every call.
 func TestCommentsListTheCalls(t *testing.T) {
 	set := token.NewFileSet()
 	var sources []*ast.File
@@ -25,9 +24,8 @@ func TestCommentsListTheCalls(t *testing.T) {
 			continue
 		}
 		for _, m := range typ.Methods {
-			listed, deprecated := strings.Contains(typ.Doc, "["+typ.Name+"."+m.Name+"]"), strings.Contains(m.Doc, "\nDeprecated: ")
-			if listed == deprecated {
-				t.Errorf("%s.%s: listed in the type's comment: %v, deprecated: %v", typ.Name, m.Name, listed, deprecated)
+			if !strings.Contains(typ.Doc, "["+typ.Name+"."+m.Name+"]") {
+				t.Errorf("the comment of %s does not list %s", typ.Name, m.Name)
 			}
 		}
 	}

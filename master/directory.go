@@ -2,7 +2,6 @@ package master
 
 import (
 	"context"
-	"io"
 
 	"dfs/internal/dfs"
 	"dfs/master/backup"
@@ -24,16 +23,6 @@ func Join(path string, cluster dfs.ClusterID, id uint64) error {
 // CopyKeySeed gives the data directory of another master the seed from which the first derives the
 // secrets of keys. Masters without certificates need the same seed to verify S3 requests.
 func CopyKeySeed(first, other string) error { return datadir.CopyKeySeed(first, other) }
-
-// Salvage writes a backup of what is intact in the data directory of a master that no longer
-// starts. It copies the materialised state into scratch, or the last checkpoint if the state is
-// damaged, and applies all log entries to the copy, committed or not. The backup is dated at its
-// last change. lacks explains why the backup may miss the master's latest changes. The directory's
-// content is preserved. Errors name the directory and give advice. The setting backup_recipients
-// encrypts the backup, but not the copy in scratch.
-func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (lacks, err error) {
-	return restore.Salvage(ctx, dir, scratch, software, restore.Recipients{}, w)
-}
 
 // RestoreConfig configures Restore.
 type RestoreConfig struct {

@@ -12,6 +12,7 @@ import (
 
 	"dfs/internal/conf"
 	"dfs/internal/dfserr"
+	"dfs/master/restore"
 )
 
 func newBackupKey(t *testing.T) (private []byte, public string) {
@@ -33,7 +34,7 @@ func TestEveryBackupIsEncrypted(t *testing.T) {
 		dir := t.TempDir()
 		_, err := w.m.backupIfDue(t.Context(), dir)
 		w.check(nil, errors.Join(err, w.takeBackup(&taken), w.m.Close()))
-		lacks, err := Salvage(t.Context(), w.cfg.Dir, t.TempDir(), "test", &salvaged)
+		lacks, err := restore.Salvage(t.Context(), w.cfg.Dir, t.TempDir(), "test", restore.Recipients{}, &salvaged)
 		w.check(nil, errors.Join(lacks, err))
 		files, err := os.ReadDir(dir)
 		w.check(files, err)

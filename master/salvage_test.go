@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dfs/internal/bubble"
+	"dfs/master/restore"
 )
 
 // A salvaged backup was dated at the moment of the salvage, so a restore claimed to hold changes
@@ -24,7 +25,7 @@ func TestSalvageIsDatedAtItsLastChange(t *testing.T) {
 
 		var salvaged bytes.Buffer
 		file := filepath.Join(t.TempDir(), "backup")
-		lacks, err := Salvage(t.Context(), w.cfg.Dir, t.TempDir(), "test", &salvaged)
+		lacks, err := restore.Salvage(t.Context(), w.cfg.Dir, t.TempDir(), "test", restore.Recipients{}, &salvaged)
 		if err := errors.Join(lacks, err, os.WriteFile(file, salvaged.Bytes(), 0o600)); err != nil {
 			t.Fatal(err)
 		}

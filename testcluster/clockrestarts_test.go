@@ -49,7 +49,7 @@ func TestKeysWaitForTheVoteOnTheTime(t *testing.T) {
 	for _, by := range []time.Duration{clockYear, -clockYear} {
 		withAging(t, Config{Chunkservers: 2}, func(a *aging) {
 			for _, life := range []time.Duration{time.Hour, time.Second} {
-				_, _, err := a.c.MakeKey(a.ctx, client.KeyOptions{Life: life})
+				_, _, err := a.c.AccessKeys().Create(a.ctx, client.KeyOptions{Life: life})
 				check(a.t, err)
 			}
 			time.Sleep(2 * time.Second)
@@ -59,7 +59,7 @@ func TestKeysWaitForTheVoteOnTheTime(t *testing.T) {
 			listed := make(chan struct{})
 			go func() {
 				defer close(listed)
-				if keys, err := a.c.Keys(a.ctx, false); len(keys) != 1 {
+				if keys, err := a.c.AccessKeys().List(a.ctx, client.ListKeysOptions{}); len(keys) != 1 {
 					a.t.Errorf("%v ahead: %d keys are valid, %v", by, len(keys), err)
 				}
 			}()

@@ -21,6 +21,7 @@ import (
 	"dfs/internal/suite"
 	"dfs/master"
 	"dfs/master/backup"
+	"dfs/master/restore"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -226,7 +227,7 @@ func TestSalvageOfAFollower(t *testing.T) {
 		for _, lose := range []string{"nothing", "state"} {
 			check(t, os.RemoveAll(filepath.Join(cl.masterDir(last), lose)))
 			var text bytes.Buffer
-			if lacks, err := master.Salvage(ctx, cl.masterDir(last), t.TempDir(), "test", &text); lacks != nil || err != nil {
+			if lacks, err := restore.Salvage(ctx, cl.masterDir(last), t.TempDir(), "test", restore.Recipients{}, &text); lacks != nil || err != nil {
 				t.Fatalf("without its %s: %v, %v", lose, lacks, err)
 			}
 			file, err := backup.Open(bytes.NewReader(text.Bytes()), int64(text.Len()))

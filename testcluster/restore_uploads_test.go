@@ -16,6 +16,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/master"
+	"dfs/master/restore"
 )
 
 // These tests restore backups that were taken during uploads: while a client was writing an unnamed
@@ -184,7 +185,7 @@ func TestSalvageKeepsAnUpload(t *testing.T) {
 		beginUpload(ctx, t, cl.dial(ctx, t), data)
 		check(t, cl.KillMaster(ctx))
 		var salvaged bytes.Buffer
-		lacks, err := master.Salvage(ctx, cl.masterDir(0), t.TempDir(), "test", &salvaged)
+		lacks, err := restore.Salvage(ctx, cl.masterDir(0), t.TempDir(), "test", restore.Recipients{}, &salvaged)
 		check(t, errors.Join(lacks, err, os.WriteFile(file, salvaged.Bytes(), 0o600), cl.StartMaster(ctx)))
 
 		restoreMaster(ctx, t, cl, file)

@@ -238,14 +238,3 @@ func (in *inode) unsyncedChunks() []int64 {
 	}
 	return indexes
 }
-
-// SyncChunk makes the chunk at an index durable, if there is one.
-func (f *File) SyncChunk(ctx context.Context, index int64) error {
-	reply, err := f.t.Locate(ctx, f.id, index, 1, false)
-	for _, k := range reply.GetChunks() {
-		if err := f.t.Chunks.Sync(ctx, locationOf(k)); !errors.Is(err, dfserr.ErrNotExist) {
-			return err
-		}
-	}
-	return err
-}

@@ -18,16 +18,25 @@ import (
 	"dfs/internal/suite"
 )
 
-// sdk is the package whose API must stay compatible.
-const sdk = "dfs/client"
-
-// TestAPI checks that everything that a release exported still exists, with the same type.
+// TestAPI checks that everything that the last release exported from client and testcluster still
+// exists, with the same type.
 func TestAPI(t *testing.T) {
 	suite.NoRace(t)
-	now := apiOf(load(t, sdk))
+	now := promisedAPI(t)
 	for name, was := range kept(t, ".api") {
 		mustKeep(t, name, was, now)
 	}
+}
+
+// promisedAPI returns the API of the SDK, and what testcluster has beyond that.
+func promisedAPI(t *testing.T) facts {
+	all := apiOf(load(t, "dfs/client"))
+	for name, text := range apiOf(load(t, "dfs/testcluster")) {
+		if all[name] != text {
+			all["testcluster: "+name] = text
+		}
+	}
+	return all
 }
 
 // load returns a package as the compiler sees it.

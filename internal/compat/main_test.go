@@ -1,15 +1,14 @@
-// Package compat tests this build against earlier releases. Data that a release stored must open
-// intact (TestStored, TestStoredLog). Programs, scripts and configurations written for it must keep
-// working (TestAPI, TestCommands), and its servers, mounts and programs must interoperate with
-// current ones (TestProtocol).
+// Package compat tests this build against earlier releases. Data that any release stored must open
+// intact (TestStored, TestStoredLog, TestProtocol). Programs, scripts and configurations that
+// follow the last release's manual must keep working (TestAPI, TestCommands, TestManual).
 //
 // testdata names each release by its commit. It holds a small cluster that was killed under load
-// (.tar.gz), the expected contents of its tree (.txt), and the release's interfaces: the SDK's
-// exported API (.api), its messages (.protocol), and its commands, options, exit statuses, JSON
-// fields and configuration keys (.commands). The script keep generates them with the release's own
-// program and SDK. They never change afterwards, because they record what the release promised.
-// Intentional incompatibilities are listed with their reasons in .changed. The script mixed runs
-// two builds together.
+// (.tar.gz), the expected contents of its tree (.txt), and its messages (.protocol). The last
+// release also has its interfaces: the names of client and testcluster that were not deprecated
+// (.api), its commands, options, exit statuses, JSON fields and configuration keys (.commands), and
+// the metrics, routes and fields of its manual (.manual). The script keep generates them with the
+// release's own program and SDK. Intentional incompatibilities are listed with their reasons in
+// .changed. The script mixed runs two builds together.
 //
 // A commit that is no release has only the first two files. It is kept for a new format: 7a4c376
 // has a storage policy and erasure-coded files.

@@ -341,7 +341,7 @@ func (o *opened) checkEnded(now facts) {
 		}
 	}
 	// The script keep compiles this file against earlier releases, so it uses their name.
-	_, err = o.c.Fsck(o.ctx, "/", func(f client.Finding) error {
+	_, err = o.c.Admin().Fsck(o.ctx, "/", client.FsckOptions{}, func(f client.Finding) error {
 		if f.Problem != "under-replicated" { // a file wants more replicas than there are chunkservers
 			o.t.Errorf("fsck: %+v", f)
 		}

@@ -22,7 +22,7 @@ func hangAll(d *vfstest.HardDisk) {
 // wantFailedDisks expects that all servers are live, and have so many disks out of service.
 func (c *cluster) wantFailedDisks(want int) {
 	c.t.Helper()
-	report, err := c.admin.ClusterReport(c.ctx)
+	report, err := c.admin.Admin().ClusterReport(c.ctx)
 	check(c.t, err)
 	got := 0
 	for _, s := range report.Servers {
@@ -93,7 +93,7 @@ func TestNewLeaderUsesServerWithDiskAside(t *testing.T) {
 		time.Sleep(90 * time.Second)
 		check(t, c.admin.Admin().TransferLeadership(c.ctx, master2))
 		time.Sleep(30 * time.Second)
-		report, err := c.admin.ClusterReport(c.ctx)
+		report, err := c.admin.Admin().ClusterReport(c.ctx)
 		if check(t, err); !report.RepairsScanned || report.UnderReplicated > 0 {
 			t.Errorf("%d chunks lack replicas; the leader has scanned them: %v", report.UnderReplicated, report.RepairsScanned)
 		}

@@ -156,16 +156,16 @@ func (c *cluster) dial() (_ *client.Client, host string) {
 
 // leader returns the leader's host.
 func (c *cluster) leader() string {
-	all, err := c.admin.ListMasters(c.ctx)
+	all, err := c.admin.Admin().Masters(c.ctx)
 	check(c.t, err)
 	return hostOf(all[slices.IndexFunc(all, func(m client.MasterInfo) bool { return m.Leads })].Addr)
 }
 
 // health returns what `dfs admin health` would say.
 func (c *cluster) health() health.Verdict {
-	report, err := c.admin.ClusterReport(c.ctx)
+	report, err := c.admin.Admin().ClusterReport(c.ctx)
 	check(c.t, err)
-	masters, err := c.admin.ListMasters(c.ctx)
+	masters, err := c.admin.Admin().Masters(c.ctx)
 	check(c.t, err)
 	return health.Judge(report, masters, time.Now())
 }

@@ -51,7 +51,7 @@ func TestOverwritesBehindAFirewall(t *testing.T) {
 			if time.Since(began) > 2*time.Second {
 				slow++
 			}
-			chunks, err := cl.Chunks(c.ctx, path)
+			chunks, err := cl.Admin().Chunks(c.ctx, path)
 			if check(c.t, err); len(chunks[0].Replicas) != 3 {
 				c.t.Errorf("%s has %d replicas", path, len(chunks[0].Replicas))
 			}
@@ -85,7 +85,7 @@ func TestChunkserverReachesNoOther(t *testing.T) {
 
 func (c *cluster) wantPartitionedPairs(n int) {
 	c.t.Helper()
-	report, err := c.admin.ClusterReport(c.ctx)
+	report, err := c.admin.Admin().ClusterReport(c.ctx)
 	check(c.t, err)
 	if problems := health.Apart(report); len(problems) != n {
 		c.t.Errorf("health names %d pairs, want %d: %v", len(problems), n, problems)

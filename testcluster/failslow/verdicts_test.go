@@ -31,7 +31,7 @@ func (c *cluster) slowLink(server int, slowdown int64) {
 // link has the name of its host.
 func (c *cluster) accuses(want ...string) {
 	c.t.Helper()
-	report, err := c.admin.ClusterReport(c.ctx)
+	report, err := c.admin.Admin().ClusterReport(c.ctx)
 	check(c.t, err)
 	var got []string
 	for _, d := range report.SlowDisks {
@@ -203,7 +203,7 @@ func TestThreeServersKeepASlowOne(t *testing.T) {
 		if after := logs.verify(); after != before || len(chunks[0].Replicas) != 3 {
 			t.Errorf("the versions went from %s to %s, and a new file has %v", before, after, chunks)
 		}
-		masters, err := c.admin.ListMasters(c.ctx)
+		masters, err := c.admin.Admin().Masters(c.ctx)
 		check(t, err)
 		follower := masters[slices.IndexFunc(masters, func(m client.MasterInfo) bool { return !m.Leads })]
 		check(t, c.admin.Admin().TransferLeadership(c.ctx, follower.ID))

@@ -115,7 +115,7 @@ func hostOf(addr string) string {
 
 // roles returns the hosts of the masters.
 func (c *cluster) roles() (leader string, followers []string) {
-	all, err := c.admin.ListMasters(c.ctx)
+	all, err := c.admin.Admin().Masters(c.ctx)
 	c.check(err)
 	for _, m := range all {
 		if m.Leads {
@@ -130,7 +130,7 @@ func (c *cluster) roles() (leader string, followers []string) {
 
 // commits returns the number of entries in the Raft log.
 func (c *cluster) commits() int {
-	report, err := c.admin.ClusterReport(c.ctx)
+	report, err := c.admin.Admin().ClusterReport(c.ctx)
 	c.check(err)
 	return int(report.Index)
 }

@@ -63,7 +63,7 @@ func TestReadsWithoutFollower(t *testing.T) {
 		c.check(errors.Join(err, sparse.Close()))
 		c.populate(tree{{"d", []file{inline}}, {name: "logs"}, {name: "private"}})
 		c.check(c.admin.Chmod(c.ctx, "/private", 0o700))
-		c.check(c.admin.AllowSnapshots(c.ctx, "/d", true))
+		c.check(c.admin.Admin().AllowSnapshots(c.ctx, "/d", true))
 		_, err = c.admin.CreateSnapshot(c.ctx, "/d", "s")
 		c.check(err)
 		writer := c.dial(false) // it gets no delegation, whose recall would wait for a commit

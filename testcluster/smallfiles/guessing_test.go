@@ -312,7 +312,7 @@ func TestListingAheadKeepsOwnChanges(t *testing.T) {
 		m.inject("ChangeNames", rpc.Fault{Delay: 200 * time.Millisecond})
 		change()
 		m.wantListedAhead(others)
-		if m.client.Pending().Changes == 0 {
+		if m.client.Inodes().Pending().Changes == 0 {
 			c.t.Fatal("the change was committed before the listing")
 		}
 		for _, when := range []string{"before", "after"} {

@@ -133,7 +133,7 @@ func TestBusyDisksGetNoVerdict(t *testing.T) {
 					return stream(cl, number)
 				}
 				for ; ended.Load() < 4; time.Sleep(time.Second) {
-					if report, err := c.admin.ClusterReport(c.ctx); err != nil || len(report.SlowDisks) > 0 {
+					if report, err := c.admin.Admin().ClusterReport(c.ctx); err != nil || len(report.SlowDisks) > 0 {
 						return cmp.Or(err, fmt.Errorf("the leader accuses %+v", report.SlowDisks))
 					}
 				}
