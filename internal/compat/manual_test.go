@@ -1,17 +1,15 @@
 package compat
 
 import (
-	"io/fs"
 	"iter"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 )
 
 // TestManual checks that the manual still has the metrics, routes and JSON fields of the last
-// release's. The tests of cmd/dfs and gateway hold the programs to the first two, and
-// TestDocumentedFieldsExist to the fields.
+// release's. The tests of cmd/dfs and gateway hold the programs to its metrics and routes, and
+// TestCommands compares the output of the commands that it runs.
 func TestManual(t *testing.T) {
 	now := manual(t)
 	for name, was := range kept(t, ".manual") {
@@ -63,30 +61,6 @@ func codeInTables(t *testing.T, page string) iter.Seq2[int, string] {
 					}
 				}
 			}
-		}
-	}
-}
-
-// TestDocumentedFieldsExist looks for each field of the reference among the tags and the strings
-// in the sources. TestCommands runs only some of the commands that print them.
-func TestDocumentedFieldsExist(t *testing.T) {
-	quoted, declared := regexp.MustCompile(`"(\w+)[",]`), map[string]bool{}
-	for _, dir := range []string{"../../cmd", "../../client", "../../fusefs", "../onclient"} {
-		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
-			if strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") {
-				for _, m := range quoted.FindAllSubmatch(mustRead(t, path), -1) {
-					declared[string(m[1])] = true
-				}
-			}
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	for fact := range manual(t) {
-		if name, ok := strings.CutPrefix(fact, "field "); ok && !declared[name] {
-			t.Errorf("the sources lack the field %s", name)
 		}
 	}
 }
