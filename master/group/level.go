@@ -51,6 +51,9 @@ func (n *Node) hasLevel(want uint32) bool {
 // commonLevel returns the highest level that all masters support, including those that are down,
 // because they return with the same software. It ignores this master's record, which may be
 // outdated.
+//
+// The result is at least fsm.Floor. After a full stop, all records still have the level of the
+// former release. A master that really runs a release below the floor stops at the command.
 func commonLevel(all map[uint64]*dfsv1.MasterRecord, self uint64) uint32 {
 	highest := uint32(fsm.Level)
 	for id, r := range all {
@@ -58,7 +61,7 @@ func commonLevel(all map[uint64]*dfsv1.MasterRecord, self uint64) uint32 {
 			highest = min(highest, r.GetLevel())
 		}
 	}
-	return highest
+	return max(highest, fsm.Floor)
 }
 
 // ProposeFirst commits a command at the start of a term, before the leader value exists. Only the
