@@ -84,6 +84,9 @@ type ClusterReport struct {
 	FullestQuotas    []Quota
 
 	ClientVersions []ClientVersion // only for administrators and monitors
+	// RefusedClients names the clients from before release 0.8.0 that the leader has refused in the
+	// last ten minutes. Only administrators and monitors get it.
+	RefusedClients []string
 
 	Level int // the apply level
 
@@ -167,6 +170,7 @@ func ReportFrom(r *dfsv1.ClusterReportReply) (*ClusterReport, error) {
 	out.Classes, out.Coding, out.Policies = classReportsOf(r.GetClasses()), codingReportOf(r.GetCoding()), policyReportOf(r.GetPolicies())
 	out.Margin, out.SharedMachine = marginOf(r.GetMargin()), r.GetSharedMachine()
 	out.Load, out.Moves = clusterLoadOf(r.GetLoad()), movesOf(r.GetMoves())
+	out.RefusedClients = r.GetRefusedClients()
 	for _, c := range r.GetClientVersions() {
 		out.ClientVersions = append(out.ClientVersions, ClientVersion{Software: c.GetSoftware(), Sessions: c.GetSessions(), Examples: c.GetExamples()})
 	}

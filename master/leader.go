@@ -20,6 +20,7 @@ import (
 	"dfs/master/internal/clients"
 	"dfs/master/internal/losses"
 	"dfs/master/internal/policy"
+	"dfs/master/internal/releases"
 	"dfs/master/internal/replicaenv"
 	"dfs/master/keys"
 	"dfs/master/members"
@@ -52,6 +53,7 @@ type leader struct {
 	policies  *policy.Service
 	losses    *losses.Service
 	clients   *clients.Service
+	releases  *releases.Clients
 }
 
 // These functions select the service whose handler forward calls.
@@ -127,8 +129,11 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l.members = members.New(l.Term, m.authority, l.replicas, m.cfg.Deployment)
 	l.keys = keys.New(l.Term, m.authority, m.dir.KeySeed, m.cfg.Insecure)
 	l.authz = authz.New(l.Term, permits, l.sessions, l.keys)
+	if l.releases, err = releases.NewClients(v, l.Log); err != nil {
+		return nil, err
+	}
 	l.meta, err = meta.New(l.Term, meta.Config{
-		Replicas: l.replicas, Sessions: l.sessions, Authorizer: l.authz, Intents: m.intents, Audit: m.audit,
+		Replicas: l.replicas, Sessions: l.sessions, Authorizer: l.authz, Releases: l.releases, Intents: m.intents, Audit: m.audit,
 		SessionTTL: m.cfg.SessionTTL, Recalled: prior.Recalled, ReplicationChanged: func(id dfs.InodeID) { l.policies.ReplicationChanged(id) },
 	}, v)
 	if err == nil {
@@ -155,7 +160,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		Clocks:  l.group.ClockReport,
 		Losses:  l.losses.Count, CheckBackupDir: m.cfg.CheckBackupDir,
 
-		AccessFailure: l.access.Failure,
+		AccessFailure: l.access.Failure, RefusedClients: l.releases.Refused,
 	})
 	l.emptier = emptier.New(&jobCalls{leader: l, master: m, job: "trash"}, l.Log)
 	l.FSM.Watch(func(c fsm.Change) {

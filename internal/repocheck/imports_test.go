@@ -105,7 +105,8 @@ func mayImport() map[string][]string {
 		"master/internal/garbage":  replicaPart("master/repair"),
 		"master/internal/repairer": replicaPart("master/internal/snapdiff", "master/internal/garbage", "master/placement", "master/repair", "master/settings"),
 		"master/internal/coder":    replicaPart("master/internal/garbage", "master/internal/schema", "master/placement", "master/repair"),
-		"master/internal/reports":  replicaPart("master/internal/repairer", "master/internal/garbage", "internal/dirreport"),
+		"master/internal/reports":  replicaPart("master/internal/repairer", "master/internal/garbage", "master/internal/releases", "internal/dirreport"),
+		"master/internal/releases": {"master/fsm", "proto/…", "internal/dfs", "internal/dfserr", "internal/rpc"},
 		"master/internal/unsynced": replicaPart("master/internal/repairer", "master/internal/configs"),
 		"master/internal/clients":  {"master/fsm", "master/locks", "master/lockwait", "master/pki", "master/session", "master/term", "master/internal/schema", "proto/…", "internal/…"},
 		"master/internal/losses":   {"master/fsm", "proto/…", "internal/…"},
@@ -131,7 +132,7 @@ func mayImport() map[string][]string {
 		"master/meta": {
 			"master/term", "master/authz", "master/gc", "master/audit", "master/chunks", "master/coherence", "master/fsm", "master/intents",
 			"master/locks", "master/lockwait", "master/pki", "master/replicas", "master/session", "proto/…", "master/internal/schema", "master/internal/listing", "internal/…",
-			"master/internal/configs",
+			"master/internal/configs", "master/internal/releases",
 		},
 		"master/expiry": {"master/term", "master/meta", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
 		"master/internal/policy": {
@@ -147,7 +148,7 @@ func mayImport() map[string][]string {
 			"master/snapdir", "master/term", "master/authz", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
 			"master/repair", "master/replicas", "master/internal/repairer", "master/internal/records", "master/settings", "proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "internal/…",
 		},
-		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/access", "master/internal/rebuild", "master/internal/schema", "master/internal/flaw", "internal/…"},
+		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/access", "master/internal/rebuild", "master/internal/releases", "master/internal/schema", "master/internal/flaw", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
 		"chunkserver/store": {"internal/lru", "internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter"},

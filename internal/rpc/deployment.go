@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"strconv"
 	"strings"
 
 	"google.golang.org/grpc/metadata"
@@ -18,10 +19,11 @@ const deploymentToken = " dfs-deployment/"
 
 // userAgent returns the user agent of a pool's connections.
 func userAgent(d *dfs.Deployment) string {
+	agent := findsMasters + protocolToken + strconv.Itoa(Protocol)
 	if d == nil {
-		return findsMasters
+		return agent
 	}
-	return findsMasters + deploymentToken + string(*d)
+	return agent + deploymentToken + string(*d)
 }
 
 // CallerDeployment returns the deployment that a call names. Joining members and earlier releases

@@ -34,6 +34,7 @@ func (a *Service) ClusterReport(ctx context.Context, _ *dfsv1.ClusterReportReque
 			reply.Snapshots.Failing = nil
 		}
 	} else if err == nil {
+		reply.RefusedClients = a.cfg.RefusedClients()
 		reply.ClientVersions, err = clientVersions(v)
 	}
 	return reply, err

@@ -33,6 +33,8 @@ type Config struct {
 	CheckBackupDir func(dir string) error
 	// AccessFailure says what is wrong with the access record, or returns "".
 	AccessFailure func() string
+	// RefusedClients names the clients that were recently refused for their release.
+	RefusedClients func() []string
 	// Clocks reports on the time, for deletions at an age.
 	Clocks func(age time.Duration) *dfsv1.ClockReport
 }

@@ -12,6 +12,7 @@ import (
 	"dfs/master/fsm"
 	"dfs/master/gc"
 	"dfs/master/intents"
+	"dfs/master/internal/releases"
 	"dfs/master/lockwait"
 	"dfs/master/replicas"
 	"dfs/master/session"
@@ -25,6 +26,7 @@ type Config struct {
 	ReplicationChanged func(dfs.InodeID)
 	Sessions           *session.Table // its callback must call HandlesGone
 	Authorizer         *authz.Authorizer
+	Releases           *releases.Clients
 	Intents            *intents.Log
 	Audit              *audit.Log
 	SessionTTL         time.Duration
@@ -38,6 +40,7 @@ type Service struct {
 	replicationChanged func(dfs.InodeID)
 	sessions           *session.Table
 	authz              *authz.Authorizer
+	releases           *releases.Clients
 	intents            *intents.Log
 	audit              *audit.Log // nil if none is configured
 	gc                 *gc.Collector
@@ -60,7 +63,7 @@ type Service struct {
 // New returns the service for a term that begins at the state v.
 func New(t *term.Term, cfg Config, v *fsm.View) (*Service, error) {
 	s := &Service{
-		Term: t, replicationChanged: cfg.ReplicationChanged,
+		Term: t, replicationChanged: cfg.ReplicationChanged, releases: cfg.Releases,
 		replicas: cfg.Replicas, sessions: cfg.Sessions, authz: cfg.Authorizer, intents: cfg.Intents, audit: cfg.Audit,
 		gc: gc.New(t, cfg.Sessions), sessionTTL: cfg.SessionTTL, formerRecalledAt: cfg.Recalled, beganNs: t.Now().UnixNano(),
 	}

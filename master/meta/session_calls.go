@@ -30,6 +30,9 @@ func (s *Service) OpenSession(ctx context.Context, r *dfsv1.OpenSessionRequest) 
 	if len(r.GetClient()) > fsm.MaxClientText {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "client text of %d bytes, the limit is %d", len(r.GetClient()), fsm.MaxClientText)
 	}
+	if err := s.releases.CheckOpen(ctx, r); err != nil {
+		return nil, err
+	}
 	member := ""
 	if v := pki.PeerOf(ctx); v != nil {
 		member = v.Holder()
@@ -128,6 +131,11 @@ func (s *Service) renewSession(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRe
 		}
 		if s.Context().Err() != nil {
 			return dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", s.Addr)
+		}
+		if first {
+			if err := s.releases.CheckKeepAlive(stream.Context(), req); err != nil {
+				return err
+			}
 		}
 		id := dfs.SessionID(req.GetSession())
 		if err := s.sessions.Renew(id); err != nil {

@@ -19,6 +19,7 @@ import (
 	"dfs/master/fsm"
 	"dfs/master/internal/access"
 	"dfs/master/internal/rebuild"
+	"dfs/master/internal/releases"
 	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -117,6 +118,9 @@ func (inv *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatR
 		return err
 	}
 	if err := inv.cfg.CheckIdentity(stream.Context(), dfs.ServerID(req.GetServer())); err != nil {
+		return err
+	}
+	if err := releases.CheckChunkserver(stream.Context(), req); err != nil {
 		return err
 	}
 	sv, err := inv.register(req, pki.PeerOf(stream.Context()))

@@ -17,6 +17,7 @@ import (
 	"dfs/master/cluster"
 	"dfs/master/fsm"
 	"dfs/master/internal/fleet"
+	"dfs/master/internal/releases"
 	"dfs/master/internal/replicaenv"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -44,6 +45,9 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		return err
 	}
 	if err := errors.Join(checkBeat(first), rc.CheckCaller(ctx, hello.Server)); err != nil {
+		return err
+	}
+	if err := rc.checkRelease(ctx, hello, first); err != nil {
 		return err
 	}
 	if err := rc.checkReachable(ctx, hello); err != nil {
@@ -97,6 +101,19 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		rc.Log.Warn("chunkserver's heartbeat stream ended", "server", hello.Server.String(), "addr", hello.Addr, "error", err)
 		rc.Go(func(ctx context.Context) { rc.watchProcess(ctx, hello) })
 	}
+	return err
+}
+
+// checkRelease refuses a server whose release is too old. It then counts as down.
+func (rc *Receiver) checkRelease(ctx context.Context, h cluster.Hello, beat *dfsv1.HeartbeatRequest) error {
+	err := releases.CheckChunkserver(ctx, beat)
+	if err == nil {
+		return nil
+	}
+	if rc.refusalLogs.Allow(0, h.Server) {
+		rc.Log.Error("chunkserver rejected", "server", h.Server.String(), "addr", h.Addr, "error", err)
+	}
+	rc.Fleet.Refused(h, dfserr.Words(err))
 	return err
 }
 
@@ -361,6 +378,9 @@ func (rc *Receiver) heartbeats(
 			}
 			if err := checkBeat(r.req); err != nil {
 				return err
+			}
+			if err := releases.CheckChunkserver(ctx, r.req); err != nil {
+				return err // The report shows the refusal after the server's next attempt.
 			}
 			if err := rc.Fleet.Beat(id, reg, beatOf(r.req)); err != nil {
 				return err

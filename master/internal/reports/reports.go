@@ -74,6 +74,8 @@ type Receiver struct {
 	births      births
 	diskIndexes diskIndexes
 	reportSlots chan struct{} // holds a token for each chunk report that is being compared
+
+	refusalLogs replicaenv.Throttle // limits the log messages about servers of old releases
 }
 
 // New returns the Receiver of a term.

@@ -31,6 +31,7 @@ type member struct {
 	server                    dfs.ServerID
 	joining                   bool // it may never have had the writes
 	alive, dead               bool
+	refused                   bool   // it is down only because its release is too old
 	powerFailed, disksChanged bool   // since the file was marked and the chunk created
 	wasOnlyLate               bool   // see records.WasOnlyLate
 	returnedAt                uint64 // the index of its latest return from a power failure
@@ -66,6 +67,8 @@ func (t *Tracker) membersOf(mark fsm.Mark, r *chunks.Record) ([]member, error) {
 	members := make([]member, len(r.Replicas))
 	for i, s := range r.Replicas { // before the view: a server registers after its power failure is committed
 		members[i] = member{server: s, joining: !records.UpToDate(s, r), alive: t.Fleet.Alive(s), dead: t.Fleet.Dead(s)}
+		server, _ := t.Fleet.Lookup(s)
+		members[i].refused = server.Refusal != ""
 	}
 	v, err := t.Meta.View()
 	if err != nil {
@@ -141,8 +144,12 @@ func judge(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) outcome {
 
 // withoutAbsent returns the members that are back, if a chunk with a loss may continue without the
 // others. Two power failures end the guarantee for unsynced writes, and a machine that does not
-// boot again must not lock a database out of its synced bytes.
+// boot again must not lock a database out of its synced bytes. A refused server needs only an
+// upgrade, so the chunk waits for it.
 func withoutAbsent(c *dfsv1.UnsyncedChunk, r *chunks.Record, members []member) []member {
+	if slices.ContainsFunc(members, func(m member) bool { return m.refused && !m.joining }) {
+		return nil
+	}
 	back := slices.DeleteFunc(slices.Clone(members), func(m member) bool { return m.away() || m.joining })
 	away := slices.ContainsFunc(members, member.away)
 	mayBeSynced := !slices.ContainsFunc(back, func(m member) bool { return m.log.GetSeq() == 0 }) // the masters do not see every sync

@@ -2,6 +2,7 @@ package unsynced
 
 import (
 	"testing"
+	"time"
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
@@ -121,4 +122,28 @@ func TestRecoveryKeepsAWriteBeforeItsFence(t *testing.T) {
 		}
 		r.wantRecovery(lostToPower, 2)
 	})
+}
+
+// Two servers that are back may continue without a third that stays away. A refused one only needs
+// an upgrade, and may have all writes.
+func TestNoLossIsAcceptedWithoutARefusedServer(t *testing.T) {
+	for _, refused := range []bool{false, true} {
+		run(t, func(r *rig) {
+			r.write()
+			third := r.Server(3)
+			third.Stop()
+			for _, id := range []uint64{1, 2} {
+				r.event(&dfsv1.ServerEventCommand{Server: id, PowerFailed: true})
+			}
+			if refused {
+				r.Fleet.Refused(third.Hello(), "too old")
+			}
+			r.Sleep(time.Hour)
+			if refused {
+				r.wantRecovery(absent, writtenSeq)
+			} else {
+				r.wantRecovery(lostToPower, 1)
+			}
+		})
+	}
 }

@@ -8,7 +8,7 @@
 //     the record requires.
 //   - A loss is accepted without an administrator only in a marked chunk, and only if every server
 //     that had the writes has lost power since the file was marked, and has the same disks. A chunk
-//     with synced bytes needs only two such servers, if the others stay away.
+//     with synced bytes needs only two such servers, if the others stay away and are not refused.
 //   - While a file is being recovered, none of its chunks gets a lease.
 //
 // # Locks
