@@ -307,13 +307,13 @@ groups:
         annotations:
           summary: "The cluster has {{ $value }} masters, one of which has no vote."
           description: "Finish adding or replacing a master. 'dfs admin health' prints the command."
-      - alert: DfsPeersKnowOneMaster
+      - alert: DfsOldProgramsRefused
         expr: max(dfs_master_health_finding{finding="old-programs"}) > 0
-        for: 1h
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Some clients or chunkservers run a release that knows only one master."
-          description: "Upgrade and restart them. 'dfs admin masters' names them."
+          summary: "The masters refuse {{ $value }} clients or chunkservers from before release 0.8.0."
+          description: "Upgrade and restart them. 'dfs admin health' names them."
       - alert: DfsQuotaNearlyFull
         expr: max(dfs_master_health_finding{finding="quotas"}) > 0
         for: 5m

@@ -273,9 +273,9 @@ func Findings() []Finding {
 			"Finish adding or replacing a master. 'dfs admin health' prints the command.",
 		},
 		oldPrograms: {
-			"old-programs", Warning, "DfsPeersKnowOneMaster", "1h",
-			"Some clients or chunkservers run a release that knows only one master.",
-			"Upgrade and restart them. 'dfs admin masters' names them.",
+			"old-programs", Warning, "DfsOldProgramsRefused", "5m",
+			"The masters refuse {{ $value }} clients or chunkservers from before release 0.8.0.",
+			"Upgrade and restart them. 'dfs admin health' names them.",
 		},
 
 		quotasNearlyFull: {

@@ -77,7 +77,7 @@ func TestEveryFinding(t *testing.T) {
 		metadataLarge:      func(c *staged) { c.MetadataBytes, c.MetadataFree = 1<<30, 1<<30 },
 		auditLogMissing:    func(c *staged) { c.masters[0].AuditLog, c.masters[1].AuditLog = "on", "off" },
 		evenMasters:        func(c *staged) { c.masters = c.masters[:2] },
-		oldPrograms:        func(c *staged) { c.masters[0].Only = []string{"client ws"} },
+		oldPrograms:        func(c *staged) { c.RefusedClients = []string{`"mount" at 10.0.0.7`} },
 		quotasNearlyFull:   func(c *staged) { c.QuotasNearlyFull = 1 },
 		writesLost:         func(c *staged) { c.FilesWithLosses = 1 },
 		schedulesFailing:   func(c *staged) { c.Snapshots = &client.SnapshotReport{FailingRules: 1} },

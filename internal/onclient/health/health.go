@@ -165,6 +165,7 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	v.masters(masters)
 	v.auditLogs(masters)
 	v.encryption(r, masters)
+	v.refusedPrograms(r)
 	v.upgrade(r, masters)
 	return v
 }

@@ -28,7 +28,7 @@ func TestCommands(t *testing.T) {
 		"dead":               {func(c *cluster) { c.Servers[1].State = "dead" }, Warning, []string{restart, "dfs admin forget s2:7410"}},
 		"dead, and replaced": {func(c *cluster) { c.Servers[1].State, c.Servers[2].Addr = "dead", "s2:7410" }, Warning, []string{restart, "dfs admin forget 0000000000000002"}},
 		"dead on loopback":   {func(c *cluster) { c.Servers[1].State, c.Servers[1].Addr = "dead", "[::1]:7411" }, Warning, []string{"dfs local status", "dfs admin forget '[::1]:7411'"}},
-		"refused":            {func(c *cluster) { c.Servers[1].State, c.Servers[1].Refusal = "dead", "old" }, Warning, []string{"", restart}},
+		"refused":            {func(c *cluster) { c.Servers[1].State, c.Servers[1].Refusal = "dead", "old" }, Warning, []string{"", restart, ""}},
 		"drained":            {func(c *cluster) { c.Servers[1].State, c.Servers[1].Draining = "dead", true }, Warning, []string{"dfs admin forget s2:7410"}},
 		"apart":              {func(c *cluster) { c.Apart = [][2]client.ServerID{{1, 3}} }, Warning, []string{"nc -zv s3 7410"}},
 		"the worst first": {

@@ -93,10 +93,6 @@ func (v *Verdict) masters(all []client.MasterInfo) {
 			v.add(mastersImpaired, 1, fmt.Sprintf("master %s %s is slow or cut off: %s", m.Name, m.Addr, m.Impaired), "",
 				Step{"Check its disk, its network and its firewall. Do not stop another master until it has recovered.", list})
 		}
-		if len(m.Only) > 0 && len(all) > 1 {
-			v.add(oldPrograms, int64(len(m.Only)), onlyKnown(m, abbreviate(m.Only)), onlyKnownHint,
-				Step{"Upgrade dfs on those machines, and restart the programs. This command lists all of them.", list})
-		}
 	}
 	if len(all) > 3 {
 		v.add(evenMasters, int64(len(all)), "the cluster has a fourth master, which does not vote", ": use it to replace another master ('dfs admin masters replace')",

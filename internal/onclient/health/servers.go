@@ -157,7 +157,7 @@ func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []St
 	case what == dead:
 		return []Step{start, {"If the chunkserver is permanently lost, remove it from the cluster after its replicas have been repaired.", forget}}
 	case what == tooOld:
-		return []Step{{Text: "The cluster has snapshots or coded data that the chunkserver's release does not support. Install the masters' release on " + host + "."}, start}
+		return []Step{{Text: "The chunkserver's release is older than 0.8.0. Install the masters' release on " + host + "."}, start}
 	case what == away:
 		return []Step{see("A restarting chunkserver reconnects within a minute. If this one does not, check its log on " + host + ".")}
 	case what == manyFiles:

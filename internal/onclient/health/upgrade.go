@@ -9,8 +9,25 @@ import (
 	"dfs/internal/wording"
 )
 
+// refusedPrograms names the chunkservers and clients whose release is too old.
+func (v *Verdict) refusedPrograms(r *client.ClusterReport) {
+	var names []string
+	for _, s := range r.Servers {
+		if s.Refusal != "" {
+			names = append(names, "chunkserver "+s.Addr)
+		}
+	}
+	names = append(names, r.RefusedClients...)
+	if len(names) == 0 {
+		return
+	}
+	text := fmt.Sprintf("the masters refuse %s from before release 0.8.0 (%s)", wording.Count(len(names), "program"), abbreviate(names))
+	v.add(oldPrograms, int64(len(names)), text, ": upgrade dfs on those machines, and restart the programs",
+		Step{Text: "Upgrade dfs on those machines, and restart the programs. A client stays on this list for ten minutes after its last attempt."})
+}
+
 // upgrade notes the next step of an unfinished upgrade (docs/admin/upgrading.md). Servers of
-// different releases work together, so that is no problem.
+// neighboring releases work together, so that is no problem.
 func (v *Verdict) upgrade(r *client.ClusterReport, masters []client.MasterInfo) {
 	if len(masters) == 0 {
 		return
