@@ -13,6 +13,8 @@
 // A commit that is no release has only the first two files. It is kept for a new format: 7a4c376
 // has a storage policy and erasure-coded files.
 //
+// testdata/three-masters has clusters that were stopped for an upgrade (TestFullStop).
+//
 // testdata/mount-state has what a mount's worker leaves to its successor. The tests named
 // TestStoredMount in fusefs and cmd/dfs/internal/mount read it, because they need those packages'
 // internals.
