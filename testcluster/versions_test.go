@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
@@ -25,13 +28,17 @@ func TestReportShowsRefusedRelease(t *testing.T) {
 		}
 		w.cl.kills(w.ctx, w.t, l.servers[0])
 		time.Sleep(time.Second)
-		conn, err := w.pool.Get(w.cl.Masters()[0])
+		conn, err := grpc.NewClient("passthrough:///"+w.cl.Masters()[0], // a pool would send a protocol number
+			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(w.cl.network(ClientHost(251)).Dial))
 		w.must(err)
+		defer conn.Close()
 		stream, err := dfsv1.NewClusterClient(conn).Heartbeat(w.ctx)
 		w.must(err)
-		w.must(stream.Send(&dfsv1.HeartbeatRequest{Number: 1, Server: uint64(l.id(0)), Addr: reported().Addr, Incarnation: 1, Software: "0.4.0"}))
+		w.must(stream.Send(&dfsv1.HeartbeatRequest{
+			Number: 1, Server: uint64(l.id(0)), Addr: reported().Addr, Incarnation: 1, Software: "0.4.0", Disks: []*dfsv1.DiskUsage{{Dir: "/d"}},
+		}))
 		_, err = stream.Recv()
-		if s := reported(); !strings.HasSuffix(s.Refusal, "upgrade it") || s.Software != "0.4.0" {
+		if s := reported(); !strings.Contains(s.Refusal, "upgrade dfs") || s.Software != "0.4.0" {
 			w.t.Errorf("after the error %v, the report has %+v", err, s)
 		}
 		if w.cl.starts(w.ctx, w.t, l.servers[0]); reported().Refusal != "" {
