@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"dfs/chunkserver/store"
-	"dfs/internal/dfs"
 	"dfs/internal/vfs/vfstest"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -62,7 +61,7 @@ func TestRestartWaitsUntilNoDiskHangs(t *testing.T) {
 	})
 }
 
-// A leader that took the replica for read-only would adopt a copy that lacks its later writes.
+// The report lists the replica as read-only, but Stat says that it may take writes again.
 func TestReportOfReplicaThatIsSetAside(t *testing.T) {
 	withTwoDisks(t, nil, func(w *world, disks map[string]*vfstest.HardDisk) {
 		m, nd := w.master, w.nodes[0]
@@ -72,17 +71,15 @@ func TestReportOfReplicaThatIsSetAside(t *testing.T) {
 		}
 		disks[rep.Disk()].Hang(vfstest.OpSync)
 		time.Sleep(store.AsideAfter + 2*diskProbeInterval)
-		for _, level := range []uint32{dfs.LevelPartialRounds - 1, dfs.LevelPartialRounds} {
-			m.mu.Lock()
-			m.level, m.askAlways = level, true
-			m.mu.Unlock()
-			time.Sleep(3 * testInterval)
-			m.mu.Lock()
-			if slices.Contains(m.readOnly, testChunk) != (level == dfs.LevelPartialRounds) {
-				w.t.Errorf("a leader of level %d hears that the chunks %v are read-only", level, m.readOnly)
-			}
-			m.mu.Unlock()
+		m.mu.Lock()
+		m.askAlways = true
+		m.mu.Unlock()
+		time.Sleep(3 * testInterval)
+		m.mu.Lock()
+		if !slices.Contains(m.readOnly, testChunk) {
+			w.t.Errorf("the leader hears that the chunks %v are read-only", m.readOnly)
 		}
+		m.mu.Unlock()
 		if reply, err := w.client(nd).Stat(w.ctx, &dfsv1.ChunkStatRequest{Chunk: testChunk}); !reply.GetReplica().GetDiskWritable() || !reply.GetReplica().GetDiskHung() {
 			w.t.Errorf("the replica does not count as writable and hung: %v, %v", reply, err)
 		}

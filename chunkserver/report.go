@@ -70,12 +70,9 @@ func (s *Server) sendReport(ctx context.Context, addr string) error {
 	s.awaitAbandonedConversions(ctx)
 	round := s.store().GarbageRound()
 	stale, readOnly := s.store().SuspectReplicas()
-	// A leader below this level would assume that these replicas can never take another write.
-	if s.verdicts.last.Load().GetSupportedLevel() >= dfs.LevelPartialRounds {
-		readOnly = append(readOnly, s.store().OnDisksAside()...)
-		slices.Sort(readOnly)
-		readOnly = slices.Compact(readOnly)
-	}
+	readOnly = append(readOnly, s.store().OnDisksAside()...)
+	slices.Sort(readOnly)
+	readOnly = slices.Compact(readOnly)
 	chunks, discarded := s.store().Chunks(), s.store().Discarded()
 	for part := range slices.Chunk(chunks, reportBatch) {
 		r := s.chunkReport(part)

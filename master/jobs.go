@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/master/fsm"
 	"dfs/master/meta"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -23,9 +22,6 @@ type jobCalls struct {
 }
 
 func (c *jobCalls) TrashInterval() time.Duration {
-	if c.Level < fsm.LevelGateway { // some masters cannot confine a request to a directory
-		return 0
-	}
 	return c.replicas.Settings().TrashInterval
 }
 

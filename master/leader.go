@@ -185,10 +185,8 @@ func (l *leader) run() {
 	l.Go(l.keys.Run)
 	l.Go(l.access.Run)
 	l.Go(l.emptier.Run)
-	if l.Level >= fsm.LevelExpiry {
-		l.Go(l.expiry.Run)
-		l.Go(l.expiry.RunUploads)
-	}
+	l.Go(l.expiry.Run)
+	l.Go(l.expiry.RunUploads)
 	<-l.Context().Done()
 }
 

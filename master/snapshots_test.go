@@ -7,7 +7,6 @@ import (
 	pathpkg "path"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"dfs/internal/bubble"
@@ -149,22 +148,6 @@ func TestLargeDiffsRunOneAtATime(t *testing.T) {
 		}
 		if changes, took := read("empty"); changes != files+3 || took < 30*time.Second {
 			t.Errorf("the second large diff has %d changes and took %v", changes, took)
-		}
-	})
-}
-
-// An older master would stop at a command that has the flag.
-func TestHistoryWaitsForItsLevel(t *testing.T) {
-	suite.NoRace(t) // It changes the level of a running term.
-	inBubble(t, func(t *testing.T, w *world) {
-		synctest.Wait()
-		w.m.leader.Load().Level = dfs.LevelHistory - 1
-		r := &dfsv1.ScheduleSnapshotsRequest{Caller: &dfsv1.Caller{}, Ref: path("/"), EveryNs: int64(time.Hour), Keep: 1, History: true}
-		_, err := w.client.ScheduleSnapshots(w.ctx(), r)
-		wantErr(t, "history", err, dfserr.ErrUnsupported)
-		r.History = false
-		if _, err := w.client.ScheduleSnapshots(w.ctx(), r); err != nil {
-			t.Errorf("an ordinary schedule: %v", err)
 		}
 	})
 }

@@ -15,9 +15,6 @@ import (
 
 // SetQuota sets or clears a directory's limits.
 func (a *Service) SetQuota(ctx context.Context, r *dfsv1.SetQuotaRequest) (*dfsv1.SetQuotaReply, error) {
-	if a.Level < fsm.LevelQuotas {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support quotas: upgrade them, and then run 'dfs admin masters lead'")
-	}
 	caller := fsm.CallerOf(r.GetCaller())
 	provisioner := pki.PeerOf(ctx).IsProvisioner()
 	if caller.Within != "" && !provisioner || pki.IsOrdinary(r.GetCaller()) {

@@ -100,9 +100,6 @@ func (a *Service) revertChunk(ctx context.Context, id dfs.ChunkID, index int64, 
 }
 
 func (a *Service) giveUp(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.RevertReply, error) {
-	if a.Level < fsm.LevelGiveUp {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "some masters cannot give up a chunk: upgrade them")
-	}
 	if _, err := a.ReadBarrier(ctx); err != nil {
 		return nil, err
 	}

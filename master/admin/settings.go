@@ -88,9 +88,6 @@ func (a *Service) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) 
 	if wrong != nil {
 		return &dfsv1.SetSettingsReply{Refusal: wrong.Error()}, nil
 	}
-	if what := unsupportedSetting(changes, a.Level); what != "" {
-		return &dfsv1.SetSettingsReply{Refusal: what + ": upgrade them, and then run 'dfs admin masters lead'"}, nil
-	}
 	cmd := changes.Command()
 	if cmd == nil {
 		return &dfsv1.SetSettingsReply{}, nil
@@ -112,18 +109,4 @@ func (a *Service) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) 
 			"value", settings.Display(next.GetValue()), "previous", settings.Display(records[name].GetValue()), "by", by)
 	}
 	return &dfsv1.SetSettingsReply{}, nil
-}
-
-// unsupportedSetting describes a change that a leader of an earlier release would ignore, if the
-// apply level still admits one. Otherwise it returns "".
-func unsupportedSetting(changes settings.Records, level uint32) string {
-	switch set, _ := changes.Values(settings.Values{}); {
-	case set.TrashInterval > 0 && level < fsm.LevelQuotas: // dfs rm would delete what users expect in the trash
-		return "trash_interval: some masters do not support the trash"
-	case set.ManualSafeMode() && level < fsm.LevelQuotas:
-		return "safe_mode: some masters do not support manual safe mode"
-	case changes.BackupRecipients().Encrypts() && level < fsm.LevelEncryptedBackups:
-		return "backup_recipients: some masters cannot encrypt backups"
-	}
-	return ""
 }

@@ -15,9 +15,6 @@ const usedEvery = 20 * time.Second
 
 // Run records the chunkservers' disk usage once a day.
 func (a *Service) Run(ctx context.Context) {
-	if a.Level < fsm.LevelGateway {
-		return
-	}
 	tick := time.NewTicker(usedEvery)
 	defer tick.Stop()
 	for {

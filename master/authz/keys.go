@@ -24,7 +24,7 @@ func (az *Authorizer) applyKeyLimits(ctx context.Context, req any) (err error) {
 }
 
 func (az *Authorizer) applyKeyLimit(ctx context.Context, req any, c *dfsv1.Caller) error {
-	if err := cmp.Or(keys.CheckGateway(ctx), az.keys.CheckLevel()); err != nil {
+	if err := keys.CheckGateway(ctx); err != nil {
 		return err
 	}
 	if _, behind := req.(*dfsv1.ChangeNamesRequest); behind {

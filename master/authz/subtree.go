@@ -10,7 +10,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/method"
 	"dfs/internal/namespace"
-	"dfs/master/fsm"
 	"dfs/master/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -49,11 +48,8 @@ func (az *Authorizer) narrow(c *dfsv1.Caller, limit string) error {
 		return err
 	}
 	both, ok := dfs.Narrower(own, limit)
-	switch {
-	case !ok:
+	if !ok {
 		return dfserr.Errorf(dfserr.ErrOutside, "access is limited to both %q and %q, which do not overlap", limit, own)
-	case both != "" && az.Level < fsm.LevelGateway:
-		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support limiting access to a directory: upgrade them, and then run 'dfs admin masters lead'")
 	}
 	c.Within = []byte(both)
 	return nil

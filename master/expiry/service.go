@@ -102,9 +102,6 @@ func (s *Service) lastPass(dir dfs.InodeID, rule *dfsv1.ExpiryRecord) outcome {
 
 // SetExpiry sets, removes or resumes a directory's rule.
 func (s *Service) SetExpiry(ctx context.Context, r *dfsv1.SetExpiryRequest) (*dfsv1.SetExpiryReply, error) {
-	if s.Level < fsm.LevelExpiry {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support expiry: upgrade them, and then run 'dfs admin masters lead'")
-	}
 	h := r.GetHeader()
 	if err := cmp.Or(meta.CheckHeader(h), checkClauses(r.GetClauses())); err != nil {
 		return nil, err
@@ -113,8 +110,6 @@ func (s *Service) SetExpiry(ctx context.Context, r *dfsv1.SetExpiryRequest) (*df
 	switch sets := len(r.GetClauses()) > 0; {
 	case len(r.GetRef().GetPath()) > dfs.PathMax:
 		return nil, dfserr.Errorf(dfserr.ErrNameTooLong, "the path has more than %d bytes", dfs.PathMax)
-	case s.Level < fsm.LevelLosses && slices.ContainsFunc(r.GetClauses(), func(c *dfsv1.ExpiryClause) bool { return c.GetAbortUploadsNs() != 0 }):
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "some masters cannot abort uploads by a rule: upgrade them, and then run 'dfs admin masters lead'")
 	case sets && r.GetResume():
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a request cannot both set and resume a rule")
 	case dfs.CheckName(r.GetHome()) != nil && (sets || len(r.GetHome()) > 0):

@@ -32,33 +32,6 @@ func Encode(cmd *dfsv1.Command) ([]byte, error) {
 	return b, nil
 }
 
-// Stamp ties a command to the Raft term in which it is proposed, if the apply level permits that.
-// It also clears the fields of a client's request at which a master of that level would stop.
-func Stamp(cmd *dfsv1.Command, level uint32, term uint64) {
-	if level >= LevelTerms {
-		cmd.Term = term
-	}
-	if level >= LevelPowerFailures {
-		return
-	}
-	if add := cmd.GetAddChunk(); add != nil {
-		add.Appended, add.AppendedVersion = 0, 0
-	}
-	fitCounts(cmd.GetCommitLength(), level)
-	for _, c := range cmd.GetChangeNames().GetChanges() {
-		fitCounts(c.GetCommit(), level)
-	}
-}
-
-// fitCounts is the part of Stamp for the counts of a writer, below LevelPowerFailures.
-func fitCounts(r *dfsv1.CommitLengthRequest, level uint32) {
-	for _, c := range r.GetCounts() {
-		if c.SyncedSeq, c.Lost = 0, false; level < LevelLosses {
-			c.RequiredSeq = 0
-		}
-	}
-}
-
 // applyEntry applies one entry. An error stops the replica.
 func (f *FSM) applyEntry(index dfs.Index, term uint64, data []byte) (*dfsv1.Result, error) {
 	cmd := &dfsv1.Command{}

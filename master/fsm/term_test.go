@@ -16,7 +16,7 @@ func TestCommandOfAnEndedTerm(t *testing.T) {
 	mkdir := func(proposedIn, storedIn uint64) error {
 		cmd := createCmd("/", "d", 0o040755)
 		cmd.Header.Session, cmd.Header.Seq, cmd.TimeNs = session, 1, 1e18
-		Stamp(cmd, Level, proposedIn)
+		cmd.Term = proposedIn
 		l := m.entry(cmd)
 		l.Term = storedIn
 		res, ok := m.fsm.Apply(l).(*dfsv1.Result)
@@ -38,12 +38,4 @@ func TestCommandOfAnEndedTerm(t *testing.T) {
 		t.Errorf("the retry: %v", err)
 	}
 	m.attr("/d")
-}
-
-// Masters of earlier releases stop at a field that they do not know.
-func TestNoStampBelowItsLevel(t *testing.T) {
-	cmd := &dfsv1.Command{}
-	if Stamp(cmd, LevelTerms-1, 7); cmd.GetTerm() != 0 {
-		t.Errorf("the command is stamped with term %d", cmd.GetTerm())
-	}
 }

@@ -11,7 +11,6 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/master/cluster"
-	"dfs/master/fsm"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -77,7 +76,7 @@ func (l *Leader) expectClocks() error {
 	}
 	servers, own := map[string]string{}, l.self.PublicAddr()
 	for id, r := range masters {
-		if id != l.ID && !r.GetRemoved() && r.GetLevel() >= fsm.LevelLosses { // earlier releases send no time
+		if id != l.ID && !r.GetRemoved() {
 			servers["master "+FormatID(id)] = voterOf(r.GetAddr(), own)
 		}
 	}

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"cmp"
 	"context"
 
 	"dfs/internal/dfserr"
@@ -37,17 +36,6 @@ func (n *Node) ensureLevel(ctx context.Context) error {
 	return nil
 }
 
-// hasLevel reports whether this master's state is known to have reached an apply level.
-func (n *Node) hasLevel(want uint32) bool {
-	v, err := n.FSM.View()
-	if err != nil {
-		return false
-	}
-	defer v.Close()
-	level, err := v.Level()
-	return err == nil && level >= want
-}
-
 // commonLevel returns the highest level that all masters support, including those that are down,
 // because they return with the same software. It ignores this master's record, which may be
 // outdated.
@@ -68,19 +56,17 @@ func (n *Node) ProposeFirst(ctx context.Context, cmd *dfsv1.Command) error {
 	if err != nil {
 		return err
 	}
-	level, err := v.Level()
-	latest, clockErr := v.Clock()
+	latest, err := v.Clock()
 	v.Close()
-	err = cmp.Or(err, clockErr)
 	if err != nil {
 		return err
 	}
 	now := term.NewClock(n.Clocks.Now, latest)
 	cmd.TimeNs = now.Now().UnixNano()
-	n.Clocks.Stamp(cmd, level)
-	cmd.TimeUnconfirmed = level >= fsm.LevelLosses // the timekeeper does not know yet whether it is alone
+	n.Clocks.Stamp(cmd)
+	cmd.TimeUnconfirmed = true // the timekeeper does not know yet whether it is alone
 	number := n.raft.LeaderTerm()
-	fsm.Stamp(cmd, level, number)
+	cmd.Term = number
 	b, err := fsm.Encode(cmd)
 	if err != nil {
 		return err

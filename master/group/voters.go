@@ -56,7 +56,7 @@ func (n *Node) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 	if !n.IsSingleMaster() {
 		r.Only = n.legacy.summary()
 	}
-	if at := n.Dir.RemoteBackupAt(); at.Unix() > 0 && n.hasLevel(fsm.LevelPowerFailures) {
+	if at := n.Dir.RemoteBackupAt(); at.Unix() > 0 {
 		r.RemoteBackupNs = at.UnixNano()
 	}
 	return r

@@ -62,7 +62,7 @@ func (u keyUser) sees(k Key) bool {
 
 // MakeKey creates a key, a token or a sign-in code.
 func (s *Service) MakeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.MakeKeyReply, error) {
-	if err := cmp.Or(s.CheckLevel(), checkKeyRequest(r), s.Clocks.CheckVoted()); err != nil {
+	if err := cmp.Or(checkKeyRequest(r), s.Clocks.CheckVoted()); err != nil {
 		return nil, err
 	}
 	s.awaitGateways(ctx)

@@ -22,9 +22,6 @@ func wantsChild(r *dfsv1.MakeKeyRequest) bool {
 // newChild returns the record of a child key, with its parent's expiry. The child keeps the
 // parent's machine, so that it shares that machine's later limits and its end.
 func (s *Service) newChild(ctx context.Context, v *fsm.View, r *dfsv1.MakeKeyRequest) (*dfsv1.KeyRecord, error) {
-	if s.Level < fsm.LevelChildKeys {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support child keys: upgrade them, and then run 'dfs admin masters lead'")
-	}
 	parent, refusal, err := s.verifyKey(ctx, v, r.GetOf(), r.GetSecret())
 	switch {
 	case err != nil:

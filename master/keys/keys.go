@@ -184,11 +184,3 @@ func (s *Service) forgetEndedKeys(ctx context.Context) error {
 	}
 	return err
 }
-
-// CheckLevel returns ErrUnsupported unless all masters support keys.
-func (s *Service) CheckLevel() error {
-	if s.Level < fsm.LevelGateway {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support keys: upgrade them, and then run 'dfs admin masters lead'")
-	}
-	return nil
-}

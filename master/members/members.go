@@ -227,13 +227,10 @@ type TokenOptions struct {
 }
 
 // checkProvisioning returns an error if Provisioner or NamePrefix does not suit the other options.
-func (o TokenOptions) checkProvisioning(level uint32) error {
+func (o TokenOptions) checkProvisioning() error {
 	bad := func(format string, args ...any) error { return dfserr.Errorf(dfserr.ErrInvalid, format, args...) }
 	switch u := o.Users; {
 	case !o.Provisioner && o.NamePrefix == "":
-	case level < fsm.LevelProvisioners:
-		return dfserr.Errorf(dfserr.ErrUnsupported,
-			"some masters do not support provisioners or name prefixes: upgrade them, and then run 'dfs admin masters lead'")
 	case o.Role != auth.Client:
 		return bad("only a client token can be for a provisioner, or have a name prefix")
 	case o.NamePrefix != "" && (o.Name != "" || o.Provisioner || o.KeepKeys):
@@ -265,13 +262,6 @@ func (s *Service) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, er
 		return bad("a %s is identified by its id, so its token takes no name", role)
 	case role != auth.Client && (o.Users.Limited() || o.Users.Gateway):
 		return bad("a token for a %s cannot be limited to users, to reading or to a directory, or be for a gateway: only a client token can", role)
-	case (o.Users.Path != "" || o.Users.Gateway) && s.Level < fsm.LevelGateway:
-		return auth.Token{}, dfserr.Errorf(dfserr.ErrUnsupported,
-			"some masters do not support gateways or clients that are limited to a directory: upgrade them, and then run 'dfs admin masters lead'")
-	case o.KeepKeys && s.Level < fsm.LevelKeeping:
-		return auth.Token{}, dfserr.Errorf(dfserr.ErrUnsupported, "some masters cannot keep keys across a login: upgrade them, and then run 'dfs admin masters lead'")
-	case o.Mirror && s.Level < fsm.LevelMirrors:
-		return auth.Token{}, dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support mirrors: upgrade them, and then run 'dfs admin masters lead'")
 	case o.Mirror && (!o.Users.Everybody() || !o.Users.ReadOnly || o.Users.Gateway || o.NamePrefix != ""):
 		return bad("a mirror login is one client with read-only root access, and cannot be a gateway: use --root and --read-only")
 	case o.Users.Gateway && o.Users.Groups != nil:
@@ -280,7 +270,7 @@ func (s *Service) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, er
 		return bad("token for %d members named %s: each would replace the previous one; create a token with a different name for each, or one with a name prefix",
 			joins, name)
 	}
-	if err := cmp.Or(o.checkProvisioning(s.Level), s.Clocks.CheckVoted()); err != nil {
+	if err := cmp.Or(o.checkProvisioning(), s.Clocks.CheckVoted()); err != nil {
 		return auth.Token{}, err
 	}
 	if !role.Numbered() {

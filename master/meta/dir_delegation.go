@@ -269,7 +269,7 @@ func (s *Service) proposeChanges(ctx context.Context, h *dfsv1.MutationHeader, r
 	}
 	res, err := propose(h, r)
 	unnumbered := func(c *dfsv1.NameChange) bool { return c.GetNumber() == 0 }
-	if !errors.Is(err, dfserr.ErrTooBig) || s.Level < fsm.LevelQuotas || slices.ContainsFunc(r.GetChanges(), unnumbered) {
+	if !errors.Is(err, dfserr.ErrTooBig) || slices.ContainsFunc(r.GetChanges(), unnumbered) {
 		return res, err
 	}
 	parts := &dfsv1.Result{}

@@ -375,11 +375,9 @@ func (s *Service) CommitLength(ctx context.Context, r *dfsv1.CommitLengthRequest
 	if s.datesDiscardedWrites(r) {
 		r.Modified = false
 	}
-	if s.Level >= fsm.LevelLosses {
-		cmd.OthersWrite = s.expectsOtherWriters(session, id)
-		cmd.NotSoleWriter = s.sessions.SoleWriter(id) != session
-		s.coverDeadWriters(cmd)
-	}
+	cmd.OthersWrite = s.expectsOtherWriters(session, id)
+	cmd.NotSoleWriter = s.sessions.SoleWriter(id) != session
+	s.coverDeadWriters(cmd)
 	res, err := s.watchingWrites(ctx, fsm.SetsCloseTime(r), s.proposeUnnaming, cmd)
 	if err != nil {
 		return nil, err

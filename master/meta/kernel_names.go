@@ -6,7 +6,6 @@ import (
 
 	"dfs/internal/async"
 	"dfs/internal/dfs"
-	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -18,9 +17,6 @@ import (
 // so by then the name has expired anyway.
 const forgetNameTimeout = dfs.NameValid * 3 / 2
 
-// asksNames reports whether all masters, and so any future leader, follow this protocol.
-func (s *Service) asksNames() bool { return s.Level >= fsm.LevelNames }
-
 // mayUnname reports whether a command may remove or rename a directory.
 func mayUnname(cmd *dfsv1.Command) bool {
 	if r := cmd.GetRemove(); r != nil {
@@ -31,7 +27,7 @@ func mayUnname(cmd *dfsv1.Command) bool {
 
 // proposeUnnaming is Propose for a command that may remove or rename.
 func (s *Service) proposeUnnaming(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error) {
-	if !s.asksNames() || !mayUnname(cmd) {
+	if !mayUnname(cmd) {
 		return s.Propose(ctx, cmd)
 	}
 	cmd.Unnamed = &dfsv1.Directories{}

@@ -23,7 +23,7 @@ import (
 
 // syncReplacement prepares a command that has one rename.
 func (s *Service) syncReplacement(ctx context.Context, cmd *dfsv1.Command, r *dfsv1.RenameRequest) error {
-	if r.GetNoReplace() || s.Level < fsm.LevelPowerFailures {
+	if r.GetNoReplace() {
 		return nil
 	}
 	from, to := entryOf(r.GetOldParent(), r.GetOldName()), entryOf(r.GetNewParent(), r.GetNewName())

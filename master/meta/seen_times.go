@@ -8,7 +8,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
-	"dfs/master/fsm"
 	"dfs/master/internal/listing"
 	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -20,7 +19,7 @@ import (
 // showTime updates the times in attributes that have been through completeAttr, which has waited
 // for other sessions' write-back.
 func (s *Service) showTime(ctx context.Context, a *dfsv1.Attr) {
-	if !a.GetTailOpen() || a.GetLength() == 0 || s.Level < fsm.LevelLosses {
+	if !a.GetTailOpen() || a.GetLength() == 0 {
 		return
 	}
 	id := dfs.InodeID(a.GetInode())
@@ -66,9 +65,6 @@ func (s *Service) othersMayHaveWritten(caller dfs.SessionID, id dfs.InodeID, n *
 
 // UnrecordedFiles returns the files that the leader knows may have writes since their stored time.
 func (s *Service) UnrecordedFiles() []dfs.InodeID {
-	if s.Level < fsm.LevelLosses {
-		return nil
-	}
 	files := append(s.sessions.Written(), s.openTails.all()...)
 	slices.Sort(files)
 	return slices.DeleteFunc(slices.Compact(files), func(id dfs.InodeID) bool {
@@ -89,7 +85,7 @@ func (s *Service) expectWrites(id dfs.InodeID) {
 // next leader must know that, in case the writer dies with this one.
 func (s *Service) reopens(id dfs.InodeID) bool {
 	n, err := s.Inode(id)
-	return err == nil && n.TailOpen && !n.Unclosed && s.Level >= fsm.LevelLosses && s.sessions.Writers(id) > 0
+	return err == nil && n.TailOpen && !n.Unclosed && s.sessions.Writers(id) > 0
 }
 
 // expectsOtherWriters reports whether a file stays Inode.Unclosed when a session closes it. Until

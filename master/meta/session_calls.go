@@ -80,7 +80,7 @@ func (s *Service) OpenOwnSession(ctx context.Context, job string) (dfs.SessionID
 func (s *Service) CloseSession(ctx context.Context, r *dfsv1.CloseSessionRequest) (*dfsv1.CloseSessionReply, error) {
 	ctx, release := s.Detach(ctx) // with very many locks, this outlasts the call's deadline
 	defer release()
-	if r.GetHeir() != 0 && s.Level >= fsm.LevelHeirs {
+	if r.GetHeir() != 0 {
 		return s.handOver(ctx, r)
 	}
 	index, err := s.endSession(ctx, dfs.SessionID(r.GetSession()), false)
@@ -182,7 +182,7 @@ func (s *Service) renewSession(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRe
 		sessions, _ := s.sessions.Counts()
 		reply := &dfsv1.KeepAliveReply{
 			TtlMs: s.sessionTTL.Milliseconds(), RenewSlowly: sessions > dfs.ManySessions,
-			Number: req.GetNumber(), Refused: refused, Revoked: s.existing(refused), TimeNs: s.Now().UnixNano(), AsksNames: s.asksNames(),
+			Number: req.GetNumber(), Refused: refused, Revoked: s.existing(refused), TimeNs: s.Now().UnixNano(), AsksNames: true,
 			PowerFailedAt: s.replicas.PowerFailedAt(), Speculates: true,
 			Witnesses: s.Level >= fsm.LevelWitnesses && s.MultiMaster.Load() && !pki.PeerOf(stream.Context()).IsLocal(),
 		}

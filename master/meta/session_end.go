@@ -137,10 +137,7 @@ func (s *Service) endSession(ctx context.Context, id dfs.SessionID, expired bool
 	if err := s.gc.RecordKept(ctx, orphans[fitting:], 1); err != nil {
 		return 0, err
 	}
-	cmd := &dfsv1.EndSessionCommand{Session: uint64(id)}
-	if s.Level >= fsm.LevelKeptOrphans {
-		cmd.Keep = dfs.Recast[uint64](orphans[:fitting])
-	}
+	cmd := &dfsv1.EndSessionCommand{Session: uint64(id), Keep: dfs.Recast[uint64](orphans[:fitting])}
 	res, err := s.proposeAll(ctx, &dfsv1.Command{Op: &dfsv1.Command_EndSession{EndSession: cmd}})
 	if err != nil {
 		return 0, err

@@ -60,7 +60,8 @@ func (s *Service) countNames(ctx context.Context) {
 		return
 	}
 	counted, err := v.Counted()
-	if v.Close(); counted || err != nil || s.Level < fsm.LevelQuotas {
+	v.Close()
+	if counted || err != nil {
 		return
 	}
 	began := time.Now()

@@ -37,7 +37,7 @@ func (s *Service) watchingWrites(
 	ctx context.Context, sets bool, propose func(context.Context, *dfsv1.Command) (*dfsv1.Result, error), cmd *dfsv1.Command,
 ) (*dfsv1.Result, error) {
 	// A chunkserver without snapshots knows no read-only leases.
-	if !sets || s.Level < fsm.LevelTimes || s.replicas.Fleet.CheckSnapshotSupport() != nil {
+	if !sets || s.replicas.Fleet.CheckSnapshotSupport() != nil {
 		return propose(ctx, cmd)
 	}
 	ctx, release := s.Detach(ctx) // if it stopped halfway, later writes would go unnoticed
@@ -110,7 +110,7 @@ func (r *tailFates) of(id dfs.InodeID) tailFate {
 // have left writes unrecorded. An open tail alone is no evidence of that: a close can leave it
 // open, and a restore opens all.
 func (s *Service) abandoned(id dfs.InodeID) bool {
-	if s.Level < fsm.LevelTimes || s.sessions.Writers(id) > 0 || !s.sessions.AllAnnounced() {
+	if s.sessions.Writers(id) > 0 || !s.sessions.AllAnnounced() {
 		return false
 	}
 	if fate := s.fates.of(id); fate != fateUnknown {

@@ -25,7 +25,7 @@ const (
 // last removed one. Other sessions get no leases on them until done is called.
 func (s *Service) offerTree(cmd *dfsv1.Command, last *dfsv1.Removed) (done func()) {
 	h := cmd.GetHeader()
-	if last == nil || !h.GetNames() || s.Level < fsm.LevelNames {
+	if last == nil || !h.GetNames() {
 		return func() {}
 	}
 	v, err := s.View()

@@ -13,7 +13,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
-	"dfs/master/fsm"
 	"dfs/master/internal/chunkcalls"
 	"dfs/master/internal/configs"
 	"dfs/master/internal/flaw"
@@ -158,9 +157,6 @@ func (rs *Replicas) revertToEmpty(ctx context.Context, id dfs.ChunkID, r chunks.
 	}
 	if !o.Named && rs.Fleet.AwaitsDisk(&r) {
 		return nil, "its data may be on a disk that is not mounted or has failed. Bring that disk back. If it will not return, revert the file by its name", nil
-	}
-	if rs.Level < fsm.LevelPowerFailures {
-		return nil, "no chunkserver has a replica of it. To accept that, finish the upgrade as 'dfs admin health' says, and try again", nil
 	}
 	servers := rs.withoutLog(&r, all)
 	if len(servers) == 0 {

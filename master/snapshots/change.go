@@ -147,9 +147,6 @@ func (s *Service) ScheduleSnapshots(ctx context.Context, r *dfsv1.ScheduleSnapsh
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "the interval of a schedule must be a positive number of whole seconds, not %v", every)
 	}
 	dir, err := s.dirToSetUp(ctx, r.GetCaller(), r.GetRef())
-	if err == nil && r.GetHistory() && s.Level < fsm.LevelHistory {
-		err = dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support history: upgrade them, and then run 'dfs admin masters lead'")
-	}
 	if err == nil && r.GetKeep() > 0 {
 		err = s.replicas.Fleet.CheckSnapshotSupport()
 	}
@@ -168,9 +165,6 @@ func (s *Service) ScheduleSnapshots(ctx context.Context, r *dfsv1.ScheduleSnapsh
 
 // dirToSetUp resolves a directory whose settings an administrator changes.
 func (s *Service) dirToSetUp(ctx context.Context, c *dfsv1.Caller, ref *dfsv1.Ref) (dfs.InodeID, error) {
-	if err := s.checkLevel(); err != nil {
-		return 0, err
-	}
 	if !pki.IsAdmin(ctx, c) {
 		return 0, dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can allow or schedule snapshots")
 	}

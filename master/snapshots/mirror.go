@@ -63,14 +63,10 @@ func (s *Service) ChangeMirror(ctx context.Context, r *dfsv1.ChangeMirrorRequest
 
 func (s *Service) checkStep(ctx context.Context, c *dfsv1.Caller, step *dfsv1.MirrorStep) error {
 	switch kind := step.GetKind(); {
-	case s.Level < fsm.LevelMirrors:
-		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support mirrors: upgrade them, and then run 'dfs admin masters lead'")
 	case !pki.IsAdmin(ctx, c):
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can change a mirror")
 	case kind < dfsv1.MirrorStep_ADD || kind > dfsv1.MirrorStep_REMOVE:
 		return dfserr.Errorf(dfserr.ErrUnsupported, "step %d of a mirror", kind)
-	case s.Level < fsm.LevelPartialRounds && (step.GetPartial() != nil || step.GetKnowsPartial() || kind == dfsv1.MirrorStep_PROMOTE && step.GetReason() != ""):
-		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support partial rounds")
 	case proto.Size(step.GetPartial()) > maxPartialBytes:
 		return dfserr.Errorf(dfserr.ErrTooBig, "too many entries are outdated: their list exceeds %d bytes", maxPartialBytes)
 	case proto.Size(step)-proto.Size(step.GetPartial()) > maxStepBytes:

@@ -21,12 +21,8 @@ import (
 // oldMirrorSnapshot is the age at which health warns of a snapshot that waits for another cluster.
 const oldMirrorSnapshot = 7 * 24 * time.Hour
 
-// ListMirrors describes one directory's mirror, or all. A run begins with this call at its source,
-// so it fails while an earlier release could lead, whose diffs lack the old names of hard links.
+// ListMirrors describes one directory's mirror, or all.
 func (s *Service) ListMirrors(ctx context.Context, r *dfsv1.ListMirrorsRequest) (*dfsv1.ListMirrorsReply, error) {
-	if s.Level < fsm.LevelMirrors {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support mirrors")
-	}
 	v, err := s.Read(ctx, 0)
 	if err != nil {
 		return nil, err

@@ -211,7 +211,7 @@ func (s *Service) deleteScheduled(ctx context.Context, snapshots []fsm.Snapshot)
 	for _, old := range snapshots {
 		dir := &dfsv1.Ref{Inode: uint64(old.Dir())}
 		cmd := deletion(old.Index)
-		cmd.GetDeleteSnapshot().Scheduled = s.Level >= fsm.LevelKeeping
+		cmd.GetDeleteSnapshot().Scheduled = true
 		if _, err := s.Propose(ctx, cmd); err == nil {
 			s.audit(ctx, &dfsv1.DeleteSnapshotRequest{Header: asRoot(), Ref: dir, Name: old.GetName()}, &dfsv1.DeleteSnapshotReply{})
 		} else if !errors.Is(err, dfserr.ErrNotExist) {

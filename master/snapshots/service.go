@@ -71,20 +71,13 @@ func (s *Service) Start() {
 	s.Go(s.trimHistory)
 }
 
-func (s *Service) checkLevel() error {
-	if s.Level < fsm.LevelSnapshots {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support snapshots: upgrade them, and then run 'dfs admin masters lead'")
-	}
-	return nil
-}
-
 // checkMutation checks a request's header, and clears what does not apply to snapshots.
 func (s *Service) checkMutation(h *dfsv1.MutationHeader) error {
 	if err := meta.CheckHeader(h); err != nil {
 		return err
 	}
 	h.Names, h.Covers = false, nil
-	return s.checkLevel()
+	return nil
 }
 
 // owns reports whether the caller is a directory's owner or root.

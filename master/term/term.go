@@ -164,9 +164,6 @@ func (t *Term) Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, 
 		return nil, t.unlessHandingOver(dfserr.Errorf(err,
 			"master in %s accepts no changes, not even deletions or new sessions, until its disk has more free space", t.Dir))
 	}
-	if err := t.fitLevel(cmd); err != nil {
-		return nil, err
-	}
 	applied := false
 	if movesFile(cmd) {
 		if err := t.moves.enter(ctx); err != nil {
@@ -175,8 +172,8 @@ func (t *Term) Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, 
 		defer func() { t.moves.leave(applied) }()
 	}
 	cmd.TimeNs, cmd.TruncationsOver = t.Now().UnixNano(), t.Coherence.TakeFinishedTruncations()
-	t.Clocks.Stamp(cmd, t.Level)
-	fsm.Stamp(cmd, t.Level, t.number)
+	t.Clocks.Stamp(cmd)
+	cmd.Term = t.number // the state machine refuses the command in an entry of a later term
 	b, err := fsm.Encode(cmd)
 	if err != nil {
 		return nil, err

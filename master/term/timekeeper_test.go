@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"dfs/internal/bubble"
-	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -131,11 +130,10 @@ func TestUnconfirmedLeaderKeepsTokens(t *testing.T) {
 		if late := k.CheckVoted(); early == nil || late != nil {
 			k.t.Errorf("at first: %v; later: %v", early, late)
 		}
-		for level, want := range map[uint32]bool{fsm.LevelLosses - 1: false, fsm.LevelLosses: true} {
-			cmd := &dfsv1.Command{Op: &dfsv1.Command_Token{Token: &dfsv1.TokenCommand{}}}
-			if k.Stamp(cmd, level); cmd.GetToken().GetKeepExpired() != want || cmd.GetTimeUnconfirmed() != want {
-				k.t.Errorf("at level %d: %v", level, cmd)
-			}
+		cmd := &dfsv1.Command{Op: &dfsv1.Command_Token{Token: &dfsv1.TokenCommand{}}}
+		k.Stamp(cmd)
+		if !cmd.GetToken().GetKeepExpired() || !cmd.GetTimeUnconfirmed() {
+			k.t.Errorf("the command is %v", cmd)
 		}
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -22,12 +21,9 @@ func (k *Timekeeper) JudgeKeys() (now time.Time, keep bool) {
 	return now, doubt != ""
 }
 
-// Stamp adds the doubts about its time to a command, if the apply level permits that. The command
-// must have its time already, or it could get a time from after a jump that it does not report.
-func (k *Timekeeper) Stamp(cmd *dfsv1.Command, level uint32) {
-	if level < fsm.LevelLosses {
-		return
-	}
+// Stamp adds the doubts about its time to a command. The command must have its time already, or it
+// could get a time from after a jump that it does not report.
+func (k *Timekeeper) Stamp(cmd *dfsv1.Command) {
 	if c := cmd.GetKey(); c != nil {
 		_, c.KeepExpired = k.JudgeKeys()
 	} else if c := cmd.GetToken(); c != nil {
@@ -59,7 +55,7 @@ func (t *Term) RecordTime(ctx context.Context) error {
 	}
 	r, err := v.ClockRecord()
 	v.Close()
-	if err == nil && t.Level >= fsm.LevelLosses && t.Clocks.outdates(r) {
+	if err == nil && t.Clocks.outdates(r) {
 		_, err = t.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Clock{Clock: &dfsv1.ClockCommand{}}})
 	}
 	return err

@@ -37,7 +37,7 @@ type Loss struct {
 	// RevertedTo, if not nil, is the version from which the replicas may lack synced mutations.
 	// Later snapshots then lose their state of the chunk.
 	RevertedTo *uint64
-	// Survivor is the log with which the chunk continues. It is nil below fsm.LevelPowerFailures.
+	// Survivor, if not nil, is the log with which the chunk continues.
 	Survivor *dfsv1.SurvivingLog
 }
 

@@ -107,7 +107,7 @@ func (co *Coordinator) ForgetRecord(inode dfs.InodeID) {
 
 // WatchTime reports whether a client may see the stored time of a file with an open tail: no client
 // has seen it with other bytes, and the leader will notice the next write. It tries to make that
-// so, which needs dfs.LevelLosses.
+// so.
 //
 // The watch exists before HoldWrites lists the leases, and a lease is in the table before accessOf
 // looks for a watch. So one of the two makes each lease read-only.

@@ -91,11 +91,11 @@ func exempt(dir string) bool {
 }
 
 // enter begins a pass whose top is a directory.
-func (p *pass) enter(v *fsm.View, withSnapshots bool) {
+func (p *pass) enter(v *fsm.View) {
 	topPath, _ := v.DirPath(p.top) // a removed directory has none, and the view keeps any other error
 	p.topPath = string(topPath)
 	p.stack = []frame{{dir: p.top, exempt: exempt(p.topPath)}}
-	if withSnapshots && !exempt(p.topPath) {
+	if !exempt(p.topPath) {
 		p.snapshots = snapshotsAround(v, p.top)
 	}
 }

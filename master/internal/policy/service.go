@@ -41,13 +41,10 @@ func New(t *term.Term, rs *replicas.Replicas, finalizeSoon func(dfs.InodeID) boo
 
 // Start starts the background loops, which end with the term.
 func (s *Service) Start() {
-	s.walker.withSnapshots = s.Level >= dfs.LevelLosses
-	if s.Level >= fsm.LevelPolicies {
-		s.Go(s.walker.run)
-		s.Go(s.watchServers)
-		s.Go(s.findUnfit)
-		s.walker.work.start(s.Go)
-	}
+	s.Go(s.walker.run)
+	s.Go(s.watchServers)
+	s.Go(s.findUnfit)
+	s.walker.work.start(s.Go)
 }
 
 // Changed reports a command's effects. Raft's apply goroutine calls it before they become visible.
@@ -103,9 +100,6 @@ func (s *Service) resolve(ctx context.Context, c *dfsv1.Caller, ref *dfsv1.Ref) 
 
 // SetPolicy sets or removes a directory's policy.
 func (s *Service) SetPolicy(ctx context.Context, r *dfsv1.SetPolicyRequest) (*dfsv1.SetPolicyReply, error) {
-	if s.Level < fsm.LevelPolicies {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support storage policies: upgrade them, and then run 'dfs admin masters lead'")
-	}
 	p := r.GetPolicy()
 	if err := cmp.Or(checkAdmin(r.GetCaller()), normalize(p)); err != nil {
 		return nil, err

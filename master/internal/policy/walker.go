@@ -52,8 +52,7 @@ type tree struct {
 type walker struct {
 	work *workers
 	// finalizeSoon is meta.Service.FinalizeSoon.
-	finalizeSoon  func(dfs.InodeID) bool
-	withSnapshots bool // the apply level lets the chunks of snapshots be coded
+	finalizeSoon func(dfs.InodeID) bool
 
 	changedAt atomic.Uint64 // the index of the last command that changed an inode
 	changed   chan struct{} // capacity 1; signals such a command
@@ -274,7 +273,7 @@ func (w *walker) advance(v *fsm.View, top dfs.InodeID) error {
 	case !t.running.follow(policy):
 		t.wanted, t.pass = false, &pass{top: top, counts: counts{policy: policy, beganAt: time.Now(), index: v.Index()}}
 		if n.IsDir() {
-			t.pass.enter(v, w.withSnapshots)
+			t.pass.enter(v)
 		} else if n.IsRegular() {
 			t.pass.file = &position{id: top}
 		}

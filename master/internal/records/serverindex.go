@@ -84,13 +84,8 @@ func (st *Store) BuildIndex(ctx context.Context) {
 	}
 }
 
-// lacksIndex reports whether the server index can be built and is incomplete. A term keeps the
-// apply level with which it began.
+// lacksIndex reports whether the server index is incomplete.
 func lacksIndex(v *fsm.View) (bool, error) {
-	level, err := v.Level()
-	if err != nil || level < fsm.LevelServerIndex {
-		return false, err
-	}
 	complete, err := v.ServerIndexComplete()
 	return !complete, err
 }

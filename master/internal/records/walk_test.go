@@ -63,7 +63,7 @@ func TestPagesCoverTheScope(t *testing.T) {
 		}
 		placements[i] = []uint64{first, 3 + rng.Uint64N(2), 5 + rng.Uint64N(20)}
 	}
-	for _, level := range []uint32{fsm.LevelServerIndex - 1, fsm.LevelServerIndex} {
+	for _, level := range []uint32{1, fsm.Level} { // level 1 has no index
 		v := stateWith(t, level, placements)
 		for round := range 20 {
 			var in Scope

@@ -9,7 +9,6 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
-	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -81,16 +80,12 @@ func (rc *Receiver) birthsLoop(ctx context.Context) {
 }
 
 // unborn returns the chunks that one of their own servers has reported, and that are not born yet.
-// It returns none while some master does not know BornCommand.
 func (rc *Receiver) unborn(reports []birth) (ids []uint64, err error) {
 	v, err := rc.Meta.View()
 	if err != nil {
 		return nil, err
 	}
 	defer v.Close()
-	if level, err := v.Level(); err != nil || level < fsm.LevelBorn {
-		return nil, err
-	}
 	for _, b := range reports {
 		r, _, err := v.Chunk(b.chunk)
 		if err != nil {

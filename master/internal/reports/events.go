@@ -54,9 +54,6 @@ func (rc *Receiver) followDisks(id dfs.ServerID, req *dfsv1.HeartbeatRequest, be
 }
 
 func (rc *Receiver) commitEvent(ctx context.Context, event *dfsv1.ServerEventCommand) error {
-	if rc.Level < fsm.LevelPowerFailures {
-		return nil
-	}
 	_, err := rc.Meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_ServerEvent{ServerEvent: event}})
 	return err
 }

@@ -14,7 +14,6 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/chunks"
-	"dfs/master/fsm"
 	"dfs/master/internal/configs"
 	"dfs/master/internal/records"
 	"dfs/master/internal/repairer"
@@ -317,12 +316,12 @@ type Acceptance struct {
 // Accept makes a chunk continue with what is left of it, and cuts its file where appended bytes are
 // lost. The caller holds the chunk's lock.
 func (t *Tracker) Accept(ctx context.Context, id dfs.ChunkID, r chunks.Record, a Acceptance) error {
-	loss := &configs.Loss{RevertedTo: a.RevertedTo}
-	if t.Level >= fsm.LevelPowerFailures {
-		loss.Survivor = &dfsv1.SurvivingLog{Exists: a.Log != nil, Seq: a.Log.GetSeq(), Length: a.Log.GetLength()}
-		if uint64(r.TruncateVersion) > a.Log.GetCutVersion() {
-			loss.Survivor.Length = min(a.Log.GetLength(), r.TruncateLength)
-		}
+	loss := &configs.Loss{
+		RevertedTo: a.RevertedTo,
+		Survivor:   &dfsv1.SurvivingLog{Exists: a.Log != nil, Seq: a.Log.GetSeq(), Length: a.Log.GetLength()},
+	}
+	if uint64(r.TruncateVersion) > a.Log.GetCutVersion() {
+		loss.Survivor.Length = min(a.Log.GetLength(), r.TruncateLength)
 	}
 	gone, err := t.cut(ctx, id, &r, loss.Survivor.GetLength())
 	if err == nil && !gone {
