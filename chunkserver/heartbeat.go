@@ -162,7 +162,7 @@ func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (
 		probe.Reset(resolver.Silence)
 		timeout.Reset(heartbeatTimeout)
 		if !answered {
-			if err = s.checkMasterRelease(ctx, conn, addr, reply.GetSupportedLevel()); err != nil {
+			if err = s.checkMasterRelease(addr, reply.GetSupportedLevel()); err != nil {
 				break
 			}
 		}

@@ -90,8 +90,7 @@ func (c *chunk) acquireLease(ctx context.Context, forWrite bool) (grantReply, er
 	return s.acquireLease(ctx, id, forWrite)
 }
 
-// acquireLeases asks for the leases of several new chunks, and returns those that were granted. A
-// master of an earlier release refuses the call.
+// acquireLeases asks for the leases of several new chunks, and returns those that were granted.
 func (s *Server) acquireLeases(ctx context.Context, chunks []uint64) map[dfs.ChunkID]grantReply {
 	sentAt := s.boot.Now()
 	reply, err := askLeader(ctx, s, func(ctx context.Context, conn grpc.ClientConnInterface) (*dfsv1.AcquireLeaseReply, error) {

@@ -24,7 +24,7 @@ func (s *Server) listDisks(ctx context.Context, opts store.Options) (*store.Stor
 		for reported := int64(0); async.Sleep(listing, listingInterval) == nil; {
 			if n := opts.Listed.Load(); n > reported {
 				reported = n
-				if err := s.masters.Try(listing, s.reportListing); err != nil { // masters up to 0.5.0 lack the call
+				if err := s.masters.Try(listing, s.reportListing); err != nil {
 					s.log.Debug("cannot report the listing of the disks", "error", err)
 				}
 			}

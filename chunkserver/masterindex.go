@@ -47,7 +47,7 @@ func (o *masterIndex) load(index dfs.Index) {
 func (s *Server) checkMasterIndex(addr string, index dfs.Index) error {
 	o := &s.masterIndex
 	o.mu.Lock()
-	if index == 0 { // an older release, which sends no index
+	if index == 0 { // a master that is being restored has no index yet
 		o.mu.Unlock()
 		return nil
 	}

@@ -32,7 +32,7 @@ func (s *Server) pingMasters() {
 	}
 }
 
-// pingMaster ignores failures, because the masters report them. Those up to 0.5.0 lack the call.
+// pingMaster ignores failures, because the masters report them.
 func (s *Server) pingMaster(addr string, dialedAt *sync.Map) {
 	ctx, cancel := context.WithTimeout(s.ctx, dfs.PingInterval)
 	defer cancel()

@@ -24,7 +24,6 @@ type clusterService struct {
 
 func (s clusterService) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]) error {
 	ctx := stream.Context()
-	defer s.group.TrackLegacy(ctx)()
 	l, err := s.lead()
 	if err != nil {
 		return err

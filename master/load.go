@@ -62,11 +62,3 @@ func (m *Master) sampleLoop() {
 		}
 	}
 }
-
-// acquireSlot tracks legacy callers, and waits for an admission slot.
-func (m *Master) acquireSlot(ctx context.Context, method string) (over func(), err error) {
-	if l := m.leader.Load(); l == nil || l.MultiMaster.Load() {
-		m.group.TrackLegacy(ctx)()
-	}
-	return m.limiter.Acquire(ctx, method)
-}

@@ -439,7 +439,7 @@ func (m *Master) groupName() string {
 // serve starts answering calls.
 func (m *Master) serve() error {
 	id := func() dfs.ServerID { return dfs.ServerID(m.ClusterID()) } // lets a client ask for a master of a specific cluster
-	options := m.authority.ServerOptions(rpc.ServerOptions{Logger: m.log, AcquireSlot: m.acquireSlot, ID: id, Deployment: m.cfg.Deployment, Answered: m.answered})
+	options := m.authority.ServerOptions(rpc.ServerOptions{Logger: m.log, AcquireSlot: m.limiter.Acquire, ID: id, Deployment: m.cfg.Deployment, Answered: m.answered})
 	m.server = rpc.NewServer(options)
 	forClients, forServers := masterService{Master: m}, clusterService{Master: m}
 	dfsv1.RegisterMasterServer(m.server, forClients)

@@ -8,7 +8,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
 	"dfs/internal/suite"
 	"dfs/master/gc"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -175,35 +174,6 @@ func TestRemovalOfATree(t *testing.T) {
 		}
 		if s := w.mustStat("/linked"); s.GetNlink() != 1 {
 			t.Errorf("the other name's file has %d links", s.GetNlink())
-		}
-	})
-}
-
-// A client that does not know ACLs would check only the mode bits of what it caches.
-func TestNoLeaseOnACLsForOlderClients(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *world) {
-		w.mkdir("d")
-		l, err := w.m.lead()
-		if err != nil {
-			t.Fatal(err)
-		}
-		session := dfs.SessionID(w.session)
-		acl, _ := namespace.NewACL([]namespace.ACLEntry{{Tag: namespace.ACLOwner}, {Tag: namespace.ACLOwnerGroup}, {Tag: namespace.ACLOther}})
-		if _, err = w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{
-			Header: w.header(), Ref: path("/d"),
-			Name: []byte(namespace.DefaultACLName), Value: []byte(acl),
-		}); err == nil {
-			_, _, err = l.Coherence.Attach(session, 1, nil, time.Now())
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, knows := range []bool{false, true} {
-			l.sessions.SetKnowsACLs(session, knows)
-			a, err := w.client.GetAttr(w.ctx(), &dfsv1.GetAttrRequest{Ref: path("/d"), Caller: &dfsv1.Caller{}, Session: w.session, Lease: true})
-			if err != nil || a.GetLeased() != knows {
-				t.Errorf("a client that knows ACLs: %v; leased: %v, %v", knows, a.GetLeased(), err)
-			}
 		}
 	})
 }

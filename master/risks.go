@@ -12,8 +12,6 @@ const masterDownAfter = 3 * time.Second
 // Risks are the leader's counts of conditions that endanger data or availability.
 type Risks struct {
 	Masters, MastersDown, MastersDiverged int
-	// SingleMasterPeers run a release that knows only one master, and stall while another leads.
-	SingleMasterPeers int
 	// Writable chunkservers accept new data. Full ones are live and have no free space.
 	Writable, Full int
 	MinReplicas    int // the setting min_replicas
@@ -58,9 +56,6 @@ func risksOf(report *dfsv1.ClusterReportReply, masters []*dfsv1.ListMastersReply
 		}
 		if m.GetDiffers() {
 			r.MastersDiverged++
-		}
-		if len(masters) > 1 {
-			r.SingleMasterPeers += len(m.GetOnly())
 		}
 	}
 	return r

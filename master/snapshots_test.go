@@ -21,30 +21,6 @@ func (w *world) takeSnapshot(name string) (*dfsv1.SnapshotInfo, error) {
 	return r.GetSnapshot(), err
 }
 
-// The scripted chunkservers do not announce snapshots, like those of earlier releases.
-func TestChunkserverWithoutSnapshots(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		defer w.close()
-		if _, err := w.takeSnapshot("s"); err != nil {
-			t.Fatal(err)
-		}
-		old := w.addServer(1)
-		w.eventually("the refusal", 10*time.Second, func() bool {
-			old.mu.Lock()
-			defer old.mu.Unlock()
-			return old.hbErr != nil && strings.Contains(old.hbErr.Error(), "upgrade it")
-		})
-		if _, err := w.client.DeleteSnapshot(w.ctx(), &dfsv1.DeleteSnapshotRequest{Header: w.header(), Ref: path("/"), Name: []byte("s")}); err != nil {
-			t.Fatal(err)
-		}
-		w.eventually("the registration", 10*time.Second, old.serving)
-		if _, err := w.takeSnapshot("t"); !errors.Is(err, dfserr.ErrUnsupported) || !strings.Contains(err.Error(), old.addr()) {
-			t.Errorf("a snapshot with such a server: %v", err)
-		}
-	})
-}
-
 // A client that does not announce snapshots sees none. No request changes a live inode by naming
 // the one with its number in a snapshot.
 func TestSnapshotsAndRawRequests(t *testing.T) {

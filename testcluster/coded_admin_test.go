@@ -11,15 +11,12 @@ import (
 
 	"dfs/chunkserver"
 	"dfs/client"
-	"dfs/internal/async"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 	"dfs/internal/join"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/internal/vfs/vfstest"
-	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // Tests of what administrators do with the chunkservers that have fragments.
@@ -203,50 +200,6 @@ func TestStripesInRacks(t *testing.T) {
 		}
 		w.cl.starts(w.ctx, w.t, rack...)
 		w.await("the fragments to return", spread)
-		w.settle()
-	})
-}
-
-// registerOldRelease registers a chunkserver without disks that does not support erasure coding. It
-// sends heartbeats until ctx ends.
-func (w *codedCluster) registerOldRelease(ctx context.Context) error {
-	conn, err := w.pool.Get(w.cl.Masters()[0])
-	w.must(err)
-	stream, err := dfsv1.NewClusterClient(conn).Heartbeat(ctx)
-	w.must(err)
-	beat := func(req *dfsv1.HeartbeatRequest) error {
-		_ = stream.Send(req) // Recv returns the cause
-		return second(stream.Recv())
-	}
-	err = beat(&dfsv1.HeartbeatRequest{
-		Number: 1, Server: 99, ClusterId: uint64(w.c.ClusterID()), Addr: ClientHost(251) + ":7410", Incarnation: 1, KeepsDeleted: true, KeepsSnapshots: true,
-	})
-	if err != nil {
-		return err
-	}
-	go func() {
-		for n := uint64(2); async.Sleep(ctx, 500*time.Millisecond) == nil && beat(&dfsv1.HeartbeatRequest{Number: n}) == nil; n++ {
-		}
-	}()
-	return nil
-}
-
-func TestOldChunkserverBlocksCoding(t *testing.T) {
-	withCodedCluster(t, Config{}, func(w *codedCluster) {
-		f := w.create(codedLength)
-		w.policy.After = 10 * time.Second
-		w.setPolicy(f)
-		running, stop := context.WithCancel(w.ctx)
-		defer stop()
-		w.must(w.registerOldRelease(running))
-		time.Sleep(2 * time.Minute)
-		stop()
-		time.Sleep(codedDeadAfter / 2)
-		if n := w.count("DescribeStripe"); n > 0 {
-			w.t.Errorf("%d encodes have begun while a chunkserver of an earlier release is not dead", n)
-		}
-		w.awaitCoded(f)
-		wantErr(w.t, "registration", w.registerOldRelease(w.ctx), dfserr.ErrBusy, "upgrade it")
 		w.settle()
 	})
 }

@@ -78,9 +78,6 @@ var newCommandFields = map[protoreflect.FullName]string{
 	"dfs.v1.ServerCommand.machine":           "reports.recordMachine sets it only from fsm.LevelMachines on",
 	"dfs.v1.ServerEventCommand.absent_disks": "reports.diskEvent sets it only from fsm.LevelAbsentDisks on",
 	"dfs.v1.Command.keep_orphans":            "gc.RecordKept proposes it only from fsm.LevelKeptForUnheard on",
-	"dfs.v1.EndSessionCommand.keep":          "meta.endSession sets it only from fsm.LevelKeptOrphans on",
-	"dfs.v1.Schedule.history":                "snapshots.ScheduleSnapshots refuses it below fsm.LevelHistory",
-	"dfs.v1.TakeSnapshotCommand.history":     "only a Schedule with history sets it",
 }
 
 // TestNewFieldsAwaitTheLevel: a master stops at a field that it does not know. Commands contain the

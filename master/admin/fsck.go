@@ -18,31 +18,25 @@ import (
 const maxFsckPage = 1 << 16
 
 // Fsck checks one page of a tree, and streams a finding for each defective chunk, followed by the
-// totals and the cursor of the next page. For a client of an earlier release it checks all pages in
-// one call. It changes nothing, and holds no read view while it waits for the client.
+// totals and the cursor of the next page. It changes nothing, and holds no read view while it waits
+// for the client.
 func (a *Service) Fsck(r *dfsv1.FsckRequest, stream grpc.ServerStreamingServer[dfsv1.FsckReply]) error {
 	at, err := parseCursor(r.GetCursor())
 	if err != nil {
 		return err
 	}
-	paged := r.GetPageSize() > 0
-	for {
-		page, err := a.checkPage(stream.Context(), r, at)
-		if err != nil {
-			return err
-		}
-		if err := page.send(stream, paged); err != nil {
-			return err
-		}
-		if at = page.next; at != nil && !paged {
-			continue
-		}
-		end := &dfsv1.FsckReply{Totals: page.totals, Paged: paged}
-		if end.Cursor, err = proto.Marshal(at); err != nil {
-			return err
-		}
-		return stream.Send(end)
+	page, err := a.checkPage(stream.Context(), r, at)
+	if err != nil {
+		return err
 	}
+	if err := page.send(stream); err != nil {
+		return err
+	}
+	end := &dfsv1.FsckReply{Totals: page.totals, Paged: true}
+	if end.Cursor, err = proto.Marshal(page.next); err != nil {
+		return err
+	}
+	return stream.Send(end)
 }
 
 func parseCursor(cursor []byte) (*dfsv1.FsckCursor, error) {

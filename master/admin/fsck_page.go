@@ -435,7 +435,7 @@ func (p *fsckPage) report(c *checkedChunk, problem string) *dfsv1.FsckReply_Find
 }
 
 // send streams the findings. It holds only one path at a time, because paths can be long.
-func (p *fsckPage) send(stream grpc.ServerStreamingServer[dfsv1.FsckReply], paged bool) error {
+func (p *fsckPage) send(stream grpc.ServerStreamingServer[dfsv1.FsckReply]) error {
 	for i, f := range p.findings {
 		f.message.Path = p.startPath
 		if below := f.file.Path(); f.file.path != nil {
@@ -443,7 +443,7 @@ func (p *fsckPage) send(stream grpc.ServerStreamingServer[dfsv1.FsckReply], page
 		} else if len(below) > 0 {
 			f.message.Path = slices.Concat(bytes.TrimSuffix(p.startPath, []byte("/")), []byte("/"), below)
 		}
-		if err := stream.Send(&dfsv1.FsckReply{Finding: f.message, Paged: paged}); err != nil {
+		if err := stream.Send(&dfsv1.FsckReply{Finding: f.message, Paged: true}); err != nil {
 			return err
 		}
 		p.findings[i] = finding{}

@@ -39,8 +39,8 @@ func From(network rpc.Network, masters []string, o rpc.PoolOptions) *Source {
 func (s *Source) Close() { s.pool.Close() }
 
 // Take writes a backup of the current state to w. After a failure the output is not a valid backup,
-// which a restore detects. It returns the errors of w, ErrUnavailable with a text that says what
-// happened to the master, or ErrUnsupported if the master is too old.
+// which a restore detects. It returns the errors of w, or ErrUnavailable with a text that says what
+// happened to the master.
 func (s *Source) Take(ctx context.Context, w io.Writer) error {
 	return s.ask(ctx, &dfsv1.BackupRequest{Compressed: true}, w)
 }
@@ -53,17 +53,7 @@ func (s *Source) Stored(ctx context.Context, index dfs.Index) error {
 
 // Keep makes the leader write a backup into its own backup directory.
 func (s *Source) Keep(ctx context.Context) error {
-	return s.ask(ctx, &dfsv1.BackupRequest{Keep: true}, noData{})
-}
-
-// noData fails if a leader that does not know BackupRequest.Keep sends the backup instead.
-type noData struct{}
-
-func (noData) Write(p []byte) (int, error) {
-	if len(p) > 0 {
-		return 0, errors.New("the leader runs an earlier release, which writes only hourly backups; use 'dfs admin backup'")
-	}
-	return 0, nil
+	return s.ask(ctx, &dfsv1.BackupRequest{Keep: true}, io.Discard)
 }
 
 // ask sends a request to the leader. It does not retry once it has written to w.
@@ -80,8 +70,6 @@ func (s *Source) ask(ctx context.Context, req *dfsv1.BackupRequest, w io.Writer)
 			begun := false
 			err := s.attempt(attempt, addr, req, w, func() { begun = true; keep() })
 			switch {
-			case errors.Is(err, dfserr.ErrUnsupported):
-				final = dfserr.Errorf(dfserr.ErrUnsupported, "the master at %s runs a version that does not support backups", addr)
 			case !begun:
 				return err
 			case dfserr.ClassOf(err) == dfserr.Backoff || errors.Is(err, context.Canceled):

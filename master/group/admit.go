@@ -15,9 +15,8 @@ import (
 
 // How a master handles another master's announcement (announce.go).
 
-// CheckDeployment rejects a server of another deployment. A server of an earlier release names
-// none, so only the original accepts it: it may belong to the cluster from which this one was
-// cloned.
+// CheckDeployment rejects a server of another deployment. A server that names none belongs to the
+// original, and not to a clone of it.
 func (n *Node) CheckDeployment(ctx context.Context) error {
 	if caller, _ := rpc.CallerDeployment(ctx); caller != n.Deployment {
 		return rpc.WrongDeployment(caller, n.Deployment)
@@ -78,10 +77,7 @@ func (l *Leader) Admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.An
 	}
 	l.announcements.Store(r.GetMaster(), r)
 	reply := l.exchangeTime(r)
-	if err := l.Raft.Add(ctx, FormatID(r.GetMaster())); err != nil || !r.GetWantsLead() {
-		return reply, err
-	}
-	return reply, l.returnLeadership(ctx, FormatID(r.GetMaster()))
+	return reply, l.Raft.Add(ctx, FormatID(r.GetMaster()))
 }
 
 // checkMove rejects a master at a new address while its old address still answers, or until this
@@ -101,18 +97,6 @@ func (l *Leader) checkMove(id string, known, announced *dfsv1.MasterRecord) erro
 	}
 	if time.Since(l.Started) < upToDateFor {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s may still be running at %s", id, known.GetAddr())
-	}
-	return nil
-}
-
-// returnLeadership transfers the leadership to a master that asks for it, if that one is an
-// up-to-date voter that the chunkservers reach (legacy_callers.go).
-func (l *Leader) returnLeadership(ctx context.Context, id string) error {
-	for _, m := range l.Raft.Members() {
-		if m.ID == id && m.Voter && l.keepsUp(m) && l.self.standings()[id].cutOff.score == 0 {
-			l.Log.Info("transferring leadership to the master that clients of earlier releases know", "master", id)
-			return l.self.Transfer(ctx, id)
-		}
 	}
 	return nil
 }

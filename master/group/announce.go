@@ -108,7 +108,7 @@ func (n *Node) announce(ctx context.Context, announcedAt *time.Time) error {
 			n.Fail(err)
 			return err
 		}
-		if time.Since(*announcedAt) < sendTimeEvery && n.LeaderKnown() && proto.Equal(own, n.record(own)) && !n.wantsLead() {
+		if time.Since(*announcedAt) < sendTimeEvery && n.LeaderKnown() && proto.Equal(own, n.record(own)) {
 			return nil
 		}
 	}
@@ -169,7 +169,7 @@ func (n *Node) announceTo(ctx context.Context, addr string, record *dfsv1.Master
 	var other peer.Peer
 	sentAt := time.Now()
 	reply, err := dfsv1.NewClusterClient(conn).Announce(ctx, &dfsv1.AnnounceRequest{
-		ClusterId: uint64(n.Dir.Identity.Cluster), Master: n.Dir.Identity.Node, Record: record, Dialled: addr, WantsLead: n.wantsLead(),
+		ClusterId: uint64(n.Dir.Identity.Cluster), Master: n.Dir.Identity.Node, Record: record, Dialled: addr,
 		TimeNs: n.Clock().UnixNano(), AuditLog: n.AuditLog(), Directories: n.directories(),
 	}, grpc.Peer(&other))
 	if ns := reply.GetTimeNs(); ns != 0 && time.Since(sentAt) <= announceTimeout && !n.raft.IsLeader() {

@@ -50,7 +50,7 @@ func (l *Leader) Describe(ctx context.Context, records map[uint64]*dfsv1.MasterR
 		announced := l.announced(id)
 		one := &dfsv1.ListMastersReply_Master{
 			Id: id, Name: r.GetName(), Addr: r.GetAddr(), Software: r.GetSoftware(), Level: r.GetLevel(),
-			Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[FormatID(id)], Only: r.GetOnly(),
+			Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[FormatID(id)],
 			Impaired: standings[FormatID(id)].impairment(), AuditLog: announced.GetAuditLog(), Directories: announced.GetDirectories(),
 		}
 		one.StateIndex, one.StateHash = r.GetSummed(), r.GetSum()
@@ -63,9 +63,6 @@ func (l *Leader) Describe(ctx context.Context, records map[uint64]*dfsv1.MasterR
 				one.Addr = AtHost(one.GetAddr(), rpc.CalledAt(ctx))
 				one.Impaired = cmp.Or(one.GetImpaired(), standings.strandedEvidence())
 				one.Full = l.Space.Check() != nil
-				if len(all) > 1 {
-					one.Only = l.self.legacy.callers()
-				}
 			}
 			if !m.LastContact.IsZero() {
 				one.SilentMs = time.Since(m.LastContact).Milliseconds()
@@ -167,9 +164,7 @@ func (l *Leader) HandOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1
 			return &dfsv1.HandOverReply{Refusal: refusal}, err
 		}
 	}
-	l.self.legacy.setHandedOver(true)
 	err = l.self.Transfer(ctx, id)
-	l.self.legacy.setHandedOver(err == nil || !l.Raft.IsLeader())
 	if errors.Is(err, dfserr.ErrBusy) {
 		return &dfsv1.HandOverReply{Refusal: dfserr.Words(err) + ". The leader is unchanged; see 'dfs admin masters'"}, nil
 	}

@@ -2,9 +2,7 @@ package group
 
 import (
 	"testing"
-	"time"
 
-	"dfs/internal/bubble"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -29,21 +27,4 @@ func TestIsCalled(t *testing.T) {
 			t.Errorf("%q: %v %v, want %v %v", c.name, a, b, c.four, c.six)
 		}
 	}
-}
-
-// A program of an earlier build is listed while it keeps a stream open, and not long after.
-func TestOldCallersAreForgotten(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		var o legacyCallers
-		end := o.track(t.Context())
-		time.Sleep(time.Hour)
-		if got := o.callers(); len(got) != 1 {
-			t.Errorf("an idle mount is not listed: %v", got)
-		}
-		end()
-		time.Sleep(15 * time.Second)
-		if got := o.callers(); len(got) != 0 {
-			t.Errorf("a restarted one is still listed: %v", got)
-		}
-	})
 }

@@ -8,6 +8,6 @@
 // of a master that is removed.
 //
 // Leader.lock serializes changes to the masters' records and votes, and is held across proposals.
-// moves.mu, survey.mu and legacyCallers.mu are leaves. The caller owns the goroutines that run
-// Node.AnnounceLoop, Node.SurveyLoop, Node.NoteRunningLoop, Leader.Run and Leader.RunClocks.
+// moves.mu and survey.mu are leaves. The caller owns the goroutines that run Node.AnnounceLoop,
+// Node.SurveyLoop, Node.NoteRunningLoop, Leader.Run and Leader.RunClocks.
 package group

@@ -44,8 +44,8 @@ func (s *survey) stamp(at *time.Time, gap time.Duration) (done bool) {
 	return done
 }
 
-// best returns the fastest of the candidates that are not cut off, or "". One of an earlier release
-// has no vitals, and so counts as fast.
+// best returns the fastest of the candidates that are not cut off, or "". One without vitals counts
+// as fast.
 func (all standings) best(candidates []string) string {
 	candidates = slices.DeleteFunc(slices.Clone(candidates), func(id string) bool { return all[id].cutOff.evidence != "" })
 	if len(candidates) == 0 {
@@ -55,12 +55,12 @@ func (all standings) best(candidates []string) string {
 }
 
 // successor returns the candidate to which the leader should hand over now, or "".
-func (all standings) successor(leader string, candidates []string, hasLegacyCallers bool) string {
+func (all standings) successor(leader string, candidates []string) string {
 	hold := holdTime
 	if !all[leader].cutOff.acute() {
 		sinceTransfer, _, _ := all.span(leader, standing.GetSinceTransferNs)
 		_, sync, _ := all.span(leader, standing.GetSyncNs)
-		if !all[leader].slowest.acute() || hasLegacyCallers || sinceTransfer < int64(holdTime) || sync > int64(electionSync) {
+		if !all[leader].slowest.acute() || sinceTransfer < int64(holdTime) || sync > int64(electionSync) {
 			return ""
 		}
 		hold = slowHoldTime
@@ -87,7 +87,7 @@ func (l *Leader) checkImpairment(ctx context.Context, records map[string]*dfsv1.
 	s, all := &l.self.survey, l.self.standings()
 	cutOff := all[l.Raft.ID()].cutOff
 	l.CutOff.Store(cutOff.shown && cutOff.score < maxScore) // it ends even if no master can take over
-	to := all.successor(l.Raft.ID(), l.self.candidates(records), len(l.self.legacy.callers()) > 0)
+	to := all.successor(l.Raft.ID(), l.self.candidates(records))
 	if to == "" || time.Since(l.Started) < 2*vitalsMemory || !l.Raft.IsLeader() || !s.stamp(&s.history.attemptAt, handoverRetry) {
 		return nil
 	}

@@ -15,7 +15,6 @@ func TestHandoverRules(t *testing.T) {
 	type scene struct {
 		a, b, c *dfsv1.MasterVitals
 		round   int
-		legacy  bool
 	}
 	type change = func(*scene)
 	slow := func(s *scene) { s.a.SyncNs = 900 * ms }
@@ -65,7 +64,6 @@ func TestHandoverRules(t *testing.T) {
 		{"no chunkservers", "", "", func(s *scene) { s.a.LiveServers, s.a.PingedBy, s.b.PingedBy, s.c.PingedBy = 0, 0, 0, 0 }},
 		{"refused chunkservers", "", "", func(s *scene) { s.a.LiveServers = 0 }},
 		{"one upgraded chunkserver", "", "", func(s *scene) { s.a.PingedBy, s.b.PingedBy, s.c.PingedBy = 0, 0, 1 }},
-		{"slow with legacy callers", "a", "", func(s *scene) { slow(s); s.legacy = true }},
 		{"slow soon after a transfer", "a", "", func(s *scene) { slow(s); s.c.SinceTransferNs = 9 * minute }},
 		{"slow long after a transfer", "a", "b", func(s *scene) { slow(s); s.b.SinceTransferNs = 11 * minute }},
 		{"slow and elected again", "a", "b", func(s *scene) { slow(s); s.a.SinceTransferNs = minute }},
@@ -96,7 +94,7 @@ func TestHandoverRules(t *testing.T) {
 					impaired += id
 				}
 			}
-			if to := all.successor("a", []string{"b", "c"}, s.legacy); to != c.successor || impaired != c.impaired {
+			if to := all.successor("a", []string{"b", "c"}); to != c.successor || impaired != c.impaired {
 				t.Errorf("impaired %q and successor %q, want %q and %q", impaired, to, c.impaired, c.successor)
 			}
 		}

@@ -55,7 +55,6 @@ type Node struct {
 	ctx  context.Context // ends with the process
 	raft *raftlog.Node   // set by Attach
 
-	legacy   legacyCallers
 	moves    moves
 	survey   survey
 	ownAddrs ownAddresses
@@ -82,10 +81,6 @@ func (n *Node) PublicAddr() string {
 	return n.Addr
 }
 
-// TrackLegacy records the sender of a call or stream if it knows only this master. The caller calls
-// end when the call is over.
-func (n *Node) TrackLegacy(ctx context.Context) (end func()) { return n.legacy.track(ctx) }
-
 // Elected records that this master has won an election. An error means that it may be a clone, and
 // must stop.
 func (n *Node) Elected() error {
@@ -95,7 +90,6 @@ func (n *Node) Elected() error {
 	}
 	n.moves.welcome.Store(true)
 	n.moves.setLeaderKnown(true)
-	n.legacy.setHandedOver(false)
 	return nil
 }
 

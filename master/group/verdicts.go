@@ -103,7 +103,7 @@ func (all standings) judge() {
 	takes := func(ns int64) string { return wording.Takes(time.Duration(ns)) }
 	_, live, _ := all.span("", standing.GetLiveServers)
 	for id, s := range all {
-		// Chunkservers up to 0.5.0 do not ping, so a few upgraded ones must not speak for all.
+		// A few chunkservers must not speak for all.
 		_, most, _ := all.span(id, standing.GetPingedBy)
 		s.cutOff.observe(true, 2*s.GetPingedBy() < most && 2*most > live,
 			"%d of %d chunkservers reach it", s.GetPingedBy(), most)

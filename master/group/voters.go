@@ -53,9 +53,6 @@ func (n *Node) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 		Noted: known.GetNoted(), Full: n.Space.Check() != nil, BackupNs: n.Dir.BackupReport().GetMadeAtNs(),
 		Summed: uint64(summed), Sum: sum.Bytes(), Differs: n.differing(),
 	}
-	if !n.IsSingleMaster() {
-		r.Only = n.legacy.summary()
-	}
 	if at := n.Dir.RemoteBackupAt(); at.Unix() > 0 {
 		r.RemoteBackupNs = at.UnixNano()
 	}

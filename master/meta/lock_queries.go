@@ -47,11 +47,11 @@ func (q *queryStream) Recv() (*dfsv1.KeepAliveRequest, error) {
 		return nil, err
 	}
 	q.svc.authz.AuthorizeNames(q.Context(), r)
-	if !q.begun && r.GetSettlesLocks() && q.svc.sessions.Alive(id) {
+	if !q.begun && q.svc.sessions.Alive(id) {
 		news := q.svc.locks.Queries.Attach(id)
 		q.wg.Go(func() { q.ask(id, news) })
 	}
-	if !q.begun && r.GetFlushes() {
+	if !q.begun && r.GetCache() != 0 { // only a client with a cache delays writes
 		f := q.svc.flushers.attach(id)
 		q.flusher = f
 		q.wg.Go(func() { q.askToFlush(f) })

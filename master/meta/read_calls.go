@@ -98,11 +98,6 @@ func dirExists(v *fsm.View, id dfs.InodeID) bool {
 
 // Lease tries to grant a session a cache lease on an inode as of an index.
 func (s *Service) Lease(session dfs.SessionID, id dfs.InodeID, index dfs.Index) bool {
-	if !s.sessions.KnowsACLs(session) { // the client would check only the mode bits
-		if n, err := s.Inode(id); err != nil || n.ACL != "" || n.DefaultACL != "" || n.Flags != 0 {
-			return false
-		}
-	}
 	// The order matters: either the collector sees the lease, or this call sees its claim.
 	return s.Coherence.Lease(session, id, index, time.Now()) && !s.sessions.IsReclaiming(id)
 }

@@ -24,7 +24,7 @@ func (s *Service) showTime(ctx context.Context, a *dfsv1.Attr) {
 	}
 	id := dfs.InodeID(a.GetInode())
 	n, err := s.Inode(id)
-	if err != nil || n.WritesWatched || !s.othersMayHaveWritten(term.DepsOf(ctx).Caller(), id, &n) || s.replicas.Fleet.CheckSnapshotSupport() != nil {
+	if err != nil || n.WritesWatched || !s.othersMayHaveWritten(term.DepsOf(ctx).Caller(), id, &n) {
 		return
 	}
 	co, reachable := s.replicas.Configs, ctx.Err() == nil && !a.GetLengthIsBound()

@@ -143,7 +143,6 @@ func (s *Service) renewSession(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRe
 			if err := s.announced(id, req.GetOpenInodes(), req.GetOpened()); err != nil {
 				return err
 			}
-			s.sessions.SetKnowsACLs(id, req.GetKnowsAcls())
 			out.start(stream, s, id, req.GetCache())
 			if req.GetCache() != 0 {
 				if out.wake, refused, err = s.Resume(stream.Context(), id, req.GetCache(), req.GetDirty()); err != nil {

@@ -36,8 +36,7 @@ func (s *Service) awaitEarlierWrites(ctx context.Context, r *dfsv1.SetAttrReques
 func (s *Service) watchingWrites(
 	ctx context.Context, sets bool, propose func(context.Context, *dfsv1.Command) (*dfsv1.Result, error), cmd *dfsv1.Command,
 ) (*dfsv1.Result, error) {
-	// A chunkserver without snapshots knows no read-only leases.
-	if !sets || s.replicas.Fleet.CheckSnapshotSupport() != nil {
+	if !sets {
 		return propose(ctx, cmd)
 	}
 	ctx, release := s.Detach(ctx) // if it stopped halfway, later writes would go unnoticed

@@ -89,7 +89,7 @@ func New(ctx context.Context, cfg replicaenv.Config, meta records.Metadata) (*Re
 	rs := &Replicas{Env: e, Repairer: r, Configs: configs.New(e, r, r.Defects), garbage: garbage.New(e, r)}
 	rs.Coder = coder.New(e, rs.Configs, r, rs.garbage)
 	r.Connect(rs.Configs, rs.Coder, rs.garbage)
-	rs.Reports = reports.New(e, rs.Configs, rs.Coder, r, r.Defects, rs.garbage)
+	rs.Reports = reports.New(e, r, r.Defects, rs.garbage)
 	if rs.Unsynced, err = unsynced.New(e, rs.Configs, r); err != nil {
 		return nil, err
 	}

@@ -194,7 +194,7 @@ func (rs *Replicas) revertedTo(id dfs.ChunkID, best *Remnant, end *dfsv1.Replica
 	}
 	defer v.Close()
 	totals, err := v.SnapshotTotals()
-	if totals.GetSnapshots() == 0 || records.UpToDate(best.ID, r) && best.defect == repairer.DefectUnsynced { // masters of earlier releases do not know the field
+	if totals.GetSnapshots() == 0 || records.UpToDate(best.ID, r) && best.defect == repairer.DefectUnsynced {
 		return nil, err
 	}
 	return new(end.GetLastVersion()), err

@@ -87,27 +87,18 @@ func (inv *Inventory) askServer(ctx context.Context, id dfs.ServerID, questions 
 }
 
 // stat returns the answers to the first questions, at least one. If the server does not answer a
-// batch, for whatever reason, stat asks about one replica with the call that every release has.
+// batch, for whatever reason, stat asks about one replica.
 func (inv *Inventory) stat(ctx context.Context, id dfs.ServerID, questions []question) ([]*dfsv1.ReplicaState, error) {
 	inv.mu.Lock()
-	sv := inv.servers[id]
-	addr, noBatches := sv.Addr, sv.noBatches
+	addr := inv.servers[id].Addr
 	inv.mu.Unlock()
 	conn, err := inv.cfg.Pool.GetCalls(addr, id)
 	if err != nil {
 		return nil, err
 	}
 	c := dfsv1.NewChunkClient(conn)
-	if !noBatches {
-		answers, err := statMany(ctx, c, questions)
-		if err == nil {
-			return answers, nil
-		}
-		if errors.Is(err, dfserr.ErrUnsupported) {
-			inv.mu.Lock()
-			sv.noBatches = true
-			inv.mu.Unlock()
-		}
+	if answers, err := statMany(ctx, c, questions); err == nil {
+		return answers, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, statTimeout)
 	defer cancel()

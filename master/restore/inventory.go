@@ -76,10 +76,9 @@ type Inventory struct {
 // server is a chunkserver. Inventory.mu guards it.
 type server struct {
 	witness
-	peer      *auth.Peer // its certificate; nil without one
-	streams   int        // open heartbeat streams
-	reported  bool
-	noBatches bool // it runs a release without StatReplicas
+	peer     *auth.Peer // its certificate; nil without one
+	streams  int        // open heartbeat streams
+	reported bool
 
 	hasDisks    bool // none of its disks is absent or has failed
 	failedDisks int

@@ -50,7 +50,6 @@ type session struct {
 	all      *memberUsage // the member's
 	deadline time.Time
 	ending   bool // its end has been proposed
-	acls     bool // its client knows ACLs and flags
 	opens    map[dfs.InodeID]*handles
 	count    int // number of handles in opens
 	named    namedHandles
@@ -219,23 +218,6 @@ func (t *Table) Alive(id dfs.SessionID) bool {
 	defer t.mu.Unlock()
 	s := t.sessions[id]
 	return s != nil && !s.ending
-}
-
-// SetKnowsACLs records whether a session's client enforces ACLs and flags.
-func (t *Table) SetKnowsACLs(id dfs.SessionID, knows bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if s := t.sessions[id]; s != nil {
-		s.acls = knows
-	}
-}
-
-// KnowsACLs reports what SetKnowsACLs has recorded.
-func (t *Table) KnowsACLs(id dfs.SessionID) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	s := t.sessions[id]
-	return s != nil && s.acls
 }
 
 // open counts a handle. ErrUnknownSession when the session has ended, ErrStaleInode when the inode

@@ -147,9 +147,6 @@ func (s *Service) ScheduleSnapshots(ctx context.Context, r *dfsv1.ScheduleSnapsh
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "the interval of a schedule must be a positive number of whole seconds, not %v", every)
 	}
 	dir, err := s.dirToSetUp(ctx, r.GetCaller(), r.GetRef())
-	if err == nil && r.GetKeep() > 0 {
-		err = s.replicas.Fleet.CheckSnapshotSupport()
-	}
 	if err != nil {
 		return nil, err
 	}

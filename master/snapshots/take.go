@@ -155,9 +155,6 @@ func (s *Service) take(ctx context.Context, h *dfsv1.MutationHeader, cmd *dfsv1.
 // proposePaused commits a command while the chunks below a directory are synced and cannot be
 // written.
 func (s *Service) proposePaused(ctx context.Context, dir dfs.InodeID, cmd *dfsv1.Command) (*dfsv1.Result, error) {
-	if err := s.replicas.Fleet.CheckSnapshotSupport(); err != nil {
-		return nil, err
-	}
 	for {
 		// Without a session, so that a delegation of the caller's own is recalled too.
 		deps := &term.Deps{}
@@ -184,10 +181,7 @@ func (s *Service) tryPaused(ctx context.Context, dir dfs.InodeID, cmd *dfsv1.Com
 	if err := s.replicas.Configs.SyncBelow(ctx, dir); err != nil {
 		return nil, err
 	}
-	pause, err := s.replicas.Configs.Pause(dir)
-	if err != nil {
-		return nil, err
-	}
+	pause := s.replicas.Configs.Pause(dir)
 	defer pause.End()
 	paused, stop := limitPause(ctx, cmd)
 	defer stop()

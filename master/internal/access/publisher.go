@@ -63,7 +63,7 @@ type edition struct {
 	sealed  *dfsv1.SealedAccess
 	leftOut int                     // keys
 	stored  map[dfs.ServerID]uint64 // the servers that have it, with the incarnations that said so
-	unable  map[dfs.ServerID]uint64 // likewise, those whose release keeps no record
+	unable  map[dfs.ServerID]uint64 // likewise, those of release 0.8.0, which keeps no record
 }
 
 // outcome is the result of a round.

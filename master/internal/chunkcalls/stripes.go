@@ -52,8 +52,7 @@ func (ca *Caller) Decode(ctx context.Context, server dfs.ServerID, req *dfsv1.De
 	return lost, err
 }
 
-// RenewReplica has a server raise the version of a stray. An earlier release returns
-// ErrUnsupported.
+// RenewReplica has a server raise the version of a stray.
 func (ca *Caller) RenewReplica(ctx context.Context, server dfs.ServerID, id dfs.ChunkID, version dfs.Version) error {
 	return ca.convert(ctx, server, 0, func(ctx context.Context, c dfsv1.ChunkClient) error {
 		_, err := c.RenewReplica(ctx, &dfsv1.RenewReplicaRequest{Chunk: uint64(id), Version: uint64(version)})

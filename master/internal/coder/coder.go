@@ -89,20 +89,17 @@ type Coder struct {
 	// Encodes, Decodes and Rebuilds count the conversions that have succeeded.
 	Encodes, Decodes, Rebuilds atomic.Int64
 
-	reserveUse chan struct{}       // holds a token while an encode writes to a full server
-	rejections replicaenv.Throttle // limits log messages that a chunkserver is refused
+	reserveUse chan struct{} // holds a token while an encode writes to a full server
 
-	mu       sync.Mutex
-	upgraded map[dfs.ServerID]bool   // guarded by mu; whether a server's last registration supported stripes
-	encoding int                     // guarded by mu; the number of encodes in progress
-	decodes  map[dfs.ChunkID]*decode // guarded by mu; those in progress
+	mu      sync.Mutex
+	decodes map[dfs.ChunkID]*decode // guarded by mu; those in progress
 }
 
 // New returns the Coder of a term.
 func New(e *replicaenv.Env, configs Configs, repairs Repairs, rm *garbage.Remover) *Coder {
 	return &Coder{
 		Env: e, configs: configs, repairs: repairs, garbage: rm, reserveUse: make(chan struct{}, 1),
-		upgraded: map[dfs.ServerID]bool{}, decodes: map[dfs.ChunkID]*decode{},
+		decodes: map[dfs.ChunkID]*decode{},
 	}
 }
 

@@ -49,11 +49,6 @@ func (c *Coder) Encode(ctx context.Context, id dfs.ChunkID, length int64, goal G
 			return ctx.Err()
 		}
 	}
-	leave, err := c.enterEncode()
-	if err != nil {
-		return err
-	}
-	defer leave()
 	err = c.encode(ctx, id, &r, chunks.Layout{Servers: servers, Data: goal.Code.Data, PerRack: spread.PerRack, Class: goal.Class})
 	switch {
 	case errors.Is(err, dfserr.ErrNoSpace):

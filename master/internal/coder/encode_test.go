@@ -57,10 +57,6 @@ func TestEncodeRefusals(t *testing.T) {
 			w.Pin(w.id)
 			w.Hook("Stat", replicatest.Fail(dfserr.ErrBusy))
 		}, dfserr.ErrBusy},
-		"an old release registers after the survey": {func(w *world) {
-			w.Pin(w.id)
-			w.Hook("Stat", replicatest.Once(replicatest.Before(func() { w.expect(w.admitOldRelease(), nil) })))
-		}, OldRelease},
 	} {
 		run(t, name, func(w *world) {
 			c.prepare(w)

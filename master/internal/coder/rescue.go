@@ -43,9 +43,6 @@ func (c *Coder) rescue(ctx context.Context, id dfs.ChunkID, server dfs.ServerID,
 		err = c.checkNewest(ctx, id, r.Coded, state)
 	}
 	if err == nil && Covers(state, &r.Coded.Stripe) { // only then is it worth reading
-		if err := c.Fleet.CheckRenewSupport(server); err != nil {
-			return err
-		}
 		state, err = c.Calls.Verify(ctx, server, id, false)
 	}
 	if err != nil {

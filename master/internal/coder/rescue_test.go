@@ -28,17 +28,6 @@ func TestRescue(t *testing.T) {
 		w.Must(w.rescue())
 		w.expectReplicated(1)
 	})
-	run(t, "waits for the upgrade of a server that cannot renew its replica", func(w *world) {
-		w.makeCodedWithStray()
-		w.repairs.RecordStray(w.id, repair.Stray{Server: 1})
-		w.Server(1).Registration().CannotRenew = true
-		w.expect(w.rescue(), dfserr.ErrUnsupported)
-		w.expect(w.coder.Salvage(w.ctx, w.id, true), dfserr.ErrUnsupported)
-		w.expectCalls("Renew", 0)
-		w.Server(1).Restart()
-		w.Must(w.rescue())
-		w.expectReplicated(1)
-	})
 	run(t, "precedes an accepted loss, also after a passing error", func(w *world) {
 		w.makeCodedWithStray()
 		w.repairs.RecordStray(w.id, repair.Stray{Server: 1})

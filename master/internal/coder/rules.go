@@ -36,7 +36,6 @@ const (
 	FewServers                          // the class has fewer servers than the code has fragments
 	ServersAway                         // too few of them are available at the moment
 	NoSpace                             // a server has no space for its fragment
-	OldRelease                          // a chunkserver does not support erasure coding
 	LostWithRack                        // the loss of one rack would destroy the stripe, but not the replicas
 	LostWithMachine                     // the same for a machine
 )
@@ -52,7 +51,6 @@ var obstacleTexts = [...]string{
 	FewServers:      "the class has fewer chunkservers than the code has fragments",
 	ServersAway:     "some chunkservers are not available",
 	NoSpace:         "a chunkserver has no space for a fragment",
-	OldRelease:      "a chunkserver runs a release without erasure coding",
 	LostWithRack:    "the fragments would not survive the loss of one rack",
 	LostWithMachine: "the fragments would not survive the loss of one machine",
 }
@@ -129,15 +127,26 @@ func (c *Coder) Survey(goal Goal) Survey {
 			s.reduced = true
 		}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	switch s.obstacle = c.checkReleasesLocked(states); {
+	switch {
 	case servers < goal.Code.Fragments():
 		s.obstacle = FewServers
-	case live < goal.Code.Fragments() && s.obstacle == 0: // or a change of the code would leave replicas
+	case live < goal.Code.Fragments(): // or a change of the code would leave replicas
+		s.obstacle = ServersAway
+	case awaitsRegistration(states):
 		s.obstacle = ServersAway
 	}
 	return s
+}
+
+// awaitsRegistration reports whether a server that is not dead has not registered in this term.
+// A new leader codes nothing until then, because it knows nothing about that server's disks.
+func awaitsRegistration(states fleet.States) bool {
+	for _, s := range states {
+		if s.Incarnation == 0 && s.State != cluster.Dead {
+			return true
+		}
+	}
+	return false
 }
 
 // Usable reports whether a server counts among those that can hold the fragments of new stripes.

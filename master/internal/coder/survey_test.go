@@ -9,7 +9,6 @@ import (
 func TestSurvey(t *testing.T) {
 	type steps []func(w *world)
 	var (
-		oldRelease = func(w *world) { w.Must(w.admitOldRelease()) }
 		otherRack  = func(w *world) { w.moveToRack("b", spareServer) }
 		spareDies  = func(w *world) { w.kill(spareServer) }
 		targetAway = func(w *world) { w.stop(4) }
@@ -18,17 +17,13 @@ func TestSurvey(t *testing.T) {
 		steps steps
 		want  Obstacle
 	}{
-		"just enough servers":        {nil, 0},
-		"one is away":                {steps{targetAway}, ServersAway},
-		"one is dead":                {steps{func(w *world) { w.kill(4) }}, FewServers},
-		"one is being drained":       {steps{func(w *world) { w.Server(4).Drain() }}, FewServers},
-		"an old release":             {steps{oldRelease}, OldRelease},
-		"an old release, one away":   {steps{oldRelease, targetAway}, OldRelease},
-		"an old release has stopped": {steps{oldRelease, func(w *world) { w.stop(spareServer) }}, OldRelease},
-		"an old release is dead":     {steps{oldRelease, spareDies}, 0},
-		"an unknown release":         {steps{func(w *world) { w.newLeader(1, 2, 3, 4, 5, 6, 7, 8) }}, ServersAway},
-		"a rack of another class":    {steps{otherRack}, LostWithRack},
-		"that rack is dead":          {steps{otherRack, spareDies}, 0},
+		"just enough servers":     {nil, 0},
+		"one is away":             {steps{targetAway}, ServersAway},
+		"one is dead":             {steps{func(w *world) { w.kill(4) }}, FewServers},
+		"one is being drained":    {steps{func(w *world) { w.Server(4).Drain() }}, FewServers},
+		"one has not registered":  {steps{func(w *world) { w.newLeader(1, 2, 3, 4, 5, 6, 7, 8) }}, ServersAway},
+		"a rack of another class": {steps{otherRack}, LostWithRack},
+		"that rack is dead":       {steps{otherRack, spareDies}, 0},
 	} {
 		run(t, name, func(w *world) {
 			for _, step := range c.steps {

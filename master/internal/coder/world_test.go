@@ -95,7 +95,6 @@ func (w *world) connect() {
 	w.repairs = &watchedRepairs{Repairer: r, beforeConfirm: func() {}}
 	w.coder = New(w.Env, co, w.repairs, rm)
 	r.Connect(co, w.coder, rm)
-	w.Notify(replicatest.Events{Registering: func(s *replicatest.Server) { w.Must(w.coder.AdmitRelease(s.Hello(), true)) }})
 }
 
 // newLeader begins a term in which only the given servers have registered.

@@ -23,15 +23,14 @@ func TestFailedReadsAreErrors(t *testing.T) {
 	each(t, map[string]operation{
 		"lease":           {beingCoded, (*rig).acquire},
 		"lease, fenced":   {fileFenced, (*rig).acquire},
-		"lease, paused":   {func(r *rig) { r.pause(r.dir) }, (*rig).acquire},
+		"lease, paused":   {func(r *rig) { r.co.Pause(r.dir) }, (*rig).acquire},
 		"Fence":           {nil, (*rig).fence},
 		"ApplyTruncation": {shortened, (*rig).applyTruncation},
 		"FenceDropped":    {nil, func(r *rig) error { return r.co.FenceDropped(r.ctx, 1, false) }},
 		"SyncBelow":       {leased, (*rig).syncBelow},
-		"AdmitRelease":    {nil, (*rig).admitOld},
 		"complaint":       {nil, func(r *rig) error { return r.complain(0, 2) }},
 		"pause": {leased, func(r *rig) error {
-			p := r.pause(r.dir)
+			p := r.co.Pause(r.dir)
 			defer p.End()
 			defer r.Fleet.Leases.Forget(r.id)
 			return errors.Join(p.Drain(r.ctx), errorOf(p.Drained()))
@@ -76,7 +75,7 @@ func TestNoPauseBeginsDuringADecision(t *testing.T) {
 				r.t.Error("a pause could begin or end now")
 			}
 		}))
-		p := r.pause(r.dir)
+		p := r.co.Pause(r.dir)
 		r.Must(errorOf(r.co.pauseOf(r.id, r.record().Inode)))
 		p.End()
 		r.Must(r.admitOld())
@@ -97,14 +96,14 @@ func TestChecksEndWithTheTerm(t *testing.T) {
 // This test is for the race detector.
 func TestSharedStateIsGuarded(t *testing.T) {
 	run(t, func(r *rig) {
-		inode, p := r.record().Inode, r.pause(r.Mkdir(dfs.RootInode, "other"))
+		inode, p := r.record().Inode, r.co.Pause(r.Mkdir(dfs.RootInode, "other"))
 		var wg sync.WaitGroup
 		for i := range dfs.ServerID(3) {
 			wg.Go(func() { r.co.complaints.repeated(r.id, i, 1, 0) })
 			wg.Go(func() { r.co.complaints.forget(r.id) })
 			wg.Go(func() { r.co.checkLiveness(r.ctx, i+1) })
 			wg.Go(func() { r.co.accuserCutOff(r.ctx, i+1, 4, nil) })
-			wg.Go(func() { r.pause(p.dir).End() })
+			wg.Go(func() { r.co.Pause(p.dir).End() })
 			wg.Go(func() { r.want("pauseOf", errorOf(r.co.pauseOf(r.id, inode)), nil) })
 			wg.Go(func() { r.want("Drain", p.Drain(r.ctx), nil) })
 			wg.Go(func() { r.wantDrained(p, true) })

@@ -159,20 +159,16 @@ func (co *Coordinator) forEachPrimary(ctx context.Context, files map[dfs.ChunkID
 }
 
 // Pause stops granting writable leases below a directory, until the caller calls End. SyncBelow
-// must have succeeded in this term. Pause returns ErrUnsupported if a chunkserver does not support
-// snapshots.
-func (co *Coordinator) Pause(dir dfs.InodeID) (*Pause, error) {
+// must have succeeded in this term.
+func (co *Coordinator) Pause(dir dfs.InodeID) *Pause {
 	co.pauses.mu.Lock()
 	defer co.pauses.mu.Unlock()
-	if err := co.Fleet.CheckSnapshotSupport(); err != nil {
-		return nil, err
-	}
 	p := &Pause{co: co, dir: dir, over: make(chan struct{}), writable: map[dfs.ChunkID]struct{}{}}
 	for _, id := range co.Fleet.Leases.UnsyncedChunks() {
 		p.writable[id] = struct{}{}
 	}
 	co.pauses.active = append(co.pauses.active, p)
-	return p, nil
+	return p
 }
 
 // End lets the writers continue. If the caller has proposed a snapshot, that command must have been

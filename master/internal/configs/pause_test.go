@@ -19,12 +19,6 @@ import (
 func (r *rig) syncBelow() error  { return r.co.SyncBelow(r.ctx, r.dir) }
 func (r *rig) holdWrites() error { return r.co.HoldWrites(r.ctx, r.record().Inode) }
 
-func (r *rig) pause(dir dfs.InodeID) *Pause {
-	p, err := r.co.Pause(dir)
-	r.Must(err)
-	return p
-}
-
 func (r *rig) wantDrained(p *Pause, want bool) {
 	r.t.Helper()
 	drained, err := p.Drained()
@@ -44,9 +38,9 @@ func (r *rig) wantStat(want *dfsv1.ChunkStatRequest) {
 
 func TestLeasesDuringAPause(t *testing.T) {
 	run(t, func(r *rig) {
-		other := r.pause(r.Mkdir(dfs.RootInode, "other"))
+		other := r.co.Pause(r.Mkdir(dfs.RootInode, "other"))
 		r.wantReadOnly(false, false)
-		p, begun := r.pause(r.dir), time.Now()
+		p, begun := r.co.Pause(r.dir), time.Now()
 		r.wantReadOnly(false, true)
 		other.End()
 		r.wantReadOnly(true, true)
@@ -67,7 +61,7 @@ func TestDrain(t *testing.T) {
 		r.do(leased)
 		r.id = inside
 		r.do(leased)
-		p := r.pause(r.dir)
+		p := r.co.Pause(r.dir)
 		r.wantDrained(p, false)
 		r.Must(r.waitsFor(r.hold("Stat"), func() error { return p.Drain(r.ctx) }))
 		r.wantStat(&dfsv1.ChunkStatRequest{HoldWrites: true})
@@ -78,7 +72,7 @@ func TestDrain(t *testing.T) {
 
 func TestWritableFileMovesIntoAPause(t *testing.T) {
 	run(t, func(r *rig) {
-		pauses := []*Pause{r.pause(r.dir), r.pause(r.dir)}
+		pauses := []*Pause{r.co.Pause(r.dir), r.co.Pause(r.dir)}
 		r.id = r.AddFile(replicatest.File{Servers: servers{1, 2, 3}, Name: "f"})[0]
 		r.wantReadOnly(true, false)
 		r.Must(pauses[0].Drain(r.ctx))

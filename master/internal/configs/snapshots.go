@@ -8,13 +8,11 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
-	"dfs/master/cluster"
 	"dfs/master/internal/records"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// This file has the rules for chunks that snapshots need, and for chunkservers that do not support
-// snapshots.
+// This file has the rules for chunks that snapshots need.
 
 // access is what a new lease may allow.
 type access int
@@ -92,38 +90,4 @@ func (co *Coordinator) keep(ctx context.Context, id dfs.ChunkID) error {
 		return nil // the caller finds out whether the chunk is deleted, ownerless or frozen
 	}
 	return err
-}
-
-// AdmitRelease records whether a registering chunkserver supports snapshots. It refuses one that
-// does not while a snapshot exists or is being taken, because that server would return present
-// bytes for a snapshot and overwrite what it needs.
-//
-// It holds pauses.mu, under which Pause checks for such servers. Otherwise AdmitRelease could find
-// no pause, Pause could then find no such server, and both would succeed.
-func (co *Coordinator) AdmitRelease(h cluster.Hello, keepsSnapshots bool) error {
-	if keepsSnapshots {
-		co.Fleet.SetSnapshotSupport(h.Server, true)
-		return nil
-	}
-	co.pauses.mu.Lock()
-	defer co.pauses.mu.Unlock()
-	v, err := co.Meta.View()
-	if err != nil {
-		return err
-	}
-	defer v.Close()
-	totals, err := v.SnapshotTotals()
-	if err != nil {
-		return err
-	}
-	if totals.GetSnapshots()+totals.GetDeleting() > 0 || len(co.pauses.active) > 0 {
-		err := dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s at %s runs a release without snapshots, but the cluster has some: upgrade it",
-			h.Server, h.Addr)
-		if co.keptLogThrottle.Allow(0, h.Server) {
-			co.Log.Error("chunkserver rejected", "error", err)
-		}
-		return err
-	}
-	co.Fleet.SetSnapshotSupport(h.Server, false)
-	return nil
 }

@@ -3,7 +3,6 @@ package configs
 import (
 	"testing"
 
-	"dfs/internal/dfserr"
 	"dfs/master/internal/replicatest"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -57,25 +56,5 @@ func TestPinAtEachStepOfALease(t *testing.T) {
 			r.Must(err)
 			r.want("pins", reply.GetConfig().GetPins(), r.record().Pins)
 		})
-	})
-}
-
-func (r *rig) admitOld() error { return r.co.AdmitRelease(r.Server(4).Hello(), false) }
-
-func TestReleaseWithoutSnapshots(t *testing.T) {
-	run(t, func(r *rig) {
-		r.Must(r.admitOld())
-		r.wantErr(errorOf(r.co.Pause(r.dir)), dfserr.ErrUnsupported)
-		r.Must(r.co.AdmitRelease(r.Server(4).Hello(), true))
-		p := r.pause(r.dir)
-		r.wantErr(r.admitOld(), dfserr.ErrBusy)
-		snapshot := r.Snapshot(r.dir)
-		p.End()
-		r.wantErr(r.admitOld(), dfserr.ErrBusy)
-		r.Must(r.co.AdmitRelease(r.Server(3).Hello(), true))
-		r.do(deleted)
-		r.Apply(&dfsv1.Command{Op: &dfsv1.Command_DeleteSnapshot{DeleteSnapshot: &dfsv1.DeleteSnapshotCommand{Snapshot: uint64(snapshot)}}})
-		r.wantErr(r.admitOld(), dfserr.ErrBusy) // it is not purged yet
-		r.pause(r.dir).End()                    // the refused server does not count
 	})
 }

@@ -50,7 +50,7 @@ func TestCensusEqualsRecount(t *testing.T) {
 				f.Known(id+1, &dfsv1.ServerRecord{Addr: "recorded"})
 			}
 			planner := placement.NewPlacer(nil, placement.Options{})
-			views := []*memberView{{sent: SentLists{TakesChanges: true}}, {}}
+			views := []*memberView{{}, {}}
 			for step := range 500 {
 				disturb(f, rnd)
 				if rnd.IntN(3) == 0 {
@@ -94,7 +94,7 @@ func disturb(f *Fleet, rnd *rand.Rand) {
 	case n < 4:
 		hello := cluster.Hello{Server: id, Incarnation: 1 + rnd.Uint64N(2), Addr: fmt.Sprint(id, rnd.IntN(2)), Rack: fmt.Sprint(rnd.IntN(3))}
 		hello.Class = []string{"", "ssd"}[rnd.IntN(2)]
-		_ = f.Register(hello, beat, &Registration{KeepsDeleted: rnd.IntN(8) > 0, Host: fmt.Sprint(rnd.IntN(3))}) // it may conflict
+		_ = f.Register(hello, beat, &Registration{Host: fmt.Sprint(rnd.IntN(3))}) // it may conflict
 	case n < 11 && reg != nil:
 		_ = f.Beat(id, reg, beat) // the stream is current
 	case n == 11 && reg != nil:
@@ -160,15 +160,14 @@ func checkSums(f *Fleet, check checkFunc) {
 }
 
 func checkRegistrations(f *Fleet, check checkFunc) {
-	keep, gap, onHost := true, time.Duration(0), dfs.ServerID(0)
+	gap, onHost := time.Duration(0), dfs.ServerID(0)
 	for _, id := range slices.Backward(slices.Sorted(maps.Keys(f.registrations))) {
 		reg := f.registrations[id]
-		keep, gap = keep && reg.KeepsDeleted, gap+reg.gap
+		gap += reg.gap
 		if reg.Host == "1" {
 			onHost = id
 		}
 	}
-	check("allKeepDeleted", f.AllKeepDeleted(), keep)
 	check("gapSum", f.gapSum, gap)
 	check("serverOn", f.ServerOn("1"), onHost)
 }

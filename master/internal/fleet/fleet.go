@@ -54,8 +54,6 @@ type Fleet struct {
 	registrations map[dfs.ServerID]*Registration // guarded by mu
 	onHost        map[string][]dfs.ServerID      // guarded by mu; the registered servers of each host, ascending
 	gapSum        time.Duration                  // guarded by mu; of all registrations
-	notKeeping    int                            // guarded by mu; registrations without KeepsDeleted
-	noSnapshots   map[dfs.ServerID]struct{}      // guarded by mu; servers whose last registration did not support snapshots
 	changed       async.Broadcast                // notified under mu when an exclusion or a server's liveness changes
 	leaving       map[dfs.ServerID]bool          // guarded by mu; true: being forgotten; false: forgotten, and has not tried to register since
 	startAt       time.Time
@@ -67,12 +65,8 @@ type Fleet struct {
 
 // Registration is the state of a server's current heartbeat stream.
 type Registration struct {
-	stream      cluster.StreamID
-	incarnation uint64
-	// KeepsDeleted means that the server keeps replicas of deleted chunks while it has space.
-	// Earlier releases remove them at once.
-	KeepsDeleted  bool
-	CannotRenew   bool      // its release lacks the call RenewReplica
+	stream        cluster.StreamID
+	incarnation   uint64
 	Host          string    // the host that it calls from; "" for this machine
 	Rebooted      bool      // its machine lost power, and its replicas may still lack writes
 	HadMaster     bool      // the process has registered with a master before
@@ -120,7 +114,6 @@ func New(cfg Config, now time.Time) *Fleet {
 		placing:       newPlacing(),
 		registrations: map[dfs.ServerID]*Registration{},
 		onHost:        map[string][]dfs.ServerID{},
-		noSnapshots:   map[dfs.ServerID]struct{}{},
 		leaving:       map[dfs.ServerID]bool{},
 		startAt:       now,
 
@@ -196,7 +189,6 @@ func (f *Fleet) Register(h cluster.Hello, b cluster.Beat, reg *Registration) err
 	reg.prevHeardAt = reg.heardAt
 	f.registrations[h.Server] = reg
 	addSorted(f.onHost, reg.Host, h.Server)
-	f.notKeeping += btoi(!reg.KeepsDeleted)
 	f.Inherited.arrivedLocked(h.Server, reg)
 	f.changed.Notify()
 	before := f.members.version
@@ -213,7 +205,6 @@ func (f *Fleet) Register(h cluster.Hello, b cluster.Beat, reg *Registration) err
 func (f *Fleet) dropRegistrationLocked(id dfs.ServerID, reg *Registration) {
 	delete(f.registrations, id)
 	removeSorted(f.onHost, reg.Host, id)
-	f.notKeeping -= btoi(!reg.KeepsDeleted)
 	f.gapSum -= reg.gap
 }
 
@@ -424,14 +415,6 @@ func (f *Fleet) SafeMode() cluster.SafeMode {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state.SafeMode(time.Now())
-}
-
-// AllKeepDeleted reports whether all connected servers keep replicas of deleted chunks while they
-// have space.
-func (f *Fleet) AllKeepDeleted() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.notKeeping == 0
 }
 
 // Fill adds addresses, racks and liveness to configurations that have only server ids.

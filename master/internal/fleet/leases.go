@@ -162,12 +162,8 @@ func (ls *Leases) Grant(chunk dfs.ChunkID, inode dfs.InodeID, version dfs.Versio
 // A release is ignored if the server was granted the lease after the previous heartbeat of reg's
 // stream arrived, because it may be for an earlier lease. If it ended the new one, the chunk would
 // count as synced, and an fsync or a snapshot would pass over it. A chunkserver requests no lease
-// while its release is unanswered, so this rule is needed in two cases:
-//
-//   - The stream was replaced while the leader processed this heartbeat, and the server has
-//     repeated the release on the new stream.
-//   - The server is of release 0.4.0 or earlier, and its request has overtaken the heartbeat. The
-//     rule does not notice a request that has overtaken two heartbeats.
+// while its release is unanswered, so this rule is needed only if the stream was replaced while the
+// leader processed this heartbeat, and the server has repeated the release on the new stream.
 func (ls *Leases) Renew(id dfs.ServerID, reg *Registration, renew, release []uint64) (unknown []dfs.ChunkID) {
 	if len(renew) == 0 && len(release) == 0 {
 		return nil

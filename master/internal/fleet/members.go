@@ -31,11 +31,8 @@ func (m *memberList) changed(id dfs.ServerID) {
 
 // SentLists is what one heartbeat stream has been sent.
 type SentLists struct {
-	// TakesChanges means that the server understands replies with changes. Earlier releases need
-	// the whole member list after a change, and the admissions in every reply.
-	TakesChanges bool
-	members      uint64 // the version of the member list; 0 before the first reply
-	admissions   *[]*dfsv1.Admission
+	members    uint64 // the version of the member list; 0 before the first reply
+	admissions *[]*dfsv1.Admission
 }
 
 // AddMembers adds to a reply what its stream lacks of the member list.
@@ -46,7 +43,7 @@ func (f *Fleet) AddMembers(reply *dfsv1.HeartbeatReply, sent *SentLists) {
 	m := &f.members
 	switch missed := m.version - sent.members; {
 	case missed == 0:
-	case sent.TakesChanges && sent.members != 0 && missed <= uint64(len(m.log)):
+	case sent.members != 0 && missed <= uint64(len(m.log)):
 		reply.MemberChanges = f.addressesLocked(m.log[len(m.log)-int(missed):])
 	default:
 		if m.whole == nil {
@@ -74,7 +71,7 @@ func (f *Fleet) addressesLocked(ids []dfs.ServerID) []*dfsv1.ServerAddr {
 func (sent *SentLists) AddAdmissions(reply *dfsv1.HeartbeatReply, list *[]*dfsv1.Admission) {
 	switch {
 	case list == nil:
-	case sent.TakesChanges && list == sent.admissions:
+	case list == sent.admissions:
 		reply.SameAdmissions = true
 	default:
 		reply.Admissions = *list

@@ -17,7 +17,7 @@ func fleetOf(t *testing.T, free ...int64) *Fleet {
 	for i, n := range free {
 		id := dfs.ServerID(i + 1)
 		err := f.Register(cluster.Hello{Server: id, Incarnation: 1, Addr: id.String()},
-			cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: n}}}, &Registration{KeepsDeleted: true})
+			cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: n}}}, &Registration{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func TestReservedSpaceCostsNoDomain(t *testing.T) {
 					free = loneFree
 				}
 				err := f.Register(hello(dfs.ServerID(i+1), domain),
-					cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: free}}}, &Registration{KeepsDeleted: true})
+					cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: free}}}, &Registration{})
 				if err != nil {
 					t.Fatal(err)
 				}

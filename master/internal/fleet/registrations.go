@@ -142,38 +142,3 @@ func (f *Fleet) Refused(h cluster.Hello, why string) {
 	defer f.mu.Unlock()
 	f.state.Refused(h, why)
 }
-
-// SetSnapshotSupport records whether a server's release supports snapshots.
-func (f *Fleet) SetSnapshotSupport(id dfs.ServerID, supports bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if supports {
-		delete(f.noSnapshots, id)
-	} else {
-		f.noSnapshots[id] = struct{}{}
-	}
-}
-
-// CheckSnapshotSupport returns ErrUnsupported if a chunkserver that is not dead runs a release
-// without snapshots.
-func (f *Fleet) CheckSnapshotSupport() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	for id := range f.noSnapshots {
-		if s, ok := f.state.Lookup(id, now); ok && s.State != cluster.Dead {
-			return dfserr.Errorf(dfserr.ErrUnsupported, "chunkserver %s at %s runs a release without snapshots: upgrade it", id, s.Addr)
-		}
-	}
-	return nil
-}
-
-// CheckRenewSupport returns ErrUnsupported if a server's release cannot renew a replica.
-func (f *Fleet) CheckRenewSupport(id dfs.ServerID) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if reg := f.registrations[id]; reg != nil && reg.CannotRenew {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "chunkserver %s has a replica, but its release cannot replace a stripe safely: upgrade it", id)
-	}
-	return nil
-}

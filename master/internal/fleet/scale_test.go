@@ -22,7 +22,7 @@ func roomyBeat() cluster.Beat {
 // connect registers a server as a new process does: its first heartbeat has no disks.
 func connect(tb testing.TB, f *Fleet, id dfs.ServerID, racks int) {
 	tb.Helper()
-	reg := &Registration{KeepsDeleted: true, Host: id.String()}
+	reg := &Registration{Host: id.String()}
 	hello := cluster.Hello{Server: id, Incarnation: 1, Addr: id.String(), Rack: fmt.Sprint(int(id) % racks)}
 	if err := f.Register(hello, cluster.Beat{}, reg); err != nil {
 		tb.Fatal(err)
@@ -57,7 +57,7 @@ func TestWorkDoesNotGrowWithServers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		allocated := func(servers int) uint64 {
 			f, planner := largeFleet(t, servers, 5), placement.NewPlacer(nil, placement.Options{})
-			view := memberView{sent: SentLists{TakesChanges: true}}
+			var view memberView
 			round := func(i int) {
 				id := dfs.ServerID(1 + i%servers)
 				beatFrom(t, f, id)
@@ -159,14 +159,14 @@ func TestRegistrationsShareRingBuilds(t *testing.T) {
 func TestReconnectionChangesNoRingAndNoList(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := largeFleet(t, 10, 2)
-		current, previous := memberView{sent: SentLists{TakesChanges: true}}, memberView{}
-		expect := func(when string, toCurrent, toPrevious int) {
+		var view memberView
+		expect := func(when string, want int) {
 			t.Helper()
-			if a, b := current.receive(f), previous.receive(f); a != toCurrent || b != toPrevious {
-				t.Errorf("%s: the replies to this release and the previous one have %d and %d addresses, want %d and %d", when, a, b, toCurrent, toPrevious)
+			if got := view.receive(f); got != want {
+				t.Errorf("%s: the reply has %d addresses, want %d", when, got, want)
 			}
 		}
-		expect("first", 10, 10)
+		expect("first", 10)
 		ring := f.placing.placer.Ring()
 		for range 5 {
 			f.Unregister(1, f.registrations[1])
@@ -177,30 +177,29 @@ func TestReconnectionChangesNoRingAndNoList(t *testing.T) {
 			connect(t, f, 1, 2)
 			beatFromAll(t, f)
 			f.UpdateRing()
-			expect("after a reconnection", 0, 0)
+			expect("after a reconnection", 0)
 		}
 		if f.placing.placer.Ring() != ring {
 			t.Error("the ring was built again")
 		}
 		connect(t, f, 11, 2)
-		expect("after a server has joined", 1, 11)
+		expect("after a server has joined", 1)
 		for range maxMemberLog + 1 {
 			f.members.changed(1)
 		}
-		expect("after more changes than the log holds", 11, 11)
+		expect("after more changes than the log holds", 11)
 	})
 }
 
 func TestAdmissionsAreSentWhenChanged(t *testing.T) {
 	one, two := &[]*dfsv1.Admission{{Name: "a"}}, &[]*dfsv1.Admission{{Name: "a"}, {Name: "b"}}
-	for takesChanges, want := range map[bool][]int{true: {1, 0, 2, 0}, false: {1, 1, 2, 2}} {
-		sent := SentLists{TakesChanges: takesChanges}
-		for i, list := range []*[]*dfsv1.Admission{one, one, two, two} {
-			reply := &dfsv1.HeartbeatReply{}
-			sent.AddAdmissions(reply, list)
-			if len(reply.GetAdmissions()) != want[i] || reply.GetSameAdmissions() != (want[i] == 0) {
-				t.Errorf("takesChanges %v: reply %d is %v", takesChanges, i, reply)
-			}
+	var sent SentLists
+	want := []int{1, 0, 2, 0}
+	for i, list := range []*[]*dfsv1.Admission{one, one, two, two} {
+		reply := &dfsv1.HeartbeatReply{}
+		sent.AddAdmissions(reply, list)
+		if len(reply.GetAdmissions()) != want[i] || reply.GetSameAdmissions() != (want[i] == 0) {
+			t.Errorf("reply %d is %v", i, reply)
 		}
 	}
 }
@@ -236,7 +235,7 @@ func BenchmarkPlace(b *testing.B) {
 func BenchmarkHeartbeat(b *testing.B) {
 	for _, servers := range []int{10, 1000} {
 		b.Run(fmt.Sprintf("servers=%d", servers), func(b *testing.B) {
-			f, sent := largeFleet(b, servers, 5), SentLists{TakesChanges: true}
+			f, sent := largeFleet(b, servers, 5), SentLists{}
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				id := dfs.ServerID(1 + i%servers)

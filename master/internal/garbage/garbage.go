@@ -76,9 +76,6 @@ const (
 	// garbageRetryFactor times the duration of the pass.
 	garbageRetry       = 5 * time.Second
 	garbageRetryFactor = 10
-	// removedAfter delays the handover while any chunkserver removes deleted replicas at once. It
-	// is longer than clients cache a chunk's location.
-	removedAfter = 3 * time.Second
 )
 
 // garbageWalk is the progress of the handover. The cursors avoid rescanning the same key range,
@@ -88,26 +85,6 @@ type garbageWalk struct {
 	hasRetries bool          // some of them were not accepted
 	retryFrom  fsm.GarbageID // those all come after this one
 	retryAt    time.Time     // when they are offered again
-	heads      []stateHead   // one sample per garbageEvery, covering the last removedAfter
-}
-
-// stateHead is the applied index at one point in time.
-type stateHead struct {
-	at    time.Time
-	index dfs.Index
-}
-
-// indexAgo records the current index and returns the index as of at least age ago, or 0 if that is
-// unknown.
-func (w *garbageWalk) indexAgo(now time.Time, index dfs.Index, age time.Duration) dfs.Index {
-	w.heads = append(w.heads, stateHead{now, index})
-	for len(w.heads) > 1 && now.Sub(w.heads[1].at) >= age {
-		w.heads = w.heads[1:]
-	}
-	if now.Sub(w.heads[0].at) < age {
-		return 0
-	}
-	return w.heads[0].index
 }
 
 // garbageLoop hands deleted chunks over. It ignores their deletion times, so a clock that was wrong
@@ -143,11 +120,6 @@ func (rm *Remover) handOver(ctx context.Context, w *garbageWalk) error {
 	if err != nil {
 		return err
 	}
-	wait := time.Duration(0)
-	if !rm.Fleet.AllKeepDeleted() {
-		wait = min(removedAfter, rm.Settings().GarbageGrace)
-	}
-	upTo := w.indexAgo(began, index, wait)
 	if stats.Garbage == 0 {
 		w.next, w.hasRetries = fsm.GarbageID{Index: index, Chunk: math.MaxUint64}, false
 		return nil
@@ -161,7 +133,7 @@ func (rm *Remover) handOver(ctx context.Context, w *garbageWalk) error {
 	}
 	for {
 		gone := 0
-		page, err := rm.garbageAfter(from, upTo)
+		page, err := rm.garbageAfter(from, index)
 		if err == nil && len(page) > 0 {
 			gone, err = rm.discard(ctx, page)
 		}

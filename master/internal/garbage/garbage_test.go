@@ -146,25 +146,3 @@ func TestGarbageIsOfferedInPages(t *testing.T) {
 		w.expectOffers(1, garbagePage, 1)
 	})
 }
-
-// Clients may still read a deleted chunk, and a server of an earlier release removes it at once.
-func TestHandOverWaitsForCachedLocations(t *testing.T) {
-	for name, c := range map[string]struct{ idle, grace, wait time.Duration }{
-		"early in the term": {0, time.Hour, removedAfter},
-		"later":             {2 * removedAfter, time.Hour, removedAfter},
-		"a short grace":     {0, time.Second, time.Second},
-	} {
-		run(t, name, func(w *world) {
-			values := *w.Settings()
-			values.GarbageGrace = c.grace
-			w.SetSettings(values)
-			w.AddServers(1, func(p *replicatest.Profile) { p.RemovesDeleted = true })
-			w.Sleep(c.idle)
-			w.Truncate(w.id, 0)
-			w.Sleep(c.wait)
-			w.expectFate(w.id, untouched, 1, 2)
-			w.Sleep(garbageEvery)
-			w.expectFate(w.id, discarded, 1, 2)
-		})
-	}
-}

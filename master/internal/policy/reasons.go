@@ -35,7 +35,6 @@ const (
 	lostWithMachine
 	codeTooWide
 	noSpace
-	oldRelease
 	tooFullToDecode
 	restored
 	classEmpty
@@ -105,7 +104,6 @@ var wordings = [reasonCount]struct{ name, text, advice string }{
 	},
 	codeTooWide:     {"code-too-wide", coder.FewServers.Error(), "Choose a narrower code, or add chunkservers to the class."},
 	noSpace:         {"no-space", coder.NoSpace.Error(), "Remove files, or add a disk to the class."},
-	oldRelease:      {"old-release", coder.OldRelease.Error(), "Upgrade all chunkservers."},
 	tooFullToDecode: {"decode-space", "the class is 85 % full, and the chunk would first have to be replicated again", "Remove files, or add a disk to the class."},
 	restored:        {"restored", "the policy comes from a backup, and would replicate coded data again", "Set the policy that you want now with 'dfs policy set'."},
 	classEmpty:      {"class-empty", "the class has no chunkserver", "Start a chunkserver with that class, or change the policy."},
@@ -117,7 +115,7 @@ var wordings = [reasonCount]struct{ name, text, advice string }{
 var obstacleReasons = map[coder.Obstacle]reason{
 	coder.Small: small, coder.NoSaving: noSaving, coder.Sparse: sparse, coder.Layered: layered, coder.Unsettled: repairing,
 	coder.SurvivesFewer: survivesFewer, coder.SpansFewerRacks: spansFewerRacks, coder.FewServers: codeTooWide,
-	coder.ServersAway: serversAway, coder.NoSpace: noSpace, coder.OldRelease: oldRelease,
+	coder.ServersAway: serversAway, coder.NoSpace: noSpace,
 	coder.LostWithRack: lostWithRack, coder.LostWithMachine: lostWithMachine,
 }
 

@@ -61,8 +61,6 @@ type Cluster struct {
 type Events struct {
 	// Lost is called when a server is declared dead, and before a new process of it registers.
 	Lost func(dfs.ServerID)
-	// Registering is called before each registration.
-	Registering func(*Server)
 	// Report is called when the fleet asks a server for its chunk report. It replaces the call of
 	// Fleet.Reported.
 	Report func(*Server)

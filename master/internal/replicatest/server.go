@@ -18,10 +18,9 @@ import (
 // Profile is what a server says about itself. Changes of the first group of fields take effect at
 // its next registration.
 type Profile struct {
-	Rack, Class    string
-	RemovesDeleted bool // the opposite of Registration.KeepsDeleted
-	Rebooted       bool // this and the next field are as in fleet.Registration
-	MayLackWrites  bool
+	Rack, Class   string
+	Rebooted      bool // this and the next field are as in fleet.Registration
+	MayLackWrites bool
 
 	Disk     cluster.Disk
 	Settling bool // it has not yet reported its leases and unsynced chunks to a new leader
@@ -153,11 +152,10 @@ func (s *Server) Register() {
 		notify(c.events.Load().Lost, s.ID)
 		c.Pool.Forget(h.Addr)
 	}
-	notify(c.events.Load().Registering, s)
 	s.mu.Lock()
 	p := s.profile
 	s.reg = &fleet.Registration{
-		KeepsDeleted: !p.RemovesDeleted, Host: s.host, Rebooted: p.Rebooted, HadMaster: s.hadMaster,
+		Host: s.host, Rebooted: p.Rebooted, HadMaster: s.hadMaster,
 		MayLackWrites: p.MayLackWrites || p.Rebooted || p.Disk.Failed, Since: c.fsm.Applied(), AbsentSince: c.fsm.Applied(),
 	}
 	s.hadMaster = true

@@ -56,13 +56,6 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	if err := rc.checkHighestIndex(hello, dfs.Index(first.GetObeyed())); err != nil {
 		return err
 	}
-	if err = rc.snapshots.AdmitRelease(hello, first.GetKeepsSnapshots()); err == nil {
-		err = rc.stripes.AdmitRelease(hello, first.GetKeepsStripes())
-	}
-	if err != nil {
-		rc.Fleet.Refused(hello, dfserr.Words(err))
-		return err
-	}
 	if before, _ := rc.Fleet.Lookup(hello.Server); before.Incarnation != hello.Incarnation {
 		// Clean up after the previous process before the new one can get any work: end its copies,
 		// and drop a connection that is waiting to be retried.
@@ -76,9 +69,8 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	if rebooted {
 		rc.defects.RecordPowerLoss(hello.Server)
 	}
-	reg := &fleet.Registration{KeepsDeleted: first.GetKeepsDeleted(), Host: rpc.CallerHost(ctx), Rebooted: rebooted, DiskIndex: dfs.Index(known.GetNoted())}
+	reg := &fleet.Registration{Host: rpc.CallerHost(ctx), Rebooted: rebooted, DiskIndex: dfs.Index(known.GetNoted())}
 	reg.AbsentDisks, reg.AbsentIndex = known.GetAbsentDisks(), dfs.Index(known.GetAbsentNoted())
-	reg.CannotRenew = !first.GetRenewsReplicas()
 	reg.HadMaster = len(first.GetMembers()) > 0 // a process learns the member list only from a master
 	reg.Rejoined = known.GetAddr() != "" && !reg.HadMaster
 	reg.MayLackWrites = reg.Rebooted || first.GetNoted() < known.GetNoted() || len(absentDisks(first)) > 0
@@ -288,11 +280,11 @@ func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
 		b.CertificateEnds = time.Unix(0, ns)
 	}
 	b.Directories = dirreport.Directories(req.GetDirectories())
-	b.Link = speedOf(req.GetLink(), req.GetLink().GetDegraded())
+	b.Link = speedOf(req.GetLink())
 	for _, d := range req.GetDisks() {
 		b.Disks = append(b.Disks, cluster.Disk{
 			Dir: d.GetDir(), Capacity: d.GetCapacityBytes(), Free: d.GetFreeBytes(), Used: d.GetUsedBytes(), Failed: d.GetFailed(),
-			Speed: speedOf(d, diskDegraded(d)), Unmounted: d.GetUnmounted(), ScrubOverdue: d.GetScrubOverdue(), InodesPercent: d.GetInodesPercent(),
+			Speed: speedOf(d), Unmounted: d.GetUnmounted(), ScrubOverdue: d.GetScrubOverdue(), InodesPercent: d.GetInodesPercent(),
 			Volume: dirreport.Volume(d.GetVolume()), Fault: dfs.DiskFault(d.GetFault()), Error: d.GetError(),
 		})
 	}
@@ -328,7 +320,7 @@ func (rc *Receiver) heartbeats(
 			lost <- err
 		}
 	})
-	sent := fleet.SentLists{TakesChanges: first.GetTakesChanges()}
+	var sent fleet.SentLists
 	number, evidence := first.GetNumber(), ""
 	disks := rc.diskEvent(id, first)
 	hearTime := func(int64) {}

@@ -24,7 +24,6 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
-	"dfs/master/cluster"
 	"dfs/master/internal/fleet"
 	"dfs/master/internal/garbage"
 	"dfs/master/internal/repairer"
@@ -57,19 +56,12 @@ type Defects interface {
 	RecoveryStatus(id dfs.ServerID, reg *fleet.Registration) (sound, mayBeUnsynced bool)
 }
 
-// Feature refuses a chunkserver whose release does not support a feature that is in use.
-type Feature interface {
-	AdmitRelease(h cluster.Hello, supported bool) error
-}
-
 // Receiver handles the heartbeats and chunk reports of one term. It is safe for concurrent use.
 type Receiver struct {
 	*replicaenv.Env
-	snapshots Feature
-	stripes   Feature
-	repairs   Repairs
-	defects   Defects
-	garbage   *garbage.Remover
+	repairs Repairs
+	defects Defects
+	garbage *garbage.Remover
 
 	births      births
 	diskIndexes diskIndexes
@@ -77,9 +69,9 @@ type Receiver struct {
 }
 
 // New returns the Receiver of a term.
-func New(e *replicaenv.Env, snapshots, stripes Feature, repairs Repairs, defects Defects, rm *garbage.Remover) *Receiver {
+func New(e *replicaenv.Env, repairs Repairs, defects Defects, rm *garbage.Remover) *Receiver {
 	return &Receiver{
-		Env: e, snapshots: snapshots, stripes: stripes, repairs: repairs, defects: defects, garbage: rm,
+		Env: e, repairs: repairs, defects: defects, garbage: rm,
 		births: births{wake: make(chan struct{}, 1)}, reportSlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 	}
 }

@@ -13,20 +13,14 @@ import (
 // usage is what the figures of a disk and of a link have in common.
 type usage interface {
 	GetTakesUs() int64
+	GetDegraded() bool
 	GetActiveChunks() []uint64
 }
 
-func diskDegraded(d *dfsv1.DiskUsage) bool {
-	if d.Degraded == nil { // release 0.5.0
-		return d.GetTakesUs() >= dfs.SlowDiskTime.Microseconds()
-	}
-	return d.GetDegraded()
-}
-
-func speedOf(u usage, degraded bool) cluster.Speed {
+func speedOf(u usage) cluster.Speed {
 	active := u.GetActiveChunks()
 	return cluster.Speed{
-		Takes: time.Duration(u.GetTakesUs()) * time.Microsecond, Degraded: degraded,
+		Takes: time.Duration(u.GetTakesUs()) * time.Microsecond, Degraded: u.GetDegraded(),
 		Active: dfs.Recast[dfs.ChunkID](active[:min(len(active), dfs.MaxActiveChunks)]),
 	}
 }
@@ -34,7 +28,7 @@ func speedOf(u usage, degraded bool) cluster.Speed {
 // followVerdicts has writers leave a server's slow parts. It returns the evidence against them, and
 // logs it unless it is the same as before.
 func (rc *Receiver) followVerdicts(id dfs.ServerID, req *dfsv1.HeartbeatRequest, before string) string {
-	if before == "" && !req.GetLink().GetDegraded() && !slices.ContainsFunc(req.GetDisks(), diskDegraded) {
+	if before == "" && !req.GetLink().GetDegraded() && !slices.ContainsFunc(req.GetDisks(), (*dfsv1.DiskUsage).GetDegraded) {
 		return ""
 	}
 	s, _ := rc.Fleet.Lookup(id)

@@ -15,10 +15,8 @@ func TestDegradedDiskInHeartbeat(t *testing.T) {
 		says  *bool
 		want  bool
 	}{
-		"degraded":            {dfs.SlowDiskTime / 2, &yes, true},
-		"busy":                {dfs.SlowDiskTime, &no, false},
-		"release 0.5.0":       {dfs.SlowDiskTime / 2, nil, false},
-		"release 0.5.0, slow": {dfs.SlowDiskTime, nil, true},
+		"degraded": {dfs.SlowDiskTime / 2, &yes, true},
+		"busy":     {dfs.SlowDiskTime, &no, false},
 	} {
 		disk := &dfsv1.DiskUsage{TakesUs: c.takes.Microseconds(), Degraded: c.says, ActiveChunks: make([]uint64, dfs.MaxActiveChunks+1)}
 		got := beatOf(&dfsv1.HeartbeatRequest{Disks: []*dfsv1.DiskUsage{disk}}).Disks[0]

@@ -2,13 +2,11 @@ package unsynced
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
 
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/fsm"
 	"dfs/master/internal/repairer"
@@ -130,29 +128,10 @@ func (t *Tracker) syncAt(ctx context.Context, primary dfs.ServerID, asked []*dfs
 	if err == nil {
 		reply, err = c.SyncChunks(ctx, &dfsv1.SyncChunksRequest{Chunks: asked})
 	}
-	if errors.Is(err, dfserr.ErrUnsupported) {
-		return t.syncOneByOne(ctx, c, asked)
-	} else if err != nil {
+	if err != nil {
 		t.Log.Debug("cannot sync the chunks of closed files", "server", primary.String(), "chunks", len(asked), "error", err)
 	}
 	return reply.GetChunks()
-}
-
-// syncOneByOne is syncAt for a release up to 0.6.0. That syncs a chunk before it releases the
-// lease, so asking it afterwards costs no flush.
-func (t *Tracker) syncOneByOne(ctx context.Context, c dfsv1.ChunkClient, asked []*dfsv1.SyncedChunk) (done []*dfsv1.SyncedChunk) {
-	for _, k := range asked {
-		id := dfs.ChunkID(k.GetChunk())
-		r, err := t.Records.Chunk(id)
-		if err != nil || ctx.Err() != nil || t.Fleet.Leases.BeingWritten(id) {
-			continue
-		}
-		if reply, err := c.Sync(ctx, &dfsv1.SyncRequest{Chunk: k.GetChunk(), Version: k.GetVersion(), AckedSeq: uint64(r.RequiredSeq)}); err == nil {
-			k.Seq, k.Length = uint64(r.RequiredSeq), min(r.RequiredLength, reply.GetChunkLength())
-			done = append(done, k)
-		}
-	}
-	return done
 }
 
 // commitRound commits what a round has found, in as few commands as their limit allows.

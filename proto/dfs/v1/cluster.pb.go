@@ -30,7 +30,7 @@ type AnnounceRequest struct {
 	// For an address without a host, the leader uses the host from which the call comes.
 	Record  *MasterRecord `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
 	Dialled string        `protobuf:"bytes,4,opt,name=dialled,proto3" json:"dialled,omitempty"` // the address at which the caller reached the leader, which may not know its own address
-	// The caller asks for leadership, because programs of earlier builds that know no other master are waiting for it.
+	// Ignored. A master of release 0.8.0 sets it while programs that know no other master are waiting for it.
 	WantsLead     bool               `protobuf:"varint,5,opt,name=wants_lead,json=wantsLead,proto3" json:"wants_lead,omitempty"`
 	TimeNs        int64              `protobuf:"varint,6,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`      // the clock of the caller's machine; 0 from release 0.5.0
 	AuditLog      string             `protobuf:"bytes,7,opt,name=audit_log,json=auditLog,proto3" json:"audit_log,omitempty"` // as in ListMastersReply

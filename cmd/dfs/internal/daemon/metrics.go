@@ -226,7 +226,6 @@ func (s MetricSink) risks(f master.Figures) {
 	s.gauge("masters", "Masters in the cluster", float64(r.Masters))
 	s.gauge("masters_down", "Masters that the leader cannot reach", float64(r.MastersDown))
 	s.gauge("masters_diverged", "Masters whose metadata differs from another master's", float64(r.MastersDiverged))
-	s.gauge("single_master_peers", "Clients and chunkservers whose release knows only one master", float64(r.SingleMasterPeers))
 	s.gauge("chunkservers_writable", "Chunkservers that accept new data", float64(r.Writable))
 	s.gauge("chunkservers_full", "Live chunkservers without free space", float64(r.Full))
 	s.gauge("chunkserver_partitions", "Pairs of chunkservers that cannot reach each other", float64(r.Partitions))
