@@ -260,16 +260,9 @@ const (
 // batches, guarded locks, ACLs and flags.
 const LevelPrograms = 9
 
-// LevelGateway is the apply level that added keys, callers that are confined to a subtree, and the
-// daily record of used space.
-const LevelGateway = 10
-
 // LevelReads is the apply level that added conditions on everything that a transaction has read,
 // including errors. It also refuses file content for a fifo, a socket or a device.
 const LevelReads = 11
-
-// LevelQuotas is the apply level that added directory sums and quotas.
-const LevelQuotas = 13
 
 // LevelSnapshots is the apply level that added snapshots.
 const LevelSnapshots = 14
@@ -294,9 +287,6 @@ const LevelProvisioners = 19
 
 // LevelPolicies is the apply level that added storage policies, classes and erasure coding.
 const LevelPolicies = 20
-
-// LevelLosses is the apply level from which the masters record enough to report every loss of data.
-const LevelLosses = 21
 
 // LevelMirrors is the apply level that added mirrors.
 const LevelMirrors = 22

@@ -14,7 +14,7 @@ import (
 // times of reads are in separate records, which neighbouring inodes share. An inode's access time
 // is the later of its own and the one in its record.
 
-// MaxAccesses bounds an AccessedRequest. Below LevelAccessTimes, each access rewrites an inode.
+// MaxAccesses bounds an AccessedRequest. Below levelAccessTimes, each access rewrites an inode.
 const MaxAccesses = 256
 
 // accessed raises access times. It changes nothing else, not even the inode's version.

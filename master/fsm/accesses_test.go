@@ -28,7 +28,7 @@ func (m *machine) wantAtime(what, path string, want int64) {
 
 func TestAccessTimes(t *testing.T) {
 	const day = int64(1e18)
-	for _, level := range []uint32{LevelAccessTimes - 1, LevelAccessTimes} {
+	for _, level := range []uint32{levelAccessTimes - 1, levelAccessTimes} {
 		m := newOldMachine(t)
 		m.must(levelCmd(level))
 		f, g := m.mkfile("/", "f"), m.mkfile("/", "g")
@@ -41,7 +41,7 @@ func TestAccessTimes(t *testing.T) {
 		m.restart()
 		m.wantAtime("after reads", "/f", day)
 		m.inView(func(v *View) {
-			if n, _ := v.inode(dfs.InodeID(f)); (n.Atime == day) != (level < LevelAccessTimes) {
+			if n, _ := v.inode(dfs.InodeID(f)); (n.Atime == day) != (level < levelAccessTimes) {
 				t.Errorf("at level %d, the stored inode has the access time %d", level, n.Atime)
 			}
 		})

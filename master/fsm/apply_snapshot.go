@@ -16,7 +16,7 @@ import (
 
 // This file applies the commands that change the records of snapshots and of their directories.
 
-// dispatchSnapshot runs a command that LevelSnapshots added.
+// dispatchSnapshot runs a command that levelSnapshots added.
 func (o op) dispatchSnapshot() (*dfsv1.Result, error) {
 	if !o.t.rules.snapshots {
 		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support snapshots: upgrade them, and then run 'dfs admin masters lead'")

@@ -16,7 +16,7 @@ import (
 const clockStep = 100 * time.Millisecond
 
 // recordClock stores a command's time if it is about clockStep or more from the recorded time.
-// Otherwise every command would rewrite the record. No command below LevelLosses reports a jump or
+// Otherwise every command would rewrite the record. No command below levelLosses reports a jump or
 // an unconfirmed time.
 func (t *txn) recordClock(cmd *dfsv1.Command) error {
 	known, err := t.ClockRecord()

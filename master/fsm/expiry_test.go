@@ -100,12 +100,12 @@ func TestExpiryRuleLife(t *testing.T) {
 func TestMovesAreDatedFromTheirLevel(t *testing.T) {
 	m := newOldMachine(t)
 	dir := dfs.InodeID(m.mkdir("/", "d"))
-	for _, level := range []uint32{LevelExpiry - 1, LevelExpiry} {
+	for _, level := range []uint32{levelExpiry - 1, levelExpiry} {
 		m.must(levelCmd(level))
 		m.must(moveTop("d", "e", false))
 		m.must(moveTop("e", "d", false))
 		m.inView(func(v *View) {
-			if _, moved, err := v.ExpiryScope(namespace.Root(), dir); err != nil || (moved != 0) != (level == LevelExpiry) {
+			if _, moved, err := v.ExpiryScope(namespace.Root(), dir); err != nil || (moved != 0) != (level == levelExpiry) {
 				t.Errorf("level %d: moved at %d, %v", level, moved, err)
 			}
 		})

@@ -11,7 +11,7 @@ import (
 
 // An append-only file can be grown from level 11 on, and never truncated.
 func TestGrowAppendOnly(t *testing.T) {
-	for _, level := range []uint32{LevelReads - 1, LevelReads} {
+	for _, level := range []uint32{levelReads - 1, levelReads} {
 		m := newOldMachine(t)
 		m.must(levelCmd(level))
 		inode := m.mkfile("/", "f")
@@ -21,7 +21,7 @@ func TestGrowAppendOnly(t *testing.T) {
 			err := ResultError(m.apply(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Truncate{
 				Truncate: &dfsv1.TruncateRequest{Ref: ref, HandleInode: inode, Length: 100, Grow: grow},
 			}}))
-			if allowed := grow && level >= LevelReads; allowed && err != nil || !allowed && !errors.Is(err, dfserr.ErrNotPermitted) {
+			if allowed := grow && level >= levelReads; allowed && err != nil || !allowed && !errors.Is(err, dfserr.ErrNotPermitted) {
 				t.Errorf("level %d, grow %v: %v", level, grow, err)
 			}
 		}

@@ -355,7 +355,7 @@ func (l *ledger) forget(id dfs.InodeID) {
 	l.t.dirty.set(schema.AppendSumsKey(nil, id), nil)
 }
 
-// beginCount runs when the level reaches LevelQuotas. A new file system needs no first count.
+// beginCount runs when the level reaches levelQuotas. A new file system needs no first count.
 func (t *txn) beginCount() error {
 	totals, err := t.Totals()
 	if err == nil && totals.Inodes == 1 {
@@ -368,7 +368,7 @@ func (t *txn) beginCount() error {
 func (o op) countNames() (*dfsv1.Result, error) {
 	t := o.t
 	if !t.rules.sums {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "count names: the apply level is below %d", LevelQuotas)
+		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "count names: the apply level is below %d", levelQuotas)
 	}
 	progress := t.count()
 	if progress.GetComplete() {

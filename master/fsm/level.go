@@ -10,7 +10,8 @@ import (
 
 // The apply levels (docs/design/metadata.md). The level is part of the state and is raised by
 // a command, so that a command has the same effect whenever it is applied, by any version of this
-// software. rulesOf is the only place that defines what each level changes.
+// software. rulesOf is the only place that defines what each level changes. A level up to 29
+// that only added commands or fields has no constant, because no older log contains them.
 const (
 	// level1 bounds the depth of new names, resumes the deletion of orphans where it stopped,
 	// caches replies without their error texts, and rejects unknown fields at any depth of a
@@ -25,91 +26,66 @@ const (
 	// level6 adds the protections for links, removals, privileged programs and members. Level 5
 	// added NotedCommand, which no older log contains.
 	level6 = 6
-	// LevelNames added Command.unnamed and Command.grants. Level 7 added MasterCommand.
-	LevelNames = 8
-	// LevelPrograms added unnamed files, batches, guarded locks, ACLs and flags. Only ACLs use a
+	// levelPrograms added unnamed files, batches, guarded locks, ACLs and flags. Only ACLs use a
 	// command that older logs may contain.
-	LevelPrograms = dfs.LevelPrograms
-	// LevelGateway added keys, callers that are confined to a subtree, and the daily history of
-	// used space.
-	LevelGateway = dfs.LevelGateway
-	// LevelReads added the condition AS_READ, refuses content for special files, and lets fallocate
+	levelPrograms = 9
+	// levelReads added the condition AS_READ, refuses content for special files, and lets fallocate
 	// grow an append-only file.
-	LevelReads = dfs.LevelReads
-	// LevelServerIndex added the index from servers to chunks.
-	LevelServerIndex = 12
-	// LevelQuotas added directory sums and quotas.
-	LevelQuotas = dfs.LevelQuotas
-	// LevelSnapshots added snapshots.
-	LevelSnapshots = dfs.LevelSnapshots
-	// LevelXattrs added extended attributes to batches. No older log contains such a change.
-	LevelXattrs = dfs.LevelXattrs
-	// LevelTerms refuses a command that was proposed in an earlier term than that of its entry.
-	LevelTerms = 15
-	// LevelTimes dates the writes that no client has recorded, and protects the times that programs
+	levelReads = 11
+	// levelServerIndex added the index from servers to chunks.
+	levelServerIndex = 12
+	// levelQuotas added directory sums and quotas.
+	levelQuotas = 13
+	// levelSnapshots added snapshots.
+	levelSnapshots = 14
+	// levelTerms refuses a command that was proposed in an earlier term than that of its entry.
+	levelTerms = 15
+	// levelTimes dates the writes that no client has recorded, and protects the times that programs
 	// set.
-	LevelTimes = 15
-	// LevelGiveUp added GiveUpCommand.
-	LevelGiveUp = dfs.LevelGiveUp
-	// LevelPinFactors gives each pin of a chunk the replication factor of its snapshots.
-	LevelPinFactors = schema.LevelPinFactors
-	// LevelBorn added BornCommand.
-	LevelBorn = 15
-	// LevelTrashNames lets the directories of a trash exceed a limit on names.
-	LevelTrashNames = 16
-	// LevelArrivals checks the links and the write-back renames that bring a file under a quota.
-	LevelArrivals = 16
-	// LevelKeeping lets a renamed snapshot leave its schedule, and a member keep its keys when it
+	levelTimes = 15
+	// levelGiveUp added GiveUpCommand.
+	levelGiveUp = 15
+	// levelPinFactors gives each pin of a chunk the replication factor of its snapshots.
+	levelPinFactors = schema.LevelPinFactors
+	// levelBorn added BornCommand.
+	levelBorn = 15
+	// levelTrashNames lets the directories of a trash exceed a limit on names.
+	levelTrashNames = 16
+	// levelArrivals checks the links and the write-back renames that bring a file under a quota.
+	levelArrivals = 16
+	// levelKeeping lets a renamed snapshot leave its schedule, and a member keep its keys when it
 	// logs in again.
-	LevelKeeping = 16
-	// LevelChildKeys added KeyRecord.ancestors, which no older log contains.
-	LevelChildKeys = dfs.LevelChildKeys
-	// LevelExpiry added ExpiryCommand and Command.expires, and dates the moves of directories.
-	LevelExpiry = dfs.LevelExpiry
-	// LevelHeirs added EndSessionCommand.heir, which no older log contains.
-	LevelHeirs = dfs.LevelHeirs
-	// LevelProvisioners added TokenRecord.provisioner and name_prefix, which no older log contains.
-	LevelProvisioners = dfs.LevelProvisioners
-	// LevelPolicies added storage policies, classes and erasure coding.
-	LevelPolicies = dfs.LevelPolicies
-	// LevelLosses records enough to report every loss of data.
-	LevelLosses = dfs.LevelLosses
-	// LevelEncryptedBackups changes no command. It keeps out masters that would ignore the setting
-	// backup_recipients.
-	LevelEncryptedBackups = 22
-	// LevelMirrors added mirrors and their logins.
-	LevelMirrors = dfs.LevelMirrors
-	// LevelRestoredIn added Inode.RestoredIn, which no older state contains.
-	LevelRestoredIn = schema.LevelRestoredIn
-	// LevelAdoptionKeepsLag made the lag of a copy go on when it is adopted.
-	LevelAdoptionKeepsLag = 23
-	// LevelPowerFailures marks the files that may have unsynced writes, and accepts their loss.
-	LevelPowerFailures = 24
-	// LevelPartialRounds added MirrorStep.partial and knows_partial, which no older log contains.
-	LevelPartialRounds = dfs.LevelPartialRounds
+	levelKeeping = 16
+	// levelExpiry added ExpiryCommand and Command.expires, and dates the moves of directories.
+	levelExpiry = 17
+	// levelPolicies added storage policies, classes and erasure coding.
+	levelPolicies = 20
+	// levelLosses records enough to report every loss of data.
+	levelLosses = 21
+	// levelMirrors added mirrors and their logins.
+	levelMirrors = 22
+	// levelAdoptionKeepsLag made the lag of a copy go on when it is adopted.
+	levelAdoptionKeepsLag = 23
+	// levelPowerFailures marks the files that may have unsynced writes, and accepts their loss.
+	levelPowerFailures = 24
 	// LevelWitnesses makes ContentCommand finalize the tail. It also keeps out masters that would
 	// lead without the intents that the voters have witnessed.
 	LevelWitnesses = 26
-	// LevelAccessTimes stores the times of reads apart from the inodes.
-	LevelAccessTimes = 27
-	// LevelKeptOrphans added EndSessionCommand.keep, which no older log contains.
-	LevelKeptOrphans = 28
-	// LevelHistory added Schedule.history and TakeSnapshotCommand.history, which no older log
-	// contains.
-	LevelHistory = dfs.LevelHistory
+	// levelAccessTimes stores the times of reads apart from the inodes.
+	levelAccessTimes = 27
 	// LevelKeptForUnheard added KeepOrphansCommand, which no older log contains.
 	LevelKeptForUnheard = 30
 	// LevelAbsentDisks added ServerEventCommand.absent_disks, which no older log contains.
 	LevelAbsentDisks = 30
 	// LevelMachines added ServerCommand.machine, which no older log contains.
 	LevelMachines = 30
-	// LevelKeptSettings keeps the settings of a deleted directory with its snapshots.
-	LevelKeptSettings = 31
-	// LevelHugeSums marks the directories whose sums may have overflowed.
-	LevelHugeSums = 31
-	// LevelTouches tells a write from a change of times or links: it added Inode.ActiveAt, and
+	// levelKeptSettings keeps the settings of a deleted directory with its snapshots.
+	levelKeptSettings = 31
+	// levelHugeSums marks the directories whose sums may have overflowed.
+	levelHugeSums = 31
+	// levelTouches tells a write from a change of times or links: it added Inode.ActiveAt, and
 	// keeps the records of S3 objects in step with their files.
-	LevelTouches = 31
+	levelTouches = 31
 	// Level is the highest apply level that this version supports.
 	Level = 31
 )
@@ -186,32 +162,32 @@ func rulesOf(level uint32) rules {
 	r := rules{
 		strict: true, resumeReclaim: true, maxDepth: maxDepth, clock: true, awaits: level >= level3,
 		writeBackDirs: level >= level3, rmdirNeedsBoth: level >= level4,
-		noFollow: level >= level6, expelEndsTokens: level >= level6, manyGroups: level >= level6, acls: level >= LevelPrograms,
-		asRead: level >= LevelReads, regular: level >= LevelReads, growsAppendOnly: level >= LevelReads,
-		serverIndex: level >= LevelServerIndex, sums: level >= LevelQuotas, snapshots: level >= LevelSnapshots,
-		pinFactors: level >= LevelPinFactors,
+		noFollow: level >= level6, expelEndsTokens: level >= level6, manyGroups: level >= level6, acls: level >= levelPrograms,
+		asRead: level >= levelReads, regular: level >= levelReads, growsAppendOnly: level >= levelReads,
+		serverIndex: level >= levelServerIndex, sums: level >= levelQuotas, snapshots: level >= levelSnapshots,
+		pinFactors: level >= levelPinFactors,
 	}
-	r.terms = level >= LevelTerms
-	r.times = level >= LevelTimes
-	r.seenTimes = level >= LevelLosses
-	r.touches = level >= LevelTouches
-	r.giveUp = level >= LevelGiveUp
-	r.born = level >= LevelBorn
-	r.marks = level >= LevelPowerFailures
-	r.requiredSeqs = level >= LevelLosses && !r.marks
-	r.bornByCount, r.supersedes = level >= LevelLosses, level >= LevelLosses
-	r.trashNames, r.arrivals = level >= LevelTrashNames, level >= LevelArrivals
-	r.keeping = level >= LevelKeeping
-	r.codeOwnerless = level >= LevelLosses
-	r.marksRevoked = level >= LevelLosses
-	r.expiry = level >= LevelExpiry
+	r.terms = level >= levelTerms
+	r.times = level >= levelTimes
+	r.seenTimes = level >= levelLosses
+	r.touches = level >= levelTouches
+	r.giveUp = level >= levelGiveUp
+	r.born = level >= levelBorn
+	r.marks = level >= levelPowerFailures
+	r.requiredSeqs = level >= levelLosses && !r.marks
+	r.bornByCount, r.supersedes = level >= levelLosses, level >= levelLosses
+	r.trashNames, r.arrivals = level >= levelTrashNames, level >= levelArrivals
+	r.keeping = level >= levelKeeping
+	r.codeOwnerless = level >= levelLosses
+	r.marksRevoked = level >= levelLosses
+	r.expiry = level >= levelExpiry
 	r.finalContent = level >= LevelWitnesses
-	r.accessTimes = level >= LevelAccessTimes
-	r.marksHuge = level >= LevelHugeSums
-	r.keepsSettings = level >= LevelKeptSettings
-	r.policies = level >= LevelPolicies
-	r.mirrors = level >= LevelMirrors
-	r.adoptionKeepsLag = level >= LevelAdoptionKeepsLag
+	r.accessTimes = level >= levelAccessTimes
+	r.marksHuge = level >= levelHugeSums
+	r.keepsSettings = level >= levelKeptSettings
+	r.policies = level >= levelPolicies
+	r.mirrors = level >= levelMirrors
+	r.adoptionKeepsLag = level >= levelAdoptionKeepsLag
 	if level >= level6 {
 		r.guards = namespace.AllGuards()
 	}
@@ -282,13 +258,13 @@ func (o op) raiseLevel(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
 			ClusterId: c.GetClusterId(), FormattedAtNs: c.GetFormattedAtNs(), Level: r.GetLevel(), RestoredAt: c.GetRestoredAt(),
 		})
 	}
-	if c.GetLevel() < LevelServerIndex && r.GetLevel() >= LevelServerIndex {
+	if c.GetLevel() < levelServerIndex && r.GetLevel() >= levelServerIndex {
 		err = o.t.beginServerIndex()
 	}
-	if err == nil && c.GetLevel() < LevelQuotas && r.GetLevel() >= LevelQuotas {
+	if err == nil && c.GetLevel() < levelQuotas && r.GetLevel() >= levelQuotas {
 		err = o.t.beginCount()
 	}
-	if c.GetLevel() < LevelPinFactors && r.GetLevel() >= LevelPinFactors {
+	if c.GetLevel() < levelPinFactors && r.GetLevel() >= levelPinFactors {
 		o.t.beginReview()
 	}
 	return &dfsv1.Result{}, err

@@ -10,7 +10,7 @@ import (
 
 // Masters of release 0.5.0 apply the same commands, so the rules about losses wait for their level.
 func TestRulesAboutLossesNeedTheirLevel(t *testing.T) {
-	for _, level := range []uint32{LevelLosses - 1, LevelLosses} {
+	for _, level := range []uint32{levelLosses - 1, levelLosses} {
 		m := newOldMachine(t)
 		m.must(levelCmd(level))
 		file := m.mkfile("/", "written")
@@ -18,7 +18,7 @@ func TestRulesAboutLossesNeedTheirLevel(t *testing.T) {
 		m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_CommitLength{CommitLength: &dfsv1.CommitLengthRequest{
 			Inode: file, Counts: []*dfsv1.HoleCount{{Chunk: written, ChunkLength: 1}},
 		}}})
-		if born := m.records()[dfs.ChunkID(written)].Born; born != (level == LevelLosses) {
+		if born := m.records()[dfs.ChunkID(written)].Born; born != (level == levelLosses) {
 			t.Errorf("at level %d, a counted chunk is born: %v", level, born)
 		}
 
@@ -33,7 +33,7 @@ func TestRulesAboutLossesNeedTheirLevel(t *testing.T) {
 				kept = g.DeletedAt != chunks.NotKept
 				return false
 			})
-			if err != nil || kept == (level == LevelLosses) {
+			if err != nil || kept == (level == levelLosses) {
 				t.Errorf("at level %d, a decoded stripe is kept: %v; error %v", level, kept, err)
 			}
 		})

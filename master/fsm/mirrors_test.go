@@ -279,11 +279,11 @@ func TestCodingAndRepairGoOnInACopy(t *testing.T) {
 // Without the cache, every lookup reaches the store.
 func TestCreateReadsNothingForMirrors(t *testing.T) {
 	m := newOldMachine(t)
-	m.must(levelCmd(LevelMirrors - 1))
+	m.must(levelCmd(levelMirrors - 1))
 	m.mkdir("/", "d")
 	s, other := m.sender(), m.mkdir("/", "other")
 	wantResult(t, s.send(mirrorCmd(other, dfsv1.MirrorStep_DRAIN, 0, 0)), dfserr.ErrUnsupported)
-	m.must(levelCmd(LevelMirrors))
+	m.must(levelCmd(levelMirrors))
 	reads := func() int {
 		v := m.view()
 		defer v.Close()

@@ -14,7 +14,7 @@ import (
 )
 
 // A held chunk has the replication factor that its snapshots show, because a change of the factor
-// pins it first (docs/design/snapshots.md). That was not so below LevelPinFactors. After the
+// pins it first (docs/design/snapshots.md). That was not so below levelPinFactors. After the
 // upgrade, PurgeCommands therefore review the chunks, and take the factors from the files' old
 // inodes. They pin the held chunks whose factor has changed, and then correct the pins. In that
 // order they also find each pin that another command copies from a record not yet reviewed.
@@ -47,7 +47,7 @@ var (
 	oldChunks     = []byte{schema.KindOld, '/', schema.KindFile, '/'}
 )
 
-// beginReview runs when the level reaches LevelPinFactors.
+// beginReview runs when the level reaches levelPinFactors.
 func (t *txn) beginReview() {
 	if t.hasSnapshots() {
 		t.changeSnapshotTotals(func(totals *dfsv1.SnapshotTotals) { totals.ReviewAfter = presentChunks })

@@ -96,7 +96,7 @@ func TestSetReplicationUnderSnapshotsIsBounded(t *testing.T) {
 // Below the level, a record has only the factor that its file had last.
 func TestUpgradeRecoversTheFactorsOfSnapshots(t *testing.T) {
 	m := newOldMachine(t)
-	m.must(levelCmd(LevelPinFactors - 1))
+	m.must(levelCmd(levelPinFactors - 1))
 	files, ids := map[string]uint64{}, map[string]dfs.ChunkID{}
 	for _, name := range []string{"unchanged", "held", "written", "lowered", "raised", "adopted", "late"} {
 		file, chunks := m.chunkedFile("/", name, 1)
@@ -116,7 +116,7 @@ func TestUpgradeRecoversTheFactorsOfSnapshots(t *testing.T) {
 	m.wantFactors("before the upgrade", ids["written"], 1, 1)
 	m.wantFactors("before the upgrade", ids["held"], 1, 0)
 
-	m.must(levelCmd(LevelPinFactors))
+	m.must(levelCmd(levelPinFactors))
 	m.must(purgeCmd(1))
 	m.must(truncateCmd(files["late"], 0, 0))
 	reported := map[dfs.ChunkID]bool{}

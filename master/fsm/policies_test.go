@@ -86,7 +86,7 @@ func TestPolicyGoesWithItsDirectory(t *testing.T) {
 
 func TestPoliciesNeedTheirLevel(t *testing.T) {
 	m := newOldMachine(t)
-	m.must(levelCmd(LevelPolicies - 1))
+	m.must(levelCmd(levelPolicies - 1))
 	chunk := m.addChunk(m.mkfile("/", "f"), 0, 0)
 	class := &dfsv1.Command{Op: &dfsv1.Command_Class{Class: &dfsv1.ClassCommand{Chunk: chunk.GetChunk(), Class: "hdd"}}}
 	for _, cmd := range []*dfsv1.Command{policyCmd(1, &dfsv1.StoragePolicy{}), class} {
@@ -94,7 +94,7 @@ func TestPoliciesNeedTheirLevel(t *testing.T) {
 			t.Errorf("%v: %v", cmd, err)
 		}
 	}
-	m.must(levelCmd(LevelPolicies))
+	m.must(levelCmd(levelPolicies))
 	if m.must(class); m.classOf(chunk) != "hdd" {
 		t.Errorf("the chunk's class is %q", m.classOf(chunk))
 	}

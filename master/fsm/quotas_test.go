@@ -262,7 +262,7 @@ func TestQuotasFollowTheirDirectories(t *testing.T) {
 func TestQuotaIsEnforcedAfterTheFirstCount(t *testing.T) {
 	m := newOldMachine(t)
 	dir := m.mkdir("/", "team")
-	m.must(levelCmd(LevelQuotas))
+	m.must(levelCmd(levelQuotas))
 	cmd := quotaCmd(dir, 1, -1)
 	cmd.GetQuota().Path = []byte("/team")
 	m.must(cmd)

@@ -9,7 +9,7 @@ import (
 
 // An old log must give the same state as before.
 func TestRequiredSeqNeedsItsLevel(t *testing.T) {
-	for level, want := range map[uint32]uint64{LevelLosses - 1: 0, LevelLosses: 5} {
+	for level, want := range map[uint32]uint64{levelLosses - 1: 0, levelLosses: 5} {
 		m := newOldMachine(t)
 		m.must(levelCmd(level))
 		file := m.mkfile("/", "written")

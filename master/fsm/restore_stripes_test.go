@@ -127,12 +127,12 @@ func TestRestoredSnapshotOfRewrittenStripe(t *testing.T) {
 
 // A restore that finds a stripe raises the level as a command would. Any other leaves it alone.
 func TestRestoreRaisesTheLevelForStripes(t *testing.T) {
-	for _, level := range []uint32{0, LevelSnapshots, LevelPolicies - 1} {
+	for _, level := range []uint32{0, levelSnapshots, levelPolicies - 1} {
 		m := newOldMachine(t)
 		m.must(levelCmd(level))
 		dir := m.mkdir("/", "d")
 		_, ids := m.chunkedFile("/d", "f", 1)
-		if level >= LevelSnapshots {
+		if level >= levelSnapshots {
 			m.take(dir)
 		}
 		describe := func(m *machine) (level uint32, review []byte) {
@@ -146,10 +146,10 @@ func TestRestoreRaisesTheLevelForStripes(t *testing.T) {
 		if got, _ := describe(plain); got != level {
 			t.Errorf("without stripes, level %d became %d", level, got)
 		}
-		plain.must(levelCmd(LevelPolicies))
+		plain.must(levelCmd(levelPolicies))
 		_, want := describe(plain)
 		coded := restoredWith(t, m, restorationOf(t, m), map[dfs.ChunkID]rebuild.Found{ids[0]: foundAsStripe(100, 1, 1, 2, 3)})
-		if got, review := describe(coded); got != LevelPolicies || !bytes.Equal(review, want) {
+		if got, review := describe(coded); got != levelPolicies || !bytes.Equal(review, want) {
 			t.Errorf("from level %d: level %d, and the review is at %q instead of %q", level, got, review, want)
 		}
 		coded.countAll()

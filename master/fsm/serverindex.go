@@ -12,7 +12,7 @@ import (
 )
 
 // The server index has a key e/<server><chunk> for each replica that a chunk record lists
-// (docs/design/metadata.md). From LevelServerIndex on, every change of a record updates it. Records
+// (docs/design/metadata.md). From levelServerIndex on, every change of a record updates it. Records
 // that are older, or that a restore has written, get their keys from IndexChunksCommand. The index
 // therefore never has a key too many, and lacks none once the record z/index says so.
 
@@ -44,7 +44,7 @@ func (t *txn) addToServerIndex(server dfs.ServerID, id dfs.ChunkID) {
 	t.dirty.set(t.buf, schema.IndexEntry{})
 }
 
-// beginServerIndex runs when the level reaches LevelServerIndex. The index of a state without
+// beginServerIndex runs when the level reaches levelServerIndex. The index of a state without
 // chunks is complete at once.
 func (t *txn) beginServerIndex() error {
 	totals, err := t.ChunkTotals()
@@ -57,7 +57,7 @@ func (t *txn) beginServerIndex() error {
 // indexChunks adds the next chunk records to the index. Result.More says that some are left.
 func (o op) indexChunks() (*dfsv1.Result, error) {
 	if !o.t.rules.serverIndex {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "build the server index: the apply level is below %d", LevelServerIndex)
+		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "build the server index: the apply level is below %d", levelServerIndex)
 	}
 	progress, err := o.t.serverIndex()
 	if err != nil || progress.GetComplete() {

@@ -80,14 +80,14 @@ func TestServerIndexFollowsTheRecords(t *testing.T) {
 // Records change on both sides of the backfill's position, and the master restarts in between.
 func TestServerIndexIsBuiltWhileRecordsChange(t *testing.T) {
 	m := newOldMachine(t)
-	m.must(levelCmd(LevelServerIndex - 1))
+	m.must(levelCmd(levelServerIndex - 1))
 	const n = maxIndexKeys/3 + 20
 	m.fileOn("old", n, 1, 2, 3)
 	deleted := m.fileOn("deleted", 2, 1, 2, 3)
 	if err := ResultError(m.apply(indexChunksCmd())); !errors.Is(err, dfserr.ErrUnsupported) {
 		t.Fatalf("below the level: %v", err)
 	}
-	m.must(levelCmd(LevelServerIndex))
+	m.must(levelCmd(levelServerIndex))
 	if !m.must(indexChunksCmd()).GetMore() {
 		t.Fatal("one command has indexed all chunks")
 	}

@@ -141,7 +141,7 @@ func TestWhatSnapshotsRefuse(t *testing.T) {
 	}
 
 	old := newOldMachine(t)
-	old.must(levelCmd(LevelSnapshots - 1))
+	old.must(levelCmd(levelSnapshots - 1))
 	if err := ResultError(old.apply(takeCmd(1, "n"))); !errors.Is(err, dfserr.ErrUnsupported) {
 		t.Errorf("below the level: %v", err)
 	}
@@ -532,7 +532,7 @@ func BenchmarkListSnapshot(b *testing.B) {
 
 func TestGiveUp(t *testing.T) {
 	m := newOldMachine(t)
-	m.must(levelCmd(LevelGiveUp - 1))
+	m.must(levelCmd(levelGiveUp - 1))
 	dir := m.mkdir("/", "d")
 	inode, ids := m.chunkedFile("/d", "f", 1)
 	first := m.take(dir)
@@ -547,7 +547,7 @@ func TestGiveUp(t *testing.T) {
 	}
 	version := func() dfs.Version { return m.records()[ids[0]].Version }
 	giveUp("below its level", version(), dfserr.ErrUnsupported)
-	m.must(levelCmd(LevelGiveUp))
+	m.must(levelCmd(levelGiveUp))
 	giveUp("with an owner", version(), dfserr.ErrInvalid)
 	m.must(truncateCmd(inode, 0, 0))
 	giveUp("with an old version", version()-1, dfserr.ErrStaleVersion)

@@ -178,7 +178,7 @@ func TestSumsEqualARecount(t *testing.T) {
 	outcomes := map[string]int{}
 	for seed := range suite.SeedRange(t, suite.Scale(t, 3, 12)) {
 		m, r := newOldMachine(t), rand.New(rand.NewPCG(seed, 13))
-		m.must(levelCmd(LevelQuotas - 1))
+		m.must(levelCmd(levelQuotas - 1))
 		for i := range 3000 {
 			var totals namespace.Totals
 			m.inView(func(v *View) { totals, _ = v.Totals() })
@@ -191,7 +191,7 @@ func TestSumsEqualARecount(t *testing.T) {
 					m.must(cmd)
 				}
 			case i == 500:
-				m.must(levelCmd(LevelQuotas))
+				m.must(levelCmd(levelQuotas))
 			case i == 600 && !m.must(countCmd()).GetMore():
 				t.Fatal("one command has counted all names")
 			case i == 1500:
@@ -259,13 +259,13 @@ func TestCountOfATreeThatIsTooDeep(t *testing.T) {
 	suite.Long(t)
 	suite.Later(t)
 	m := newOldMachine(t)
-	m.must(levelCmd(LevelQuotas - 1))
+	m.must(levelCmd(levelQuotas - 1))
 	for range 3 {
 		if err := m.deepen(900); err != nil {
 			t.Fatal(err)
 		}
 	}
-	m.must(levelCmd(LevelQuotas))
+	m.must(levelCmd(levelQuotas))
 	m.countAll()
 	if s := m.sumsOf("/"); s.TooDeep == 0 {
 		t.Fatalf("the root has %+v", s)

@@ -78,7 +78,6 @@ func TestNoPauseBeginsDuringADecision(t *testing.T) {
 		p := r.co.Pause(r.dir)
 		r.Must(errorOf(r.co.pauseOf(r.id, r.record().Inode)))
 		p.End()
-		r.Must(r.admitOld())
 	})
 }
 

@@ -8,7 +8,8 @@ import (
 
 // This file converts the parts of a chunk's record that describe erasure coding.
 
-// LevelPinFactors is fsm.LevelPinFactors. A restore that finds stripes may raise the level past it.
+// LevelPinFactors is the apply level that gave pins their replication factors. A restore that finds
+// stripes may raise the level past it.
 const LevelPinFactors = 15
 
 // StripeProto returns the message for the stripe of a chunk. A stored record passes the chunk 0,
