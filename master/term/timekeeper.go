@@ -77,7 +77,7 @@ type voter struct {
 	machine  string
 	reading            // zero until it is heard
 	since    time.Time // from when its clock has run steadily
-	abstains bool      // its release sends no time
+	abstains bool      // it has sent no time
 }
 
 // NewTimekeeper returns the timekeeper of a machine with the given clock.

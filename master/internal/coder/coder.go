@@ -19,9 +19,8 @@
 // # Locks and goroutines
 //
 // Each commit is made under the lock of the record that it changes. A chunk's lock comes before
-// that of its stripe, as their ids do. Coder.mu is held across one read of the state, and never
-// while another part is called. Each decode has a goroutine from Env.Go, so that it outlives an
-// impatient writer. The other conversions run on their callers' goroutines.
+// that of its stripe, as their ids do. Coder.mu is a leaf. Each decode has a goroutine from Env.Go,
+// so that it outlives an impatient writer. The other conversions run on their callers' goroutines.
 package coder
 
 import (
