@@ -53,10 +53,7 @@ func (n *Node) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 		Noted: known.GetNoted(), Full: n.Space.Check() != nil, BackupNs: n.Dir.BackupReport().GetMadeAtNs(),
 		Summed: uint64(summed), Sum: sum.Bytes(), Differs: n.differing(),
 	}
-	if !n.IsSingleMaster() {
-		r.Only = n.legacy.summary()
-	}
-	if at := n.Dir.RemoteBackupAt(); at.Unix() > 0 && n.hasLevel(fsm.LevelPowerFailures) {
+	if at := n.Dir.RemoteBackupAt(); at.Unix() > 0 {
 		r.RemoteBackupNs = at.UnixNano()
 	}
 	return r
