@@ -72,10 +72,8 @@ func TestValues(t *testing.T) {
 		{args: good, has: "kind: StorageClass", lacks: "VolumeSnapshotClass"},
 		{args: good, has: "csi-resizer", lacks: "csi-snapshotter"},
 		{args: good, has: "add --set snapshots.enabled=true"},
-		{args: good, has: "maxSurge: 1"},                            // a pod of 0.5.0 may be running
-		{args: good + "--set=mount.surge=null", has: "maxSurge: 1"}, // as with --reuse-values
-		{args: good + "--set=mount.surge=false", has: "maxSurge: 0"},
-		{args: good + "--set=mount.surge=1", fails: true, has: "mount.surge must be"},
+		{args: good, has: "maxSurge: 0", lacks: "maxSurge: 1"},
+		{args: good + "--set=mount.surge=true", has: "maxSurge: 0", lacks: "maxSurge: 1"}, // a value of release 0.8.0
 		{args: good, has: "dnsPolicy: ClusterFirstWithHostNet", lacks: "dnsPolicy: Default"},
 		{args: good + snapshots, has: "kind: VolumeSnapshotClass"},
 		{args: good + snapshots + " --set=snapshots.enabled=false", lacks: "csi-snapshotter"},

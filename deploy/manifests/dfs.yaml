@@ -123,7 +123,7 @@ spec:
       app.kubernetes.io/component: mount
   updateStrategy:
     type: RollingUpdate
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   template:
     metadata:
       labels:
@@ -275,8 +275,8 @@ metadata:
     app.kubernetes.io/component: controller
 spec:
   replicas: 1
-  # A later server-side apply can change to Recreate only if these fields are explicit.
-  strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
+  # A second pod could evict another from a full node, even while the first is terminating.
+  strategy: {type: Recreate}
   selector:
     matchLabels:
       app.kubernetes.io/name: dfs

@@ -295,7 +295,7 @@ step_pod_losses() {
 step_stalled_upgrades() {
   local values pid
   with_volume writer "$writer"
-  for values in 'mount.options={ro}' 'mount.surge=true,mount.options={ro}' image=localhost/dfs:missing,imagePullPolicy=Never; do
+  for values in 'mount.options={ro}' image=localhost/dfs:missing,imagePullPolicy=Never; do
     helm upgrade dfs "$chart" -n dfs --reuse-values --set "$values"
     retry prints '^dfs-\(mount\|node\).*\(CrashLoopBackOff\|ErrImageNeverPull\)' kubectl get pods -n dfs
     pid=$(pgrep -x kubelet)
@@ -309,7 +309,7 @@ step_stalled_upgrades() {
     settled
     retry paired
   done
-  finish writer "3 stalled upgrades with restarts of the kubelet, and their rollbacks"
+  finish writer "2 stalled upgrades with restarts of the kubelet, and their rollbacks"
 }
 
 # A pod requests all the CPU that is left, and must outlast an upgrade of both DaemonSets.
@@ -436,10 +436,9 @@ uninstalled() {
   same "$(findmnt -rn -t fuse.dfs -o TARGET | grep -x $mount || true)" ""
 }
 
-# The chart and the binary of release 0.5.0 are upgraded, rolled back, and upgraded twice more.
+# The chart and the binary of release 0.8.0 are upgraded, rolled back, and upgraded again.
 step_old_release() {
   local old=$CLUSTER/data/old root=$TMPDIR/root
-  surges() { same "$(kubectl get -n dfs daemonset/dfs-mount -o 'jsonpath={..maxSurge}')" "$1"; }
   install -D "$old/dfs" "$root/usr/bin/dfs"
   ln -s usr/bin "$root/bin"
   { ldd "$old/dfs" | grep -o '/[^ ]*' || true; } | xargs -r cp -L --parents -t "$root"
@@ -451,15 +450,11 @@ step_old_release() {
   install_chart "$old/deploy/helm/dfs" --set "token=$(token),image=localhost/dfs:old"
   settled
   with_volume writer "$writer"
-  grep 'has kept the image' <<<"$(helm upgrade dfs "$chart" -n dfs --reuse-values 2>&1)"
   upgrade --set image=localhost/dfs:0.9.0
   helm rollback dfs -n dfs
   settled
   upgrade --set image=localhost/dfs:next
-  surges 1
-  upgrade --set image=localhost/dfs:0.9.0
-  surges 0
-  finish writer "upgrades from release 0.5.0, and a rollback to it"
+  finish writer "upgrades from release 0.8.0, and a rollback to it"
 }
 
 # The mount serves a forgotten pod until that stops. A later installation removes its volume.

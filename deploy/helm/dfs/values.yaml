@@ -55,9 +55,6 @@ mount:
   options: []
   # The mount has no memory limit, because exceeding one would kill it together with the process that restarts it.
   requests: {cpu: 100m, memory: 256Mi}
-  # Whether an upgrade starts new mount and controller pods beside the old ones, which can evict a pod from a full node.
-  # Only mount pods of release 0.5.0 need that. With auto, Helm looks for them, and 'helm template' assumes that they exist.
-  surge: auto
 
 sidecars:
   provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.4.1

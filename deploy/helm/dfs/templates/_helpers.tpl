@@ -62,29 +62,6 @@ volumeMounts:
   - {name: run, mountPath: /run/dfs}
 {{- end }}
 
-{{/*
-Not empty if a new mount pod must start beside the old one. A pod of release 0.5.0 needs that, because it unmounts when it
-is stopped. 'helm template' cannot look for such pods, and lookup then returns an empty map instead of a list.
-Values without mount.surge are those of 0.5.0, which --reuse-values has kept.
-*/}}
-{{- define "dfs.surge" -}}
-{{- $surge := toString (dig "surge" "auto" .Values.mount) }}
-{{- if not (has $surge (list "auto" "true" "false")) }}
-{{- fail "mount.surge must be auto, true or false" }}
-{{- else if eq $surge "true" }}yes
-{{- else if eq $surge "auto" }}
-{{- $pods := lookup "v1" "Pod" .Release.Namespace "" }}
-{{- if not $pods }}yes{{ end }}
-{{- range $pods.items }}
-{{- if and (eq (dig "generateName" "" .metadata) (printf "%s-mount-" $.Release.Name)) (not (contains "--linger" (toJson .spec.containers))) }}yes
-{{- if and (not (hasKey $.Values.mount "surge")) (eq (first .spec.containers).image $.Values.image) }}
-{{- fail "--reuse-values has kept the image of release 0.5.0, which cannot run this chart. Upgrade with --reset-then-reuse-values --set image=NEWER" }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- end }}
-
 {{- define "dfs.unprivileged" -}}
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}

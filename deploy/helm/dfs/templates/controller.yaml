@@ -12,13 +12,8 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   replicas: 1
-  {{- if include "dfs.surge" . }}
-  # A later server-side apply can change to Recreate only if these fields are explicit.
-  strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
-  {{- else }}
   # A second pod could evict another from a full node, even while the first is terminating.
   strategy: {type: Recreate}
-  {{- end }}
   selector:
     matchLabels: {{- $labels | nindent 6 }}
   template:

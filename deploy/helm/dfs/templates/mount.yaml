@@ -14,11 +14,7 @@ spec:
     matchLabels: {{- $labels | nindent 6 }}
   updateStrategy:
     type: RollingUpdate
-    {{- if include "dfs.surge" . }}
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
-    {{- else }}
     rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
-    {{- end }}
   template:
     metadata:
       labels: {{- $labels | nindent 8 }}
