@@ -131,7 +131,7 @@ func (s *Server) openStore(ctx context.Context) error {
 		}
 	})
 	s.start(func() {
-		err := st.SyncDisksContext(s.ctx)
+		err := st.SyncDisks(s.ctx)
 		if s.ctx.Err() != nil {
 			return
 		}

@@ -243,12 +243,12 @@ func TestSyncDisksSucceedsOnlyIfAllAreSynced(t *testing.T) {
 		bad.Hang(vfstest.OpSync)
 		time.AfterFunc(AsideAfter/2, bad.Resume)
 		began := time.Now()
-		if err := s.SyncDisks(); err != nil || time.Since(began) < AsideAfter/2 {
+		if err := s.SyncDisks(t.Context()); err != nil || time.Since(began) < AsideAfter/2 {
 			t.Errorf("the sync of a slow disk has ended after %v with %v", time.Since(began), err)
 		}
 		bad.Hang(vfstest.OpSync)
 		everAside(s, 3*AsideAfter)
-		wantErr(t, s.SyncDisks(), dfserr.ErrDiskFailed)
+		wantErr(t, s.SyncDisks(t.Context()), dfserr.ErrDiskFailed)
 	})
 }
 
@@ -257,7 +257,7 @@ func TestSyncDisksMarksADiskThatFails(t *testing.T) {
 	fsys := vfstest.NewInject(formatted(t, vfstest.NewMem()))
 	s := openStore(t, fsys, testOptions())
 	fsys.FailNthOf(0, func(op vfstest.Op) bool { return op.Kind == vfstest.OpSyncAll }, vfstest.Fault{})
-	if err := s.SyncDisks(); err == nil || !s.HasFailedDisk() {
+	if err := s.SyncDisks(t.Context()); err == nil || !s.HasFailedDisk() {
 		t.Errorf("the sync returns %v, and the store has %+v", err, s.Usage())
 	}
 }

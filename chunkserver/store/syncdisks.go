@@ -16,11 +16,8 @@ import (
 
 // SyncDisks makes all logs durable that earlier processes have left in the page cache. It may take
 // long, but waits neither for other users of the store nor for a disk that is set aside. It fails
-// only if a disk fails or is set aside.
-func (s *Store) SyncDisks() error { return s.SyncDisksContext(context.Background()) }
-
-// SyncDisksContext is SyncDisks, but also fails if ctx ends.
-func (s *Store) SyncDisksContext(ctx context.Context) error {
+// only if a disk fails or is set aside, or if ctx ends.
+func (s *Store) SyncDisks(ctx context.Context) error {
 	return s.onAllDisks(func(d *disk) error {
 		err := d.syncAll()
 		if errors.Is(err, errors.ErrUnsupported) {

@@ -81,7 +81,7 @@ func TestStopOnMergerfsIsNotClean(t *testing.T) {
 
 func TestSyncDisksOnMergerfs(t *testing.T) {
 	device := loopdisk.Mergerfs(t)
-	must(t, reopenAfterKill(t, formatted(t, diskAt(t, device.Dir))).SyncDisks())
+	must(t, reopenAfterKill(t, formatted(t, diskAt(t, device.Dir))).SyncDisks(t.Context()))
 	wantLogs(t, diskAt(t, device.Crash()))
 }
 
@@ -124,7 +124,7 @@ func TestSyncDisksWithoutSyncfs(t *testing.T) {
 				})
 				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
 				defer cancel()
-				wantErr(t, s.SyncDisksContext(ctx), c.want)
+				wantErr(t, s.SyncDisks(ctx), c.want)
 				if s.HasFailedDisk() != errors.Is(c.want, dfserr.ErrDiskFailed) {
 					t.Errorf("the store has %+v", s.Usage())
 				}
