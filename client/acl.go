@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"io/fs"
 	"slices"
@@ -66,7 +65,7 @@ func (f *File) SetACL(ctx context.Context, entries []ACLEntry) error {
 	if err := f.use("setacl"); err != nil {
 		return err
 	}
-	acl, err := f.c.newACL(ctx, entries)
+	acl, err := newACL(entries)
 	if err == nil {
 		req := &dfsv1.SetXattrRequest{Ref: f.ref(), Name: []byte(namespace.AccessACLName), Value: []byte(acl)}
 		err = mutate(ctx, f.c, dfsv1.MasterClient.SetXattr, req, &req.Header)
@@ -85,7 +84,7 @@ func (f *File) SetGroup(ctx context.Context, gid uint32) error {
 }
 
 func (c *Client) setACL(ctx context.Context, path, name string, entries []ACLEntry) error {
-	acl, err := c.newACL(ctx, entries)
+	acl, err := newACL(entries)
 	if err == nil {
 		err = stripPath(c.Setxattr(ctx, path, name, []byte(acl), XattrSet))
 	}
@@ -93,7 +92,7 @@ func (c *Client) setACL(ctx context.Context, path, name string, entries []ACLEnt
 }
 
 // newACL builds an ACL from entries, adding a mask if they need one.
-func (c *Client) newACL(ctx context.Context, entries []ACLEntry) (ACL, error) {
+func newACL(entries []ACLEntry) (ACL, error) {
 	mask, needsMask := ACLEntry{Tag: ACLMask}, false
 	for _, e := range entries {
 		if e.Named() || e.Tag == ACLOwnerGroup {
@@ -103,8 +102,7 @@ func (c *Client) newACL(ctx context.Context, entries []ACLEntry) (ACL, error) {
 	if needsMask && !slices.ContainsFunc(entries, func(e ACLEntry) bool { return e.Tag == ACLMask }) {
 		entries = append(slices.Clip(entries), mask)
 	}
-	acl, err := namespace.NewACL(entries)
-	return acl, cmp.Or(err, c.requireLevel(ctx, "ACLs"))
+	return namespace.NewACL(entries)
 }
 
 // Flags are the chattr(1) flags of a regular file or directory.
@@ -121,9 +119,6 @@ const (
 
 // SetFlags replaces the flags of path.
 func (c *Client) SetFlags(ctx context.Context, path string, flags Flags) error {
-	if err := c.requireLevel(ctx, "flags"); err != nil {
-		return pathErr("chattr", path, err)
-	}
 	return c.setAttr(ctx, "chattr", path, false, func(r *dfsv1.SetAttrRequest) { r.Flags = new(uint32(flags)) })
 }
 

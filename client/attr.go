@@ -43,10 +43,9 @@ type Attr struct {
 	SizeIsBound bool
 	// BeingWritten says that the file may have writes that Mtime does not reflect yet, because its
 	// writer has not closed it. In a listing of a snapshot, it describes the snapshot's time.
-	// Masters of release 0.4.0 and earlier omit it from listings.
 	BeingWritten bool
 	// MtimeSet says that a program has set Mtime while the file was BeingWritten, and that no write
-	// had followed when the leader was asked. Listings and earlier masters may omit it.
+	// had followed when the leader was asked. Listings may omit it.
 	MtimeSet bool
 	permit   uint64
 }

@@ -164,15 +164,12 @@ func (b *Batch) Chtimes(path string, atime, mtime time.Time) {
 	})
 }
 
-// Setxattr creates or replaces an extended attribute. Commit returns ErrUnsupported until all
-// masters support this change.
+// Setxattr creates or replaces an extended attribute.
 func (b *Batch) Setxattr(path, name string, value []byte) {
 	value = bytes.Clone(value)
-	b.changes = append(b.changes, func(ctx context.Context, c *Client) (*dfsv1.BatchChange, error) {
+	b.changes = append(b.changes, func(ctx context.Context, _ *Client) (*dfsv1.BatchChange, error) {
 		r, err := ref(ctx, path, false)
-		if err = cmp.Or(err, checkXattr(name, value)); err == nil {
-			err = c.requireLevelOf(ctx, dfs.LevelXattrs, "extended attributes in batches")
-		}
+		err = cmp.Or(err, checkXattr(name, value))
 		req := &dfsv1.SetXattrRequest{Ref: r, Name: []byte(name), Value: value}
 		return &dfsv1.BatchChange{Change: &dfsv1.BatchChange_SetXattr{SetXattr: req}}, pathErr("setxattr", path, err)
 	})
@@ -205,9 +202,6 @@ func (b *Batch) Publish(f *File, path string) {
 func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 	if n := max(len(b.changes), len(b.conditions)); n > MaxBatch {
 		return dfserr.Errorf(dfserr.ErrTooBig, "the batch has %d changes or conditions, the limit is %d", n, MaxBatch)
-	}
-	if err := c.requireLevel(ctx, "batches"); err != nil {
-		return err
 	}
 	r := &dfsv1.BatchRequest{
 		Conditions: make([]*dfsv1.Condition, len(b.conditions)),
@@ -252,9 +246,6 @@ func (c *Client) CreateUnnamedFile(ctx context.Context, dir string, perm fs.File
 
 // createUnnamed completes and sends the request for an unnamed file.
 func (c *Client) createUnnamed(ctx context.Context, who *dfsv1.Caller, shown string, r *dfsv1.CreateRequest) (*File, Attr, error) {
-	if err := c.requireLevel(ctx, "unnamed files"); err != nil {
-		return nil, Attr{}, err
-	}
 	f, a, err := c.files.CreateUnnamed(ctx, who, r)
 	if errors.Is(err, dfserr.ErrStaleInode) { // after a failover, the new leader found no handle on the file
 		f, a, err = c.files.CreateUnnamed(ctx, who, r)

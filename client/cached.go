@@ -133,7 +133,7 @@ func (i Inodes) MayKeepName(parent InodeID, name string, dir InodeID) bool {
 	if InSnapshot(dir) { // the leader recalls no names there
 		return false
 	}
-	if !i.c.masters.AsksNames() || !i.c.tree.TrustedFor(NameValid) { // the name must not outlive the cache's trust
+	if !i.c.tree.TrustedFor(NameValid) { // the name must not outlive the cache's trust
 		return false
 	}
 	a, absent, ok := i.c.tree.Lookup(metacache.Name{Dir: parent, Name: name})

@@ -39,6 +39,15 @@ func pathErr(op, path string, err error) error {
 	return &fs.PathError{Op: op, Path: path, Err: dfserr.ForOS(err)}
 }
 
+// callAbout makes a call about a path. Its error keeps the leader's explanation.
+func callAbout(ctx context.Context, op, path string, call func(*dfsv1.Ref) error) error {
+	r, err := ref(ctx, path, false)
+	if err == nil {
+		err = call(r)
+	}
+	return explainedErr(op, path, err)
+}
+
 // stripPath undoes pathErr.
 func stripPath(err error) error {
 	if pe, ok := err.(*fs.PathError); ok {

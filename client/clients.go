@@ -2,10 +2,8 @@ package client
 
 import (
 	"context"
-	"errors"
 	"time"
 
-	"dfs/internal/dfserr"
 	"dfs/internal/meter"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -22,8 +20,8 @@ type ClientInfo struct {
 
 	OpenFiles, LockedFiles, AwaitedLocks int64
 
-	// The client reports the remaining fields itself, from release 0.8.0 on. The rates are per
-	// second, and describe a recent period of five to ten seconds.
+	// The client reports the remaining fields itself. The rates are per second, and describe a
+	// recent period of five to ten seconds.
 	Machine       string // its host name
 	MountPoint    string
 	Calls         float64    // to the masters
@@ -36,12 +34,12 @@ type ClientInfo struct {
 type UserLoad = meter.UserLoad
 
 // Clients calls each for every session, the oldest first. An error from each stops it. Only an
-// administrator may call it. It returns ErrUnsupported if the leader runs release 0.7.0 or earlier.
+// administrator may call it.
 func (a Admin) Clients(ctx context.Context, each func(ClientInfo) error) error {
 	for after, more := uint64(0), true; more; {
 		reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListClients, &dfsv1.ListClientsRequest{Caller: a.c.caller, After: after})
 		if err != nil {
-			return listingErr("clients", "/", err)
+			return pathErr("clients", "/", err)
 		}
 		for _, s := range reply.GetSessions() {
 			if err := each(clientInfoOf(s)); err != nil {
@@ -67,14 +65,6 @@ func clientInfoOf(s *dfsv1.ListClientsReply_Session) ClientInfo {
 		info.Users = append(info.Users, UserLoad{User: u.GetName(), Requests: u.GetRequests(), Read: u.GetRead(), Written: u.GetWritten()})
 	}
 	return info
-}
-
-// listingErr describes an error of Clients or OpenFiles.
-func listingErr(op, path string, err error) error {
-	if errors.Is(err, dfserr.ErrUnsupported) {
-		return explainedErr(op, path, dfserr.Errorf(dfserr.ErrUnsupported, "the leader runs an earlier release, which lists neither clients nor open files"))
-	}
-	return pathErr(op, path, err)
 }
 
 // ReportUsers makes the client tell the leader about its busiest users, for [Admin.Clients]. It is

@@ -63,9 +63,7 @@
 //   - [Client.Watch] reports changes in a directory.
 //   - [Client.As] lets a server act for many users in one session.
 //
-// The examples directory builds a lock, a counter, a queue and a transaction from these. Batches,
-// unnamed files, guarded locks, ACLs and flags return ErrUnsupported until all masters support
-// them.
+// The examples directory builds a lock, a counter, a queue and a transaction from these.
 //
 // # Snapshots
 //

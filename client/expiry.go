@@ -99,7 +99,7 @@ func (a Admin) ResumeExpiry(ctx context.Context, dir string) error {
 }
 
 func (c *Client) changeExpiry(ctx context.Context, op, dir string, req *dfsv1.SetExpiryRequest) error {
-	return c.callAbout(ctx, expiryFeature, op, dir, func(r *dfsv1.Ref) error {
+	return callAbout(ctx, op, dir, func(r *dfsv1.Ref) error {
 		req.Ref = r
 		return mutate(ctx, c, dfsv1.MasterClient.SetExpiry, req, &req.Header)
 	})
@@ -108,7 +108,7 @@ func (c *Client) changeExpiry(ctx context.Context, op, dir string, req *dfsv1.Se
 // ExpiryRule returns the rule of dir itself, which has no clauses if there is none. The caller must
 // be able to list dir.
 func (a Admin) ExpiryRule(ctx context.Context, dir string) (rule ExpiryRule, _ error) {
-	err := a.c.callAbout(ctx, expiryFeature, "get expiry", dir, func(r *dfsv1.Ref) error {
+	err := callAbout(ctx, "get expiry", dir, func(r *dfsv1.Ref) error {
 		reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListExpiry, &dfsv1.ListExpiryRequest{Caller: a.c.caller, Ref: r})
 		if rules := expiryRulesOf(reply.GetRules()); len(rules) > 0 {
 			rule = rules[0]
@@ -121,7 +121,7 @@ func (a Admin) ExpiryRule(ctx context.Context, dir string) (rule ExpiryRule, _ e
 // ExpiryRules returns the rules of the caller's directories, or all rules for root, in no
 // particular order.
 func (a Admin) ExpiryRules(ctx context.Context) (all []ExpiryRule, _ error) {
-	err := a.c.callAbout(ctx, expiryFeature, "list expiry", "/", func(*dfsv1.Ref) error {
+	err := callAbout(ctx, "list expiry", "/", func(*dfsv1.Ref) error {
 		for after := uint64(0); ; {
 			reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListExpiry, &dfsv1.ListExpiryRequest{Caller: a.c.caller, After: after})
 			all = append(all, expiryRulesOf(reply.GetRules())...)
@@ -135,7 +135,7 @@ func (a Admin) ExpiryRules(ctx context.Context) (all []ExpiryRule, _ error) {
 
 // planExpiry is the dry run of Admin.SetExpiry.
 func (c *Client) planExpiry(ctx context.Context, dir string, clauses []ExpiryClause, fn func(ExpiringFile) bool) error {
-	return c.callAbout(ctx, expiryFeature, "plan expiry", dir, func(r *dfsv1.Ref) error {
+	return callAbout(ctx, "plan expiry", dir, func(r *dfsv1.Ref) error {
 		for after := []byte(nil); ; {
 			req := &dfsv1.PlanExpiryRequest{Caller: c.caller, Ref: r, Clauses: clauseMessages(clauses), After: after}
 			reply, err := ask(ctx, c, dfsv1.MasterClient.PlanExpiry, req)

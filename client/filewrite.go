@@ -144,9 +144,6 @@ func (c *Client) WriteFile(ctx context.Context, path string, data []byte, perm f
 			inode := dfs.InodeID(reply.GetAttr().GetInode())
 			c.files.Forget(inode)
 			truncated(inode, 0)
-			if reply.GetAttr().GetMode()&namespace.TypeMask != namespace.TypeRegular { // below dfs.LevelReads the master ignores the data
-				err = errNotRegular()
-			}
 		}
 		if !errors.Is(err, dfserr.ErrExist) { // ErrExist means a symbolic link, whose target is written below
 			return pathErr("open", path, err)

@@ -36,7 +36,7 @@ type FsckOptions struct {
 	// PageSize is the most names that one call to the leader checks. 0 lets the leader choose.
 	PageSize int
 	// ListOpen adds a Finding with the problem OpenForWrite, and without a chunk, for each file
-	// that is open for writing. A leader of an earlier release ignores it.
+	// that is open for writing.
 	ListOpen bool
 	// IncludeSnapshots also checks the chunks that only the snapshots of the directory, and of
 	// those below it, still hold. A state that a snapshot has lost counts as a missing chunk. Such
@@ -55,15 +55,14 @@ type FsckOptions struct {
 	// about all that may be affected.
 	ListCut, AllLengths bool
 	// Progress, if not nil, is called between two pages with the totals so far and the cursor of
-	// the next page. A leader of an earlier release checks the tree as one page.
+	// the next page.
 	Progress func(sofar *FsckTotals, cursor string)
 }
 
 // Fsck walks the tree at path, calls each for every problem, and returns the totals. An error from
 // each stops the walk. Fsck checks the tree page by page, and continues after a change of leader or
 // a broken connection. Each page sees the tree as it is then, so a file that is renamed meanwhile
-// may be skipped or counted twice. It returns ErrInvalid for a cursor of another path, and
-// ErrUnsupported if it has to continue with a leader of an earlier release.
+// may be skipped or counted twice. It returns ErrInvalid for a cursor of another path.
 func (a Admin) Fsck(ctx context.Context, path string, o FsckOptions, each func(Finding) error) (*FsckTotals, error) {
 	r, err := ref(ctx, path, true)
 	if err == nil {
@@ -107,30 +106,17 @@ func (c *Client) fsckPage(ctx context.Context, req *dfsv1.FsckRequest, each func
 	var page []*dfsv1.FsckReply
 	retries, cancelRetries := c.tasks.Op(ctx)
 	defer cancelRetries()
-	var final error // not retried
 	err = ready.Call(retries, func(attempt context.Context, m dfsv1.MasterClient) error {
 		// A busy leader may need longer for a page than for other calls, so the stream ignores the
 		// attempt's deadline. It does end when another master is found to be the leader.
 		sctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		keep := cancelWith(attempt, cancel)
-		defer keep()
+		defer cancelWith(attempt, cancel)()
 		stream, err := m.Fsck(sctx, req)
 		if err != nil {
 			return err
 		}
 		msg, err := nextFsckReply(stream)
-		switch {
-		case err != nil || msg.GetPaged():
-		case len(req.GetCursor()) > 0:
-			final = dfserr.Errorf(dfserr.ErrUnsupported, "the leader runs an earlier release, which cannot continue a check; start it again")
-			return nil
-		default:
-			keep()
-			msg, final = fsckUnpaged(stream, msg, each)
-			page = []*dfsv1.FsckReply{msg}
-			return nil
-		}
 		for page = nil; err == nil; msg, err = nextFsckReply(stream) {
 			if page = append(page, msg); msg.GetTotals() != nil {
 				break
@@ -141,26 +127,12 @@ func (c *Client) fsckPage(ctx context.Context, req *dfsv1.FsckRequest, each func
 	if err != nil {
 		return nil, err
 	}
-	if final != nil {
-		return nil, final
-	}
 	for _, msg := range page[:len(page)-1] {
 		if err := each(findingOf(msg.GetFinding())); err != nil {
 			return nil, err
 		}
 	}
 	return page[len(page)-1], nil
-}
-
-// fsckUnpaged reads the reply of an earlier release, which covers the whole tree, from its first
-// message to the totals.
-func fsckUnpaged(stream dfsv1.Master_FsckClient, msg *dfsv1.FsckReply, each func(Finding) error) (end *dfsv1.FsckReply, err error) {
-	for err == nil && msg.GetTotals() == nil {
-		if err = each(findingOf(msg.GetFinding())); err == nil {
-			msg, err = nextFsckReply(stream)
-		}
-	}
-	return msg, err
 }
 
 // nextFsckReply receives a message. A stream must not end before its totals.

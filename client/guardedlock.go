@@ -41,9 +41,6 @@ func (c *Client) TryLock(ctx context.Context, path string) (*Lock, context.Conte
 }
 
 func (c *Client) guard(ctx context.Context, path string, wait bool) (*Lock, context.Context, error) {
-	if err := c.requireLevel(ctx, "guarded locks"); err != nil {
-		return nil, nil, pathErr("lock", path, err)
-	}
 	for {
 		f, err := c.OpenFile(ctx, path, os.O_RDWR, 0)
 		if errors.Is(err, ErrNotExist) {

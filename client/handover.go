@@ -13,7 +13,6 @@ import (
 	"dfs/client/masters"
 	"dfs/client/metacache"
 	"dfs/client/saved"
-	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/statefile"
@@ -257,32 +256,6 @@ func (i Inodes) PrepareHandover(ctx context.Context) error {
 	}
 	if err != nil {
 		return fmt.Errorf("reaching the leader (try again when the masters answer): %w", err)
-	}
-	return i.checkHeirs(ctx)
-}
-
-// checkHeirs returns ErrUnsupported if the client has something that the masters are too old to
-// pass on.
-func (i Inodes) checkHeirs(ctx context.Context) error {
-	locked, unnamed := i.c.locks.Any(), i.c.files.CreatedUnnamed()
-	if !locked && len(unnamed) == 0 {
-		return nil
-	}
-	if ok, err := i.c.hasLevel(ctx, dfs.LevelHeirs); ok || err != nil {
-		return err
-	}
-	const advice = "which the masters cannot hand over: upgrade every master, or wait until the programs have closed these files"
-	if locked {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "some open files have locks, %s", advice)
-	}
-	for _, inode := range unnamed {
-		a, err := i.GetAttr(ctx, inode)
-		if err == nil && a.Nlink == 0 {
-			err = dfserr.Errorf(dfserr.ErrUnsupported, "some open files have no name yet (O_TMPFILE), %s", advice)
-		}
-		if err != nil {
-			return err
-		}
 	}
 	return nil
 }

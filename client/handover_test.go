@@ -11,9 +11,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestHandoverWithOlderMasters: the fake master knows no heirs. A restart is refused while a file
-// has a lock. After a crash that file fails, and the others are fenced and continue.
-func TestHandoverWithOlderMasters(t *testing.T) {
+// The fake master passes nothing to an heir. After a crash a file with a lock then fails, and the
+// others are fenced and continue.
+func TestHandoverWithoutLegacy(t *testing.T) {
 	suite.Need(t, suite.Native)
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		ctx, state := t.Context(), must[*client.StateFile](t)(statefile.Create())
@@ -27,9 +27,6 @@ func TestHandoverWithOlderMasters(t *testing.T) {
 		plain.LowLevel().Save(2, client.Caller{})
 		check(t, c.Inodes().PrepareHandover(ctx))
 		check(t, errOf(locked.Lock(ctx, client.ExclusiveLock)))
-		if err := c.Inodes().PrepareHandover(ctx); !errors.Is(err, client.ErrUnsupported) {
-			t.Errorf("PrepareHandover with a lock: %v", err)
-		}
 
 		fenced := map[uint64]bool{}
 		b.Before = func(_ string, req any) error {

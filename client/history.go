@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"dfs/client/masters"
-	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -56,7 +55,7 @@ func (a Admin) AllSnapshotDirs(ctx context.Context) ([]SnapshotDir, error) {
 // pauses writers only briefly, and lets only a file's owner and root read the file. If keep is 0,
 // the leader removes the rule, and deletes its snapshots too.
 func (a Admin) ScheduleHistory(ctx context.Context, dir string, every time.Duration, keep int) error {
-	return a.callAboutHistory(ctx, "schedule history", dir, func(r *dfsv1.Ref) error {
+	return callAbout(ctx, "schedule history", dir, func(r *dfsv1.Ref) error {
 		return a.schedule(ctx, r, SnapshotRule{Every: every, Keep: keep, History: true})
 	})
 }
@@ -65,7 +64,7 @@ func (a Admin) ScheduleHistory(ctx context.Context, dir string, every time.Durat
 // The schedules go on. Only an administrator may call it.
 func (a Admin) DeleteHistory(ctx context.Context) (deleted int, err error) {
 	defer a.c.masters.Snapshots.Doubt()
-	err = a.callAboutHistory(ctx, "delete history", "/", func(r *dfsv1.Ref) error {
+	err = callAbout(ctx, "delete history", "/", func(r *dfsv1.Ref) error {
 		return a.c.pending.ByPath(ctx, a.c.caller, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) error {
 			reply, err := m.DeleteSnapshot(ctx, &dfsv1.DeleteSnapshotRequest{Header: h, Ref: r, History: true})
 			deleted = int(reply.GetDeleted())
@@ -73,20 +72,6 @@ func (a Admin) DeleteHistory(ctx context.Context) (deleted int, err error) {
 		})
 	})
 	return deleted, err
-}
-
-// callAboutHistory checks the apply level first, because an older leader would ignore that the
-// request is about history.
-func (a Admin) callAboutHistory(ctx context.Context, op, dir string, call func(*dfsv1.Ref) error) error {
-	return a.c.callAbout(ctx, historyFeature, op, dir, func(r *dfsv1.Ref) error {
-		switch ok, err := a.c.hasLevel(ctx, historyFeature.level); {
-		case err != nil:
-			return err
-		case !ok:
-			return dfserr.ErrUnsupported
-		}
-		return call(r)
-	})
 }
 
 // recorded returns the attributes that an inode in a snapshot had, given those that it shows.

@@ -59,7 +59,7 @@ func (f *File) Checksum(ctx context.Context) (uint32, error) {
 
 // Digest returns a SHA-256 digest that is equal for two files exactly if their bytes are, whatever
 // their chunk sizes and holes. It is not the SHA-256 of the whole file, and is not meant to be
-// stored. The chunkservers read and hash the data; with those of earlier releases, the client does.
+// stored. The chunkservers read and hash the data; if none of them answers, the client does.
 // The result is meaningless if the file is written during the call.
 func (f *File) Digest(ctx context.Context) ([32]byte, error) {
 	if err := f.useFor("digest", false); err != nil {

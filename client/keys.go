@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"time"
 
 	"dfs/internal/auth"
@@ -91,19 +90,11 @@ func (c *Client) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (Key, str
 	_, _ = rand.Read(r.Nonce) // never fails (crypto/rand)
 	reply, err := ask(ctx, c, dfsv1.MasterClient.MakeKey, r)
 	if err != nil {
-		return Key{}, "", noKeys(err)
+		return Key{}, "", err
 	}
 	k := keyOf(reply.GetKey())
 	k.Gateways, k.S3Endpoints = reply.GetGateways(), reply.GetS3Endpoints()
 	return k, reply.GetSecret(), nil
-}
-
-// noKeys explains the ErrUnsupported of a master that predates keys.
-func noKeys(err error) error {
-	if errors.Is(err, dfserr.ErrUnsupported) {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "keys require a newer version of dfs on every master")
-	}
-	return err
 }
 
 // AccessKeys manages the keys and tokens with which the client's user authenticates at gateways, as
@@ -149,7 +140,7 @@ func (k AccessKeys) List(ctx context.Context, o ListKeysOptions) (keys []Key, _ 
 	for _, key := range r.GetKeys() {
 		keys = append(keys, keyOf(key))
 	}
-	return keys, noKeys(err)
+	return keys, err
 }
 
 // Revoke revokes a key with its tokens and child keys, or a single token, and returns it.
@@ -157,14 +148,14 @@ func (k AccessKeys) List(ctx context.Context, o ListKeysOptions) (keys []Key, _ 
 // possibly because an earlier attempt succeeded but its reply was lost.
 func (k AccessKeys) Revoke(ctx context.Context, id string) (Key, error) {
 	r, err := ask(ctx, k.c, dfsv1.MasterClient.RemoveKey, &dfsv1.RemoveKeyRequest{Caller: k.c.caller, Id: dfs.KeyText(id)})
-	return keyOf(r.GetKey()), noKeys(err)
+	return keyOf(r.GetKey()), err
 }
 
 // Gateways returns the addresses of the running gateways that serve the client's user, the least
 // restricted first.
 func (k AccessKeys) Gateways(ctx context.Context) ([]string, error) {
 	r, err := ask(ctx, k.c, dfsv1.MasterClient.ListKeys, &dfsv1.ListKeysRequest{Caller: k.c.caller})
-	return r.GetGateways(), noKeys(err)
+	return r.GetGateways(), err
 }
 
 // Gateway is the API for a program that authenticates other programs by their keys. Its calls
@@ -217,7 +208,7 @@ func (g Gateway) Check(ctx context.Context, p Proof) (_ Key, refusal string, _ e
 		return Key{}, refusal, nil
 	}
 	r, err := ask(ctx, g.c, dfsv1.MasterClient.CheckKey, &dfsv1.CheckKeyRequest{Id: p.ID, Secret: p.Secret})
-	return keyOf(r.GetKey()), r.GetRefusal(), noKeys(err)
+	return keyOf(r.GetKey()), r.GetRefusal(), err
 }
 
 // Signature is the AWS signature of an S3 request.
@@ -250,9 +241,6 @@ func (g Gateway) CheckSignature(ctx context.Context, s Signature) (Verdict, erro
 	r, err := ask(ctx, g.c, dfsv1.MasterClient.CheckSignature, &dfsv1.CheckSignatureRequest{
 		Id: id, Scope: s.Scope, StringToSign: []byte(s.StringToSign), Signature: s.Value,
 	})
-	if errors.Is(err, dfserr.ErrUnsupported) {
-		err = dfserr.Errorf(dfserr.ErrUnsupported, "S3 requires a newer version of dfs on every master")
-	}
 	return Verdict{Refusal: r.GetRefusal(), Mismatch: r.GetMismatch(), Key: keyOf(r.GetKey()), SigningKey: r.GetSigningKey()}, err
 }
 
@@ -300,11 +288,6 @@ func (g Gateway) MakeChildKey(ctx context.Context, parent Proof, o KeyOptions) (
 	if refusal := parent.malformed(); refusal != "" {
 		return Key{}, "", dfserr.Errorf(dfserr.ErrNoAccess, "%s", refusal)
 	}
-	if ok, err := g.c.hasLevel(ctx, dfs.LevelChildKeys); err != nil {
-		return Key{}, "", err
-	} else if !ok {
-		return Key{}, "", dfserr.Errorf(dfserr.ErrUnsupported, "child keys require a newer version of dfs on every master")
-	}
 	return g.c.makeKey(ctx, &dfsv1.MakeKeyRequest{
 		Of: parent.ID, Secret: parent.Secret,
 		Name: o.Name, Path: []byte(o.Path), ReadOnly: o.ReadOnly, LifeMs: o.Life.Milliseconds(), FirstUid: o.FirstUID, LastUid: o.LastUID,
@@ -317,12 +300,12 @@ func (g Gateway) RemoveToken(ctx context.Context, token Proof) error {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s", refusal)
 	}
 	_, err := ask(ctx, g.c, dfsv1.MasterClient.RemoveKey, &dfsv1.RemoveKeyRequest{Id: token.ID, Secret: token.Secret})
-	return noKeys(err)
+	return err
 }
 
 // Keep returns those of the key ids that are no longer valid, and registers the gateway's public
 // address with the leader. A gateway calls it every few seconds.
 func (g Gateway) Keep(ctx context.Context, address string, ids []string) (ended []string, _ error) {
 	r, err := ask(ctx, g.c, dfsv1.MasterClient.KeepKeys, &dfsv1.KeepKeysRequest{Address: address, S3Endpoint: g.s3, Ids: ids})
-	return r.GetEnded(), noKeys(err)
+	return r.GetEnded(), err
 }

@@ -16,7 +16,7 @@ const listAheadTimeout = 500 * time.Millisecond
 // listAhead counts a lookup that has missed the cache. After several in one directory, it fetches a
 // page of that directory, and reports that the cache may have the name now.
 func (i Inodes) listAhead(ctx context.Context, who Caller, dir InodeID) bool {
-	if _, trusted := i.c.tree.Trusted(); !trusted || !i.c.masters.Speculates() {
+	if _, trusted := i.c.tree.Trusted(); !trusted {
 		return false
 	}
 	if InSnapshot(dir) || !i.c.may(who, dir, namespace.Read|namespace.Exec) {

@@ -7,6 +7,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/auth"
+	"dfs/internal/dfs"
 	"dfs/internal/join"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -21,7 +22,7 @@ type renewer struct {
 }
 
 func (renewer) StatFs(context.Context, *dfsv1.StatFsRequest) (*dfsv1.StatFsReply, error) {
-	return &dfsv1.StatFsReply{}, nil
+	return &dfsv1.StatFsReply{Level: dfs.LevelFloor}, nil
 }
 
 func (s renewer) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {

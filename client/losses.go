@@ -3,10 +3,8 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
-	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -24,8 +22,7 @@ type Loss struct {
 // Losses calls each for every name of the files at or below path that have lost writes, directory
 // by directory. An error from each stops it. A file is listed until it is deleted, replaced,
 // truncated to size 0, or cleared with [Admin.ClearLosses]. One that is renamed meanwhile may be
-// skipped or listed twice. Losses returns ErrUnsupported if the leader runs release 0.6.0 or
-// earlier.
+// skipped or listed twice.
 func (a Admin) Losses(ctx context.Context, path string, each func(Loss) error) error {
 	r, err := ref(ctx, path, false)
 	var after *dfsv1.LossCursor
@@ -43,7 +40,7 @@ func (a Admin) Losses(ctx context.Context, path string, each func(Loss) error) e
 		}
 		after = reply.GetNext()
 	}
-	return lossesErr(path, err)
+	return pathErr("losses", path, err)
 }
 
 // ClearLosses acknowledges the losses that [Admin.Losses] lists for a path, so that they no longer
@@ -52,15 +49,8 @@ func (a Admin) Losses(ctx context.Context, path string, each func(Loss) error) e
 func (a Admin) ClearLosses(ctx context.Context, path string) (files int64, err error) {
 	r, err := ref(ctx, path, false)
 	if err != nil {
-		return 0, lossesErr(path, err)
+		return 0, pathErr("losses", path, err)
 	}
 	reply, err := ask(ctx, a.c, dfsv1.MasterClient.ClearLosses, &dfsv1.ClearLossesRequest{Caller: a.c.caller, Ref: r})
-	return reply.GetFiles(), lossesErr(path, err)
-}
-
-func lossesErr(path string, err error) error {
-	if errors.Is(err, dfserr.ErrUnsupported) {
-		return explainedErr("losses", path, dfserr.Errorf(dfserr.ErrUnsupported, "the leader runs an earlier release, which records no losses"))
-	}
-	return pathErr("losses", path, err)
+	return reply.GetFiles(), pathErr("losses", path, err)
 }

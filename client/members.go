@@ -10,7 +10,6 @@ import (
 
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -152,19 +151,11 @@ type TokenOptions struct {
 }
 
 // CreateJoinToken returns a token with which 'dfs login' or 'dfs join' admits new members. The
-// error is ErrUnsupported if the cluster has no certificates, or its masters are too old for one of
-// the options.
+// error is ErrUnsupported if the cluster has no certificates.
 func (a Admin) CreateJoinToken(ctx context.Context, o TokenOptions) (token string, err error) {
-	req := &dfsv1.MakeTokenRequest{Role: o.Role, Name: o.Name, LifeMs: o.Life.Milliseconds(), Joins: uint32(max(o.Joins, 0)), KeepKeys: o.KeepKeys}
-	if req.Provisioner, req.NamePrefix = o.Provisioner, o.NamePrefix; o.Provisioner || o.NamePrefix != "" {
-		if err := a.c.requireLevelOf(ctx, dfs.LevelProvisioners, "provisioners and name prefixes"); err != nil {
-			return "", err
-		}
-	}
-	if req.Mirror = o.Mirror; o.Mirror {
-		if err := a.c.requireLevelOf(ctx, dfs.LevelMirrors, "mirrors"); err != nil {
-			return "", err
-		}
+	req := &dfsv1.MakeTokenRequest{
+		Role: o.Role, Name: o.Name, LifeMs: o.Life.Milliseconds(), Joins: uint32(max(o.Joins, 0)), KeepKeys: o.KeepKeys,
+		Provisioner: o.Provisioner, NamePrefix: o.NamePrefix, Mirror: o.Mirror,
 	}
 	if o.Users != nil {
 		in, err := o.Users.internal()
@@ -174,9 +165,6 @@ func (a Admin) CreateJoinToken(ctx context.Context, o TokenOptions) (token strin
 		req.Users = cmp.Or(in.String(), "0-0") // be explicit, so that the leader does not apply its default
 	}
 	r, err := ask(ctx, a.c, dfsv1.MasterClient.MakeToken, req)
-	if err == nil && o.KeepKeys && !r.GetKeepsKeys() {
-		return "", dfserr.Errorf(dfserr.ErrUnsupported, "some masters cannot keep keys across a login: upgrade them, and then run 'dfs admin masters lead'")
-	}
 	return r.GetToken(), err
 }
 
@@ -218,7 +206,7 @@ func displayName(member string) string { return strings.Replace(member, "/", " "
 func (a Admin) Members(ctx context.Context) (members []Member, err error) {
 	r, err := ask(ctx, a.c, dfsv1.MasterClient.ListMembers, &dfsv1.ListMembersRequest{})
 	for _, x := range r.GetMembers() {
-		users, uerr := usersOf(cmp.Or(x.GetMay(), x.GetUsers())) // an older master reports less
+		users, uerr := usersOf(x.GetMay())
 		err = errors.Join(err, uerr)
 		members = append(members, Member{
 			Role: x.GetRole(), Name: x.GetName(), Since: time.Unix(0, x.GetSinceNs()),

@@ -107,12 +107,12 @@ func mirrorReportOf(r *dfsv1.MirrorReport) MirrorReport {
 // Mirrors returns the cluster's mirrors in no particular order. Only an administrator may call it.
 func (a Admin) Mirrors(ctx context.Context) ([]Mirror, error) {
 	reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListMirrors, &dfsv1.ListMirrorsRequest{Caller: a.c.caller})
-	return mirrorsOf(reply.GetMirrors()), a.c.explainUnsupported(ctx, mirrorFeature, err)
+	return mirrorsOf(reply.GetMirrors()), err
 }
 
 // Mirror returns a directory's own mirror, or ErrNotExist. Root may call it with any login.
 func (a Admin) Mirror(ctx context.Context, dir string) (m Mirror, err error) {
-	err = a.c.callAbout(ctx, mirrorFeature, "read mirror", dir, func(r *dfsv1.Ref) error {
+	err = callAbout(ctx, "read mirror", dir, func(r *dfsv1.Ref) error {
 		reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListMirrors, &dfsv1.ListMirrorsRequest{Caller: a.c.caller, Ref: r})
 		if len(reply.GetMirrors()) == 0 {
 			return cmp.Or(err, dfserr.Errorf(dfserr.ErrNotExist, "the directory belongs to no mirror"))
@@ -132,7 +132,7 @@ type AddMirrorOptions struct {
 	Pair   MirrorPair    // with Adopt: the base of the first round, if there is one
 	MaxLag time.Duration // health reports a greater lag; 0 means an hour
 	Note   string
-	// Partial is, with Adopt, a newer base than Pair. Earlier masters give ErrUnsupported.
+	// Partial is, with Adopt, a newer base than Pair.
 	Partial *PartialRound
 }
 
@@ -209,12 +209,6 @@ func (a Admin) RemoveMirror(ctx context.Context, dir string) (Mirror, error) {
 // mirrorStep returns the mirror after a step, or m with an error.
 func (a Admin) mirrorStep(ctx context.Context, op string, m Mirror, step *dfsv1.MirrorStep) (Mirror, error) {
 	defer a.c.masters.Snapshots.Doubt()
-	lacksFiles := step.GetKind() == dfsv1.MirrorStep_PROMOTE && step.GetReason() != ""
-	if step.GetPartial() != nil || lacksFiles { // an earlier leader would take the round for a complete one
-		if ok, err := a.c.hasLevel(ctx, partialFeature.level); !ok {
-			return m, explainedErr(op, m.Path, a.c.explainUnsupported(ctx, partialFeature, cmp.Or(err, ErrUnsupported)))
-		}
-	}
 	step.Version, step.Note, step.KnowsPartial = uint64(m.Version), []byte(m.Note), m.Partial != nil
 	if why, keep := step.GetReason(), 500; len(why) > dfs.KiB { // the cause follows a path, which can be long
 		step.Reason = why[:keep] + "..." + why[len(why)-keep:]
@@ -225,7 +219,7 @@ func (a Admin) mirrorStep(ctx context.Context, op string, m Mirror, step *dfsv1.
 		barrier = masters.Flushed
 	}
 	var reply *dfsv1.ChangeMirrorReply
-	err := a.c.callAbout(ctx, mirrorFeature, op, m.Path, func(r *dfsv1.Ref) error {
+	err := callAbout(ctx, op, m.Path, func(r *dfsv1.Ref) error {
 		if m.Dir != 0 { // a directory above it may have been renamed
 			r = &dfsv1.Ref{Inode: uint64(m.Dir)}
 		}

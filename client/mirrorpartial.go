@@ -38,8 +38,7 @@ type PromoteMirrorOptions struct {
 	LeftOut string
 }
 
-// PromoteMirrorWith is PromoteMirror for a copy, with options. Earlier masters refuse both options
-// with ErrUnsupported.
+// PromoteMirrorWith is PromoteMirror for a copy, with options.
 func (a Admin) PromoteMirrorWith(ctx context.Context, m Mirror, o PromoteMirrorOptions) (Mirror, error) {
 	step := &dfsv1.MirrorStep{Kind: dfsv1.MirrorStep_PROMOTE, Reason: o.LeftOut}
 	if o.Partial {

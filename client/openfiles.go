@@ -51,8 +51,6 @@ type ListedLock struct {
 // their inodes. An error from each stops it. The path "/" includes the files without a name. A
 // mount reports opens for reading and closes up to a second late. Files in snapshots are never
 // listed. Only an administrator may call OpenFiles.
-//
-// OpenFiles returns ErrUnsupported if the leader runs release 0.7.0 or earlier.
 func (a Admin) OpenFiles(ctx context.Context, path string, each func(OpenFile) error) error {
 	r, err := ref(ctx, path, false)
 	for after, more := uint64(0), true; more && err == nil; more = after != 0 {
@@ -65,7 +63,7 @@ func (a Admin) OpenFiles(ctx context.Context, path string, each func(OpenFile) e
 		}
 		after = reply.GetNext()
 	}
-	return listingErr("open-files", path, err)
+	return pathErr("open-files", path, err)
 }
 
 func openFileOf(f *dfsv1.ListOpenFilesReply_File, asked string) OpenFile {

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"dfs/internal/dfs"
@@ -50,7 +49,7 @@ func dirPolicyOf(info *dfsv1.PolicyInfo) DirPolicy {
 // to follow it at once, so coded files are replicated again if it has no code. The leader refuses a
 // class without chunkservers, and a code that they cannot hold.
 func (a Admin) SetPolicy(ctx context.Context, dir string, p Policy) error {
-	return a.c.callAbout(ctx, policyFeature, "set policy", dir, func(r *dfsv1.Ref) error {
+	return callAbout(ctx, "set policy", dir, func(r *dfsv1.Ref) error {
 		if p.Replication < 0 || p.Replication > dfs.MaxReplication {
 			return dfserr.Errorf(dfserr.ErrInvalid, "replication %d: expected 0 to %d", p.Replication, dfs.MaxReplication)
 		}
@@ -67,7 +66,7 @@ func (a Admin) SetPolicy(ctx context.Context, dir string, p Policy) error {
 // UnsetPolicy removes the storage policy of a directory, if it has one. Only an administrator may.
 // The files then follow the policy of a directory above. Without one, their data stays as it is.
 func (a Admin) UnsetPolicy(ctx context.Context, dir string) error {
-	return a.c.callAbout(ctx, policyFeature, "unset policy", dir, func(r *dfsv1.Ref) error {
+	return callAbout(ctx, "unset policy", dir, func(r *dfsv1.Ref) error {
 		return orRefusal(ask(ctx, a.c, dfsv1.MasterClient.SetPolicy, &dfsv1.SetPolicyRequest{Caller: a.c.caller, Ref: r}))
 	})
 }
@@ -79,15 +78,12 @@ type AppliedPolicy struct {
 }
 
 // PolicyAt returns the storage policy that applies to a file or a directory, or nil if none does.
-// Any user may ask. Masters of earlier releases have no policies.
+// Any user may ask.
 func (a Admin) PolicyAt(ctx context.Context, path string) (p *AppliedPolicy, _ error) {
-	err := a.c.callAbout(ctx, policyFeature, "get policy", path, func(r *dfsv1.Ref) error {
+	err := callAbout(ctx, "get policy", path, func(r *dfsv1.Ref) error {
 		reply, err := ask(ctx, a.c, dfsv1.MasterClient.GetPolicy, &dfsv1.GetPolicyRequest{Caller: a.c.caller, Ref: r})
 		if reply.GetInfo() != nil {
 			p = &AppliedPolicy{dirPolicyOf(reply.GetInfo()), reply.GetInherited()}
-		}
-		if errors.Is(err, dfserr.ErrUnsupported) {
-			return nil
 		}
 		return err
 	})
@@ -96,7 +92,7 @@ func (a Admin) PolicyAt(ctx context.Context, path string) (p *AppliedPolicy, _ e
 
 // Policies returns all storage policies, in no particular order. Only an administrator may.
 func (a Admin) Policies(ctx context.Context) (all []DirPolicy, _ error) {
-	err := a.c.callAbout(ctx, policyFeature, "list policies", "/", func(*dfsv1.Ref) error {
+	err := callAbout(ctx, "list policies", "/", func(*dfsv1.Ref) error {
 		for after := uint64(0); ; {
 			reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListPolicies, &dfsv1.ListPoliciesRequest{Caller: a.c.caller, After: after})
 			for _, info := range reply.GetPolicies() {
@@ -196,7 +192,7 @@ func policyStatusesOf(list []*dfsv1.PolicyStatus) (out []PolicyStatus) {
 // has a policy. The leader counts the files again, but answers with older counts if that takes more
 // than two seconds. Only an administrator may ask.
 func (a Admin) PolicyStatus(ctx context.Context, path string) (all []PolicyStatus, _ error) {
-	err := a.c.callAbout(ctx, policyFeature, "policy status", path, func(r *dfsv1.Ref) error {
+	err := callAbout(ctx, "policy status", path, func(r *dfsv1.Ref) error {
 		for after := uint64(0); ; {
 			reply, err := ask(ctx, a.c, dfsv1.MasterClient.PolicyStatus, &dfsv1.PolicyStatusRequest{Caller: a.c.caller, Ref: r, After: after})
 			all = append(all, policyStatusesOf(reply.GetTrees())...)

@@ -83,9 +83,6 @@ func (a Admin) SetQuota(ctx context.Context, path string, change QuotaChange) er
 		limits := &dfsv1.QuotaLimits{Names: change.Names, Space: change.Space}
 		_, err = ask(ctx, a.c, dfsv1.MasterClient.SetQuota, &dfsv1.SetQuotaRequest{Caller: a.c.caller, Ref: r, Limits: limits})
 	}
-	if errors.Is(err, dfserr.ErrUnsupported) {
-		err = dfserr.Errorf(dfserr.ErrUnsupported, "some masters do not support quotas: upgrade them, and then run 'dfs admin masters lead'")
-	}
 	return pathErr("setquota", path, err)
 }
 
@@ -116,17 +113,13 @@ func (c *Client) QuotaAt(ctx context.Context, path string) (Quota, error) {
 
 // QuotasAbove returns all quotas at and above a file or directory, the nearest first. Any user may
 // ask. A quota above the directory to which the client is confined has that directory's path, and
-// what is left as its limits. It returns ErrUnsupported if there are some, but the leader's release
-// cannot list them.
+// what is left as its limits.
 func (a Admin) QuotasAbove(ctx context.Context, path string) ([]Quota, error) {
 	r, err := ref(ctx, path, false)
 	if err != nil {
 		return nil, pathErr("quota", path, err)
 	}
 	reply, err := ask(ctx, a.c, dfsv1.MasterClient.StatFs, &dfsv1.StatFsRequest{Caller: a.c.caller, Ref: r, ListsQuotas: true})
-	if reply.GetQuota() != nil && len(reply.GetQuotas()) == 0 {
-		err = dfserr.Errorf(dfserr.ErrUnsupported, "the leader cannot list the quotas above a directory: upgrade it")
-	}
 	return quotasOf(reply.GetQuotas()), pathErr("quota", path, err)
 }
 

@@ -147,7 +147,7 @@ func (r removal) check(ctx context.Context, dir *FileInfo) error {
 	about, err := ask(ctx, r.c, dfsv1.MasterClient.ListSnapshots, &dfsv1.ListSnapshotsRequest{Caller: r.c.caller, Ref: at, After: math.MaxUint64, History: true})
 	if about.GetDir().GetSnapshots() > 0 {
 		return dfserr.Errorf(dfserr.ErrNotEmpty, "the directory %q has snapshots, which must be deleted first", dir.name)
-	} else if err != nil && !errors.Is(r.c.explainUnsupported(ctx, snapshotFeature, err), dfserr.ErrUnsupported) {
+	} else if err != nil {
 		return err
 	}
 	var who namespace.Caller

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -52,7 +51,6 @@ func (a Admin) RevertFile(ctx context.Context, path string, o RevertOptions) (al
 //
 // It examines only the chunks that the leader has reason to doubt, whereas RevertFile asks the
 // chunkservers about every chunk. It follows no symbolic links below dir, and enters no snapshots.
-// It returns ErrUnsupported if the leader runs release 0.6.0 or earlier.
 func (a Admin) RevertTree(ctx context.Context, dir string, o RevertOptions, each func(path string, k Reverted) error) error {
 	r, err := ref(ctx, dir, false)
 	if err != nil {
@@ -61,9 +59,6 @@ func (a Admin) RevertTree(ctx context.Context, dir string, o RevertOptions, each
 	var refused error
 	for cursor, more := []byte(nil), true; more; more = len(cursor) > 0 {
 		reply, err := ask(ctx, a.c, dfsv1.MasterClient.Revert, &dfsv1.RevertRequest{Caller: a.c.caller, Ref: r, Plan: o.DryRun, Tree: true, Cursor: cursor})
-		if errors.Is(err, dfserr.ErrIsDir) {
-			return explainedErr("revert", dir, dfserr.Errorf(dfserr.ErrUnsupported, "the leader runs an earlier release, which reverts only single files"))
-		}
 		if err != nil {
 			return pathErr("revert", dir, err)
 		}
@@ -96,9 +91,6 @@ type GiveUpOptions struct {
 func (a Admin) GiveUpChunk(ctx context.Context, chunk ChunkID, o GiveUpOptions) (awaited []Remnant, err error) {
 	if chunk == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "no chunk has the id 0")
-	}
-	if err := a.c.requireLevelOf(ctx, dfs.LevelGiveUp, "orders to give up a chunk"); err != nil {
-		return nil, err
 	}
 	reply, err := ask(ctx, a.c, dfsv1.MasterClient.Revert, &dfsv1.RevertRequest{Caller: a.c.caller, GiveUp: uint64(chunk), Plan: o.DryRun})
 	for _, k := range reply.GetChunks() {

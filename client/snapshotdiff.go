@@ -56,14 +56,14 @@ func (c *Client) DiffSnapshots(ctx context.Context, dir, from, to string) (Snaps
 
 // DiffSnapshotsWithLinks is DiffSnapshots, but reports each further name of a file that from has as
 // DiffLinked, even inside a created directory. The name counts as created if the caller may list
-// no old name of the file, or if the leader is of an earlier release.
+// no old name of the file.
 func (c *Client) DiffSnapshotsWithLinks(ctx context.Context, dir, from, to string) (SnapshotDiff, error) {
 	return c.diffSnapshots(ctx, dir, &dfsv1.DiffSnapshotsRequest{From: []byte(from), To: []byte(to), Links: true})
 }
 
 func (c *Client) diffSnapshots(ctx context.Context, dir string, req *dfsv1.DiffSnapshotsRequest) (SnapshotDiff, error) {
 	var diff SnapshotDiff
-	err := c.callAbout(ctx, snapshotFeature, "diff snapshots", dir, func(r *dfsv1.Ref) error {
+	err := callAbout(ctx, "diff snapshots", dir, func(r *dfsv1.Ref) error {
 		req.Caller, req.Ref, req.BytesPerSecond = c.caller, r, c.cfg.ListBytesPerSecond
 		return c.masters.Ask(ctx, masters.Flushed, func(attempt context.Context, m dfsv1.MasterClient) error {
 			sctx, cancel := context.WithCancel(ctx)

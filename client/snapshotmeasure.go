@@ -2,9 +2,7 @@ package client
 
 import (
 	"context"
-	"errors"
 
-	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -33,16 +31,13 @@ type SnapshotUsage struct {
 
 // MeasureSnapshots asks the chunkservers what the snapshots that were taken of dir really hold.
 // That reads the log of one replica of each retained chunk. The figures are not of one moment if
-// files or snapshots change meanwhile. Only dir's owner and administrators may call it. The error
-// is ErrUnsupported if the leader is too old.
+// files or snapshots change meanwhile. Only dir's owner and administrators may call it.
 func (a Admin) MeasureSnapshots(ctx context.Context, dir string) (SnapshotUsage, error) {
 	usage := SnapshotUsage{Frees: map[Index]MeasuredBytes{}}
-	err := a.c.callAbout(ctx, snapshotFeature, "measure snapshots", dir, func(r *dfsv1.Ref) error {
+	err := callAbout(ctx, "measure snapshots", dir, func(r *dfsv1.Ref) error {
 		for after := []byte(nil); ; {
 			reply, err := ask(ctx, a.c, dfsv1.MasterClient.MeasureSnapshots, &dfsv1.MeasureSnapshotsRequest{Caller: a.c.caller, Ref: r, After: after})
-			if errors.Is(err, dfserr.ErrUnsupported) {
-				return dfserr.Errorf(dfserr.ErrUnsupported, "the leader cannot measure snapshots: upgrade the masters")
-			} else if err != nil {
+			if err != nil {
 				return err
 			}
 			for _, one := range reply.GetAlone() {

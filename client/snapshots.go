@@ -135,7 +135,7 @@ func explainedErr(op, path string, err error) error {
 // directory's owner after Admin.AllowSnapshots. The error is ErrExist if the name is taken.
 func (c *Client) CreateSnapshot(ctx context.Context, dir, name string) (Snapshot, error) {
 	var reply *dfsv1.CreateSnapshotReply
-	err := c.callAbout(ctx, snapshotFeature, "create snapshot", dir, func(r *dfsv1.Ref) error {
+	err := callAbout(ctx, "create snapshot", dir, func(r *dfsv1.Ref) error {
 		defer c.masters.Snapshots.Doubt()
 		return c.pending.ByPath(ctx, c.caller, masters.Flushed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 			reply, err = m.CreateSnapshot(ctx, &dfsv1.CreateSnapshotRequest{Header: h, Ref: r, Name: []byte(name)})
@@ -169,7 +169,7 @@ func (a Admin) DeleteSnapshot(ctx context.Context, dir, name string, o DeleteSna
 		defer a.c.masters.Snapshots.Doubt()
 	}
 	var reply *dfsv1.DeleteSnapshotReply
-	err = a.c.callAbout(ctx, snapshotFeature, "delete snapshot", dir, func(r *dfsv1.Ref) error {
+	err = callAbout(ctx, "delete snapshot", dir, func(r *dfsv1.Ref) error {
 		return a.c.pending.ByPath(ctx, a.c.caller, masters.Committed, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 			reply, err = m.DeleteSnapshot(ctx, &dfsv1.DeleteSnapshotRequest{Header: h, Ref: r, Name: []byte(name), Plan: o.DryRun})
 			return err
@@ -181,7 +181,7 @@ func (a Admin) DeleteSnapshot(ctx context.Context, dir, name string, o DeleteSna
 // RenameSnapshot renames a snapshot that was taken of dir. The new name must be free.
 func (c *Client) RenameSnapshot(ctx context.Context, dir, oldName, newName string) error {
 	defer c.masters.Snapshots.Doubt()
-	return c.callAbout(ctx, snapshotFeature, "rename snapshot", dir, func(r *dfsv1.Ref) error {
+	return callAbout(ctx, "rename snapshot", dir, func(r *dfsv1.Ref) error {
 		req := &dfsv1.RenameSnapshotRequest{Ref: r, Name: []byte(oldName), NewName: []byte(newName)}
 		return mutate(ctx, c, dfsv1.MasterClient.RenameSnapshot, req, &req.Header)
 	})
@@ -194,7 +194,7 @@ func (c *Client) Snapshots(ctx context.Context, dir string) (all []Snapshot, abo
 }
 
 func (c *Client) listSnapshots(ctx context.Context, dir string, history bool) (all []Snapshot, about SnapshotDir, err error) {
-	err = c.callAbout(ctx, snapshotFeature, "list snapshots", dir, func(r *dfsv1.Ref) error {
+	err = callAbout(ctx, "list snapshots", dir, func(r *dfsv1.Ref) error {
 		for after := uint64(0); ; {
 			req := &dfsv1.ListSnapshotsRequest{Caller: c.caller, Ref: r, After: after, History: history}
 			reply, err := ask(ctx, c, dfsv1.MasterClient.ListSnapshots, req)
@@ -234,7 +234,7 @@ func (a Admin) listSnapshotDirs(ctx context.Context, history bool) (all []Snapsh
 		req := &dfsv1.ListSnapshotDirsRequest{Caller: a.c.caller, After: after, History: history}
 		reply, err := ask(ctx, a.c, dfsv1.MasterClient.ListSnapshotDirs, req)
 		if err != nil {
-			return nil, a.c.explainUnsupported(ctx, snapshotFeature, err)
+			return nil, err
 		}
 		for _, m := range reply.GetDirs() {
 			all = append(all, snapshotDirOf(m))
@@ -248,7 +248,7 @@ func (a Admin) listSnapshotDirs(ctx context.Context, history bool) (all []Snapsh
 // AllowSnapshots lets a directory's owner take snapshots of it, or withdraws that permission. Only
 // an administrator may call it.
 func (a Admin) AllowSnapshots(ctx context.Context, dir string, allow bool) error {
-	return a.c.callAbout(ctx, snapshotFeature, "allow snapshots", dir, func(r *dfsv1.Ref) error {
+	return callAbout(ctx, "allow snapshots", dir, func(r *dfsv1.Ref) error {
 		_, err := ask(ctx, a.c, dfsv1.MasterClient.AllowSnapshots, &dfsv1.AllowSnapshotsRequest{Caller: a.c.caller, Ref: r, Allow: allow})
 		return err
 	})
@@ -258,7 +258,7 @@ func (a Admin) AllowSnapshots(ctx context.Context, dir string, allow bool) error
 // keep the latest keep of them. It replaces the rule with the same interval. If keep is 0, it
 // removes that rule and leaves its snapshots. Only an administrator may call it.
 func (a Admin) ScheduleSnapshots(ctx context.Context, dir string, every time.Duration, keep int) error {
-	return a.c.callAbout(ctx, snapshotFeature, "schedule snapshots", dir, func(r *dfsv1.Ref) error {
+	return callAbout(ctx, "schedule snapshots", dir, func(r *dfsv1.Ref) error {
 		return a.schedule(ctx, r, SnapshotRule{Every: every, Keep: keep})
 	})
 }

@@ -79,9 +79,6 @@ func (c *Client) Sums(ctx context.Context, path string) (s Summary, ok bool, err
 		return s, false, pathErr("summary", path, err)
 	}
 	reply, err := ask(ctx, c, dfsv1.MasterClient.Summary, &dfsv1.SummaryRequest{Caller: c.caller, Ref: r})
-	if errors.Is(err, dfserr.ErrUnsupported) { // the leader is of an earlier release
-		err = nil
-	}
 	s = Summary{reply.GetDirectories(), reply.GetFiles(), reply.GetLength(), reply.GetSpace(), quotaOf(reply.GetQuota())}
 	fits := s.Length >= 0 && s.Length <= math.MaxInt64/dfs.MaxReplication
 	return s, reply.GetExact() && fits, pathErr("summary", path, err)

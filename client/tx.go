@@ -27,13 +27,9 @@ import (
 // Update takes no locks; of several conflicting transactions, one wins each round. A read that gets
 // no reply ends the Update with its error, even if fn continues. Other errors are those of Commit.
 func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) error {
-	asRead, err := c.hasLevel(ctx, dfs.LevelReads)
-	if err != nil {
-		return err
-	}
 	pause := rpc.Backoff{First: time.Millisecond, Last: 250 * time.Millisecond}
 	for {
-		tx := &Tx{c: c, ctx: ctx, asRead: asRead}
+		tx := &Tx{c: c, ctx: ctx}
 		err := fn(tx)
 		if err == nil && tx.broken == nil && len(tx.batch.changes)+len(tx.given) > 0 {
 			tx.broken = tx.commit()
@@ -58,14 +54,11 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) error {
 type Tx struct {
 	c      *Client
 	ctx    context.Context
-	asRead bool  // the cluster supports the condition AS_READ
 	batch  Batch // the changes
 	own    []ownChange
 	reads  []Condition // one for each path that was read
 	given  []Condition // passed to If
 	broken error       // why the reads are not a valid snapshot
-
-	unchecked string // a path whose read has no condition, because the masters are too old
 }
 
 // ownChange is a path that a Tx is going to change.
@@ -81,9 +74,6 @@ func (tx *Tx) If(conditions ...Condition) { tx.given = append(tx.given, conditio
 // commit applies the changes. The reads are checked first, so any other error applies to the state
 // that the function has seen.
 func (tx *Tx) commit() error {
-	if tx.unchecked != "" {
-		return dfserr.Errorf(dfserr.ErrUnsupported, "continuing a transaction after the failed read of %q requires a newer version of dfs on every master", tx.unchecked)
-	}
 	tx.batch.conditions = slices.Concat(tx.reads, tx.given)
 	return tx.c.Commit(tx.ctx, &tx.batch)
 }
@@ -202,9 +192,7 @@ func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) reading)
 		return nil, tx.broken
 	}
 	earlier := len(tx.reads) + len(tx.given)
-	if seen, ok := got.condition(name, tx.asRead); !ok {
-		tx.unchecked = name
-	} else if !slices.Contains(tx.reads, seen) {
+	if seen := got.condition(name); !slices.Contains(tx.reads, seen) {
 		tx.reads = append(tx.reads, seen)
 	}
 	if earlier > 0 || got.steps || got.attr != nil && !got.attr.GetInline() { // otherwise the single reply is a snapshot
@@ -218,22 +206,13 @@ func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) reading)
 	return infoOf(name, got.attr), nil
 }
 
-// condition returns the condition under which a read of the path has this outcome. Without asRead
-// it uses only conditions that older masters support, and returns false if none fits.
-func (r reading) condition(name string, asRead bool) (Condition, bool) {
+// condition returns the condition under which a read of the path has this outcome.
+func (r reading) condition(name string) Condition {
 	c := Condition{kind: dfsv1.Condition_AS_READ, path: name, inode: dfs.InodeID(r.attr.GetInode()), version: dfs.Index(r.attr.GetVersion())}
-	switch {
-	case asRead && r.attr == nil:
+	if r.attr == nil {
 		c.reason = dfserr.Reason(r.err)
-	case asRead:
-	case r.attr != nil:
-		c.kind = dfsv1.Condition_UNCHANGED
-	case errors.Is(r.err, dfserr.ErrNotExist), errors.Is(r.err, dfserr.ErrNotDir):
-		c.kind = dfsv1.Condition_ABSENT
-	default:
-		return c, false
 	}
-	return c, true
+	return c
 }
 
 // concerned returns the Tx's latest change of a path or one of its ancestors, or nil. With entries,

@@ -2,14 +2,11 @@ package client
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"maps"
 	"slices"
-	"time"
 
 	"dfs/internal/dfserr"
-	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -119,9 +116,6 @@ func (c *Client) awaitChange(ctx context.Context, dir string, index uint64) erro
 	// The caller lists it again even if nothing has changed, because the path may now lead
 	// elsewhere.
 	_, err = ask(ctx, c, dfsv1.MasterClient.Watch, &dfsv1.WatchRequest{Caller: c.caller, Ref: r, After: index})
-	if errors.Is(err, dfserr.ErrUnsupported) { // an older master
-		err = (&rpc.Backoff{First: time.Second, Last: time.Second}).Wait(ctx)
-	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 
-	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -24,14 +23,10 @@ type XattrPage struct {
 
 // ReadDirXattr returns the entries of a directory that follow the name after, each with the value
 // of the extended attribute xattr, in one call to the master. It returns at most limit entries. It
-// may return fewer, but at least one unless End is set. The error is ErrUnsupported until all
-// masters support the call.
+// may return fewer, but at least one unless End is set.
 func (c *Client) ReadDirXattr(ctx context.Context, path, after string, limit int, xattr string) (XattrPage, error) {
 	r, err := ref(ctx, path, false)
-	if err = cmp.Or(err, checkXattr(xattr, nil)); err == nil {
-		err = c.requireLevelOf(ctx, dfs.LevelXattrs, "extended attributes in listings")
-	}
-	if err != nil {
+	if err = cmp.Or(err, checkXattr(xattr, nil)); err != nil {
 		return XattrPage{}, pathErr("readdir", path, err)
 	}
 	reply, err := ask(ctx, c, dfsv1.MasterClient.ReadDir, &dfsv1.ReadDirRequest{

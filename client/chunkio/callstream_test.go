@@ -5,31 +5,25 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 
 	"dfs/client/chunkio"
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Small reads use the call stream, except at a server of an earlier release.
 func TestSmallReadsUseCallStream(t *testing.T) {
 	run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
 		data := b.fill(t, 64*dfs.KiB)
 		var transports []string
-		old := false
 		for _, s := range b.Servers {
 			s.OnRead = func(ctx context.Context, _ *dfsv1.ReadRequest) error {
 				if method, _ := grpc.Method(ctx); method == dfsv1.Chunk_Read_FullMethodName {
 					transports = append(transports, "own")
 					return nil
 				}
-				if transports = append(transports, "calls"); old {
-					return dfserr.Errorf(dfserr.ErrUnsupported, "method")
-				}
+				transports = append(transports, "calls")
 				return nil
 			}
 		}
@@ -45,11 +39,5 @@ func TestSmallReadsUseCallStream(t *testing.T) {
 		}
 		expect("small", 4*dfs.KiB, "calls")
 		expect("large", 32*dfs.KiB, "own")
-		old = true
-		expect("an earlier release", 4*dfs.KiB, "calls own")
-		expect("the same again", 4*dfs.KiB, "own")
-		old = false
-		time.Sleep(2 * time.Minute)
-		expect("after its upgrade", 4*dfs.KiB, "calls")
 	})
 }

@@ -33,7 +33,6 @@ type server struct {
 	asked      atomic.Int64 // bytes requested by reads in flight
 	unreported atomic.Int64 // bytes read locally and not yet reported for the server's metrics
 	roundTrip  atomic.Int64 // nanoseconds: the shortest exchange on a Write stream; 0 if there was none
-	noCallsAt  atomic.Int64 // Unix nanoseconds: when it last refused a read on the call stream
 	socket     localSocket
 
 	mu      sync.Mutex

@@ -30,7 +30,7 @@ func (x *IO) Prefetch(ctx context.Context, l Location, want dfs.Range) dfs.Serve
 			return list[0].Server
 		case reply.GetDeclined() > 0 && declineAt > 0:
 			list.declined(reply.GetDeclined())
-		default: // The server is of an earlier release, has no room, or has failed.
+		default: // The server has no room, or has failed.
 			list = list[1:]
 		}
 	}

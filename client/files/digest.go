@@ -47,7 +47,7 @@ type digester struct {
 	f      *File
 	length int64
 	all    digest.File
-	failed sync.Map // has the servers that are not asked again, such as those of earlier releases
+	failed sync.Map // has the servers that are not asked again
 }
 
 // addPage adds the chunks that one call to the leader locates.
@@ -112,11 +112,8 @@ func (d *digester) ask(ctx context.Context, l chunkio.Location, in dfs.Range, si
 		})
 		cancel()
 		d.f.t.Masters.HeardOfPowerFailure(reply.GetPowerFailedAt())
-		if err == nil && cmp.Or(reply.GetPieceSize(), digest.PieceSize) != size {
-			continue // an earlier release, which still serves for the default size
-		}
 		pieces = reply.GetPieces()
-		if err == nil && int64(len(pieces)-1)*size < n && !slices.ContainsFunc(pieces, malformed) {
+		if err == nil && cmp.Or(reply.GetPieceSize(), digest.PieceSize) == size && int64(len(pieces)-1)*size < n && !slices.ContainsFunc(pieces, malformed) {
 			return pieces, true
 		}
 		d.failed.Store(r.Server, true)

@@ -42,8 +42,7 @@ type File struct {
 
 	closeTime time.Time // guarded by mu: the modification time that Close records; zero means now
 
-	unnamed bool             // it has created the file without a name
-	saved   statefile.Record // guarded by mu: zero unless it is in a state file (save.go)
+	saved statefile.Record // guarded by mu: zero unless it is in a state file (save.go)
 }
 
 // Opening is an open whose RPC is in flight.
@@ -132,7 +131,7 @@ func (t *Table) openLeased(id dfs.InodeID, mayWrite bool, may func(*metacache.At
 		return t.open(Opening{}, &a), a
 	}
 	o := Opening{Handle: dfs.RandomID()}
-	t.Masters.Handles.OpenedUnreportedFor(id, o.Handle, mayWrite)
+	t.Masters.Handles.OpenedUnreported(id, o.Handle, mayWrite)
 	a, ok := leased() // check again: from now on, giving up the lease also reports the handle
 	if !ok {
 		t.Masters.Handles.Release(t.Tasks.Life, id, o.Handle, false)
@@ -184,9 +183,7 @@ func (t *Table) CreateUnnamed(ctx context.Context, who *dfsv1.Caller, r *dfsv1.C
 		t.Masters.Handles.Abandon(o.Handle, err)
 		return nil, metacache.Attr{}, err
 	}
-	f := t.Opened(o, reply)
-	f.unnamed = true
-	return f, metacache.AttrOf(reply.GetAttr()), nil
+	return t.Opened(o, reply), metacache.AttrOf(reply.GetAttr()), nil
 }
 
 func (t *Table) open(o Opening, a *metacache.Attr) *File {

@@ -26,18 +26,12 @@ func (a holeCount) before(b holeCount) bool {
 	return a.version < b.version || a.version == b.version && a.seq < b.seq
 }
 
-// countLocked returns a chunk's count in wire form. Masters of release 0.6.0 require only the
-// mutation that the count names, and accept no loss by themselves, so it names one only in a new,
-// unsynced file.
-func (in *inode) countLocked(k *openChunk) *dfsv1.HoleCount {
-	count := &dfsv1.HoleCount{
+// countLocked returns a chunk's count in wire form.
+func (k *openChunk) countLocked() *dfsv1.HoleCount {
+	return &dfsv1.HoleCount{
 		Chunk: uint64(k.writer.Location().Chunk), Version: uint64(k.count.version), Seq: uint64(k.count.seq), ChunkLength: k.count.length, Holes: k.count.holes,
 		SyncedSeq: uint64(k.syncedSeq), Lost: k.knowsLoss(),
 	}
-	if in.made && k.syncedSeq == 0 {
-		count.RequiredSeq = count.GetSeq()
-	}
-	return count
 }
 
 // knowsLoss reports whether a later acknowledgement has shown that an unsynced write is lost.
@@ -72,7 +66,7 @@ func (f *File) takeCounts() (counts []*dfsv1.HoleCount, more bool) {
 		if len(counts) == countsPerCall {
 			return counts, true
 		}
-		counts = append(counts, f.countLocked(k))
+		counts = append(counts, k.countLocked())
 		k.count = holeCount{}
 	}
 	return counts, false

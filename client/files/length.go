@@ -141,7 +141,7 @@ func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
 		case k.count.holes > 0, k.knowsLoss(), len(r.GetCounts()) == countsPerCall:
 			return nil
 		default:
-			r.Counts = append(r.Counts, f.countLocked(k))
+			r.Counts = append(r.Counts, k.countLocked())
 		}
 	}
 	return r

@@ -190,7 +190,7 @@ func (p *Patch) equalIn(ctx context.Context, both ranges) (ranges, error) {
 	fine := make([]ranges, len(coarse))
 	err = eachRange(ctx, coarse, func(ctx context.Context, i int, r dfs.Range) error {
 		want, ok, err := p.From.askDigests(ctx, r, dfs.BlockSize)
-		if fine[i] = (ranges{r}); ok { // earlier releases hash only whole pieces
+		if fine[i] = (ranges{r}); ok { // otherwise the whole range is copied
 			fine[i], err = p.differing(ctx, r, dfs.BlockSize, want)
 		}
 		return err

@@ -38,7 +38,7 @@ const (
 	flagReads = 1 << iota
 	flagWrites
 	flagAppends
-	flagUnnamed
+	_ // set by releases up to 0.8.0
 	flagBroken
 )
 
@@ -70,7 +70,7 @@ func flagIf(set bool, flag uint64) uint64 {
 
 // Save records the handle in the state file, if there is one, until it is closed.
 func (f *File) Save(key uint64, d Description) {
-	flags := flagIf(d.Reads, flagReads) | flagIf(f.writes, flagWrites) | flagIf(d.Appends, flagAppends) | flagIf(f.unnamed, flagUnnamed)
+	flags := flagIf(d.Reads, flagReads) | flagIf(f.writes, flagWrites) | flagIf(d.Appends, flagAppends)
 	layout := uint64(bits.TrailingZeros64(uint64(f.chunkSize)))<<32 | uint64(d.Type)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -133,7 +133,7 @@ func (t *Table) restore(r statefile.Record) Restored {
 	var o Opening
 	if !masters.InSnapshot(id) { // the leader counts no handles there
 		o.Handle = dfs.RandomID()
-		t.Masters.Handles.OpenedUnreportedFor(id, o.Handle, h.Writes)
+		t.Masters.Handles.OpenedUnreported(id, o.Handle, h.Writes)
 	}
 	// Without chunks the file counts as inline, so the first read asks the leader for its layout.
 	f := t.open(o, &metacache.Attr{ID: id, Inode: namespace.Inode{Mode: h.Type, ChunkSizeLog2: uint32(layout >> 32)}})
@@ -142,7 +142,7 @@ func (t *Table) restore(r statefile.Record) Restored {
 	f.wrote.Store(h.Writes)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.saved, f.unnamed = r, flags&flagUnnamed != 0
+	f.saved = r
 	f.err, f.refusal = saved.Error(r.Get(savedFailure), id), saved.Error(r.Get(savedRefusal), id)
 	f.powerFailedAt = 0 // The handle may be older than any.
 	if h.Broken {
@@ -169,16 +169,6 @@ func (t *Table) savedHandles() (handles []*File) {
 		in.mu.Unlock()
 	}
 	return handles
-}
-
-// CreatedUnnamed returns the open files that were created without a name.
-func (t *Table) CreatedUnnamed() (inodes []dfs.InodeID) {
-	for _, f := range t.savedHandles() {
-		if f.unnamed {
-			inodes = append(inodes, f.id)
-		}
-	}
-	return inodes
 }
 
 // Settle is Flush that also fences the abandoned writes of the saved handles, and learns whether a

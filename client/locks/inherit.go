@@ -85,10 +85,3 @@ func (t *Table) FenceFile(ctx context.Context, inode dfs.InodeID) error {
 	h.abandoned.Write()
 	return h.Release(ctx, noopLock())
 }
-
-// Any reports whether the client holds locks.
-func (t *Table) Any() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.held) > 0
-}

@@ -68,7 +68,7 @@ func (m *Conn) markFailed(c *resolver.Choice, err error) {
 }
 
 // reportUnreachable tells the followers if the leader does not even answer a probe, so that health
-// can name it. Masters up to 0.6.0 lack the call.
+// can name it.
 func (m *Conn) reportUnreachable(leader string) {
 	defer m.reporting.Store(false)
 	const timeout = 3 * resolver.Silence

@@ -84,14 +84,9 @@ func (h *Handles) Opened(inode dfs.InodeID) {
 	h.countLocked(inode)
 }
 
-// OpenedUnreported counts a read handle that the leader does not know yet.
-func (h *Handles) OpenedUnreported(inode dfs.InodeID, handle uint64) {
-	h.OpenedUnreportedFor(inode, handle, false)
-}
-
-// OpenedUnreportedFor is OpenedUnreported for any handle. mayWrite says that its first change will
-// exchange it for a write handle.
-func (h *Handles) OpenedUnreportedFor(inode dfs.InodeID, handle uint64, mayWrite bool) {
+// OpenedUnreported counts a read handle that the leader does not know yet. mayWrite says that its
+// first change will exchange it for a write handle.
+func (h *Handles) OpenedUnreported(inode dfs.InodeID, handle uint64, mayWrite bool) {
 	h.mu.Lock()
 	h.countLocked(inode)
 	h.unreported[handle] = &unreportedOpen{inode: inode, mayWrite: mayWrite}

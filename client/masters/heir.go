@@ -41,7 +41,7 @@ type Legacy struct {
 	Heir   *Session
 	Locks  []*dfsv1.HeldLocks
 	Intact bool // no lock of the earlier processes was released on the way
-	Fenced bool // the leader has fenced the written files; false if the masters are older
+	Fenced bool // the leader has fenced the written files; false if there was no session to end
 
 	origin uint64
 }

@@ -99,6 +99,8 @@ type Cache interface {
 	// trust, so cached state may be used while trust lasts. Until the next Begin, giveBack returns
 	// a recalled delegation to the leader. It never blocks.
 	Begin(giveBack func(*dfsv1.BehindRight)) (inUse []*dfsv1.BehindRight)
+	// Revoked precedes Resumed, and lists those of refused that other sessions may have used since.
+	Revoked(delegations []*dfsv1.BehindRight)
 	// Resumed handles the first reply on a stream. refused lists the delegations of inUse that are
 	// no longer valid. Trust starts now, as after Trusted. Conn.mu is held.
 	Resumed(asked boottime.Instant, inUse, refused []*dfsv1.BehindRight)
@@ -106,6 +108,8 @@ type Cache interface {
 	// dfs.CacheTrust after that. It returns false if trust had lapsed, so that the leader may have
 	// revoked delegations in use. Only a new stream reveals which ones. Conn.mu is held.
 	Trusted(asked boottime.Instant) bool
+	// Trust reports whether trust lasts now. It has had no gap while period stays the same.
+	Trust() (period uint64, ok bool)
 	// Distrust ends trust at once.
 	Distrust()
 
@@ -128,15 +132,6 @@ type Cache interface {
 	Permit(inode dfs.InodeID) uint64
 	// Permitted stores the permit of an inode that write-back created.
 	Permitted(inode dfs.InodeID, permit uint64)
-}
-
-// ExtendedCache has the optional methods of a Cache.
-type ExtendedCache interface {
-	Cache
-	// Revoked precedes Resumed, and lists those of refused that other sessions may have used since.
-	Revoked(delegations []*dfsv1.BehindRight)
-	// Trust reports whether trust lasts now. It has had no gap while period stays the same.
-	Trust() (period uint64, ok bool)
 }
 
 // Conn is a client's connection to the masters.
@@ -178,10 +173,8 @@ type Conn struct {
 	sampler     statusSampler
 	opening     chan struct{}                    // held while a session is being opened
 	busy        chan struct{}                    // signals that the cache is about to be used
-	asksNames   atomic.Bool                      // the leader sends ForgetName before a directory loses its name
 	unwitnessed atomic.Int64                     // see WitnessFailures
 	witnesses   atomic.Bool                      // the masters take intents through Witness
-	speculates  atomic.Bool                      // the leader knows speculative requests
 	idle        atomic.Bool                      // the next keep-alive message may be seconds away
 	silentSince atomic.Pointer[boottime.Instant] // since when a keep-alive reply is outstanding; nil if none is
 

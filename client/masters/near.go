@@ -27,7 +27,7 @@ func (m *Conn) NearForReading() (dfs.ServerID, string) {
 	if n == nil {
 		return m.cfg.NearServer, ""
 	}
-	return cmp.Or(m.cfg.NearServer, n.server), n.rack // older masters report no server
+	return cmp.Or(m.cfg.NearServer, n.server), n.rack
 }
 
 // NearForPlacing returns the preferred chunkserver for a new chunk: that of NearForReading, or else

@@ -32,13 +32,6 @@ func (m *Conn) WakeIfIdle() {
 // there is none. It takes no lock.
 func (m *Conn) Stream() uint64 { return m.stream.Load() }
 
-// AsksNames reports whether the leader triggers Cache.ForgetName before a directory loses its name.
-func (m *Conn) AsksNames() bool { return m.asksNames.Load() }
-
-// Speculates reports whether the leader answers a speculative request without disturbing other
-// clients.
-func (m *Conn) Speculates() bool { return m.speculates.Load() }
-
 // Silence returns how long a keep-alive reply has been outstanding, or 0.
 func (m *Conn) Silence() time.Duration {
 	if since := m.silentSince.Load(); since != nil {
@@ -424,8 +417,6 @@ func (st *stream) answer(r *dfsv1.KeepAliveReply) error {
 		st.m.holder.NearQuota(dfs.Recast[dfs.InodeID](near))
 	}
 	st.slowly.Store(r.GetRenewSlowly())
-	st.m.asksNames.Store(r.GetAsksNames())
-	st.m.speculates.Store(r.GetSpeculates())
 	st.m.witnesses.Store(r.GetWitnesses())
 	number := r.GetNumber()
 	st.mu.Lock()
@@ -461,9 +452,7 @@ func (st *stream) trust(sentAt boottime.Instant, r *dfsv1.KeepAliveReply) error 
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master did not reply to the first keep-alive message")
 	case !st.heard:
 		st.heard = true
-		if cache, ok := st.m.cache.(ExtendedCache); ok {
-			cache.Revoked(r.GetRevoked())
-		}
+		st.m.cache.Revoked(r.GetRevoked())
 		st.m.cache.Resumed(sentAt, st.inUse, r.GetRefused())
 	case !st.m.cache.Trusted(sentAt):
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master's keep-alive reply arrived too late")

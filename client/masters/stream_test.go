@@ -49,6 +49,8 @@ func (l *listener) AwaitUnlocks(context.Context, dfs.InodeID) error       { retu
 func (l *listener) Began(boottime.Instant)                                { l.note("began") }
 func (l *listener) Lost()                                                 { l.note("lost") }
 func (l *listener) Trusted(boottime.Instant) bool                         { l.note("trusted"); return true }
+func (l *listener) Revoked([]*dfsv1.BehindRight)                          {}
+func (l *listener) Trust() (uint64, bool)                                 { return 0, false }
 func (l *listener) Distrust()                                             { l.note("distrust") }
 func (l *listener) Named(...dfs.InodeID) []dfs.InodeID                    { return nil }
 func (l *listener) UsedSince(boottime.Instant) bool                       { return true }

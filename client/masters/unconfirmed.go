@@ -11,18 +11,17 @@ import (
 // as long as the cache, so the call is repeated if trust has ended before the reply is there.
 func (m *Conn) invokeUnderTrust(req, reply any, invoke func() error) error {
 	stream := streamField(req)
-	cache, ok := m.cache.(ExtendedCache)
-	if stream == nil || !ok {
+	if stream == nil || m.cache == nil {
 		return invoke()
 	}
-	period, trusted := cache.Trust() // first, because the period ends with its stream
+	period, trusted := m.cache.Trust() // first, because the period ends with its stream
 	if !trusted {
 		return invoke()
 	}
 	*stream = m.Stream()
 	err := invoke()
 	*stream = 0
-	if now, trusted := cache.Trust(); err != nil || trusted && now == period {
+	if now, trusted := m.cache.Trust(); err != nil || trusted && now == period {
 		return err // The leader confirms its refusals.
 	}
 	proto.Reset(reply.(proto.Message))

@@ -9,7 +9,7 @@ import (
 
 // scriptedTrust is a cache whose trust the test sets.
 type scriptedTrust struct {
-	ExtendedCache
+	Cache
 	period  uint64
 	trusted bool
 }

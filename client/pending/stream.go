@@ -30,7 +30,7 @@ func (l *Log) Begin(giveBack func(*dfsv1.BehindRight)) (inUse []*dfsv1.BehindRig
 	return inUse
 }
 
-// Revoked implements masters.ExtendedCache. It stops the first bytes of new files that are still on
+// Revoked implements masters.Cache. It stops the first bytes of new files that are still on
 // their way under a directory delegation.
 func (l *Log) Revoked(delegations []*dfsv1.BehindRight) {
 	l.mu.Lock()
@@ -148,7 +148,7 @@ func (l *Log) RecallDelegations(delegations []*dfsv1.BehindRight) {
 // Distrust implements masters.Cache.
 func (l *Log) Distrust() { l.cfg.Tree.Reset() }
 
-// Trust implements masters.ExtendedCache.
+// Trust implements masters.Cache.
 func (l *Log) Trust() (period uint64, ok bool) { return l.cfg.Tree.Trusted() }
 
 // Recall implements masters.Cache.

@@ -6,12 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
-
 	"dfs/client"
-	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 	"dfs/master"
 )
 
@@ -91,23 +86,6 @@ func TestExpireKeepsUsersAndClauses(t *testing.T) {
 		typed{"expire --resume /e", 1, "acts as alice and may then act as bob"},
 		typed{"expire --resume -f /e", 0, "STATE /e tmp/ 1d bob ok"},
 	)
-}
-
-func TestExpireBelowItsLevel(t *testing.T) {
-	r := newRig(t)
-	r.placeFiles("/d/f")
-	r.hook = func(op, _ string) error {
-		if op == "SetExpiry" {
-			return dfserr.ErrUnsupported
-		}
-		return nil
-	}
-	r.tamper = func(reply proto.Message) {
-		if level := reply.ProtoReflect().Descriptor().Fields().ByName("level"); level != nil {
-			reply.ProtoReflect().Set(level, protoreflect.ValueOfUint32(dfs.LevelExpiry-1))
-		}
-	}
-	r.expect("expire --after 1d /d", 1, "run 'dfs admin masters lead'")
 }
 
 // An incremental sync used to trust its record although a rule had deleted copies.

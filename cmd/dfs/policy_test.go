@@ -4,13 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
-
 	"dfs/chunkserver"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 )
 
@@ -62,21 +58,4 @@ func TestOnlyAdministratorsSetPolicies(t *testing.T) {
 		typed{"policy status", 1, "admin"},
 		typed{"policy get /", 0, "No storage policy applies"},
 	)
-}
-
-func TestPolicyBelowItsLevel(t *testing.T) {
-	r := newRig(t)
-	r.placeFiles("/d/f")
-	r.hook = func(op, _ string) error {
-		if op == "SetPolicy" {
-			return dfserr.ErrUnsupported
-		}
-		return nil
-	}
-	r.tamper = func(reply proto.Message) {
-		if level := reply.ProtoReflect().Descriptor().Fields().ByName("level"); level != nil {
-			reply.ProtoReflect().Set(level, protoreflect.ValueOfUint32(dfs.LevelPolicies-1))
-		}
-	}
-	r.expect("policy set --replication 2 /d", 1, "run 'dfs admin masters lead'")
 }

@@ -109,8 +109,6 @@ func TestSummaryWalksOnlyIfItMust(t *testing.T) {
 	}
 	refuse("ReadDir", dfserr.ErrInvalid)
 	r.expect("count /d", 0, "3 2 5 /d")
-	refuse("Summary", dfserr.ErrUnsupported) // an earlier release
-	r.expect("count /d", 0, "3 2 5 /d")
 	r.hook = nil
 	r.ok("ln", "/d/a/f", "/d/a/b/g")
 	r.expect("du -s -x /d", 0, "5 15 /d")

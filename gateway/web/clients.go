@@ -55,9 +55,6 @@ func (q *request) clients(string) {
 	case errors.Is(err, client.ErrInvalid):
 		q.refuse(http.StatusBadRequest, "The path must begin with a slash.")
 		return
-	case errors.Is(err, client.ErrUnsupported):
-		q.refuse(http.StatusNotImplemented, "The leader runs an earlier release, which lists neither clients nor open files.")
-		return
 	case err != nil:
 		q.refuse(q.explain(err))
 		return

@@ -3,7 +3,6 @@ package web
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
@@ -40,9 +39,6 @@ func (q *request) expiryOf(ctx context.Context, dir string) *expiryRule {
 // ownExpiryRules returns the rules of the user's directories, by path. Root owns all.
 func (q *request) ownExpiryRules(ctx context.Context) (own []expiryRule, _ error) {
 	rules, err := q.FS.Admin().ExpiryRules(ctx)
-	if errors.Is(err, client.ErrUnsupported) { // these masters have no rules
-		return nil, nil
-	}
 	for _, r := range rules {
 		if within(r.Path, q.Path) {
 			own = append(own, q.expiryRule(r))

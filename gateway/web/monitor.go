@@ -2,7 +2,6 @@ package web
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"time"
 
@@ -167,7 +166,7 @@ func (m *monitor) poll(ctx context.Context) {
 		case err := <-answered:
 			switch {
 			case ctx.Err() != nil:
-			case err == nil || report != nil && errors.Is(err, client.ErrUnsupported): // an earlier release has one master and no ListMasters
+			case err == nil:
 				m.publishReport(report, masters)
 			case frontend.IsUnavailable(err):
 				probes := m.probeMasters(ctx)

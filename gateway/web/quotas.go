@@ -148,9 +148,6 @@ func (q *request) searchQuotas(ctx context.Context, first []string) (found []cli
 // ownSnapshotDirs returns the user's directories that have snapshots or schedules. Root owns all.
 func (q *request) ownSnapshotDirs(ctx context.Context) ([]client.SnapshotDir, error) {
 	dirs, err := q.FS.Admin().SnapshotDirs(ctx)
-	if errors.Is(err, client.ErrUnsupported) { // these masters have no snapshots
-		return nil, nil
-	}
 	// Without certificates, the leader takes every caller for an administrator.
 	dirs = slices.DeleteFunc(dirs, func(d client.SnapshotDir) bool {
 		return d.Info.Attr.UID != q.User.UID && q.User.UID != 0 || !within(d.Path, q.Path)

@@ -2,7 +2,6 @@ package web
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"strings"
 	"time"
@@ -43,9 +42,6 @@ func (q *request) versions(p string) {
 		page.Live, page.Dirs = q.link("/files", p), live.IsDir()
 	}
 	for v, err := range q.FS.Versions(ctx, p, time.Time{}) {
-		if errors.Is(err, client.ErrUnsupported) { // these masters have no snapshots
-			break
-		}
 		if err != nil && len(page.Rows) == 0 {
 			q.fail(p, err)
 			return

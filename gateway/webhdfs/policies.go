@@ -54,7 +54,7 @@ func (q *request) ecCodecs(context.Context) error {
 
 // getStoragePolicy answers HOT for a path without a policy, as HDFS does.
 func (q *request) getStoragePolicy(ctx context.Context) error {
-	applied, err := hdfspolicy.At(ctx, q.FS.Admin(), q.path)
+	applied, err := q.FS.Admin().PolicyAt(ctx, q.path)
 	if err != nil {
 		return q.notFoundError(err)
 	}

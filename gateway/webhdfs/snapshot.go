@@ -174,7 +174,7 @@ func (q *request) snapshotList(ctx context.Context) error {
 
 func (q *request) snapshottableDirs(ctx context.Context) error {
 	dirs, err := q.FS.Admin().SnapshotDirs(ctx)
-	if err != nil && !errors.Is(err, client.ErrUnsupported) { // clients ask routinely, also during an upgrade
+	if err != nil {
 		return err
 	}
 	slices.SortFunc(dirs, func(a, b client.SnapshotDir) int { return strings.Compare(a.Path, b.Path) })

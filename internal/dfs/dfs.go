@@ -256,6 +256,10 @@ const (
 	WatchMax      = 10_000 // entries in a watched directory
 )
 
+// LevelFloor is the apply level (docs/design/metadata.md) of release 0.8.0. Clients rely on all the
+// features up to it.
+const LevelFloor = 29
+
 // LevelPrograms is the apply level (docs/design/metadata.md) that added unnamed files,
 // batches, guarded locks, ACLs and flags.
 const LevelPrograms = 9

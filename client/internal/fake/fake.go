@@ -16,6 +16,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/internal/rpc/memnet"
@@ -32,6 +33,9 @@ type Cluster struct {
 
 	// ManySessions makes the master ask for fewer keep-alive messages.
 	ManySessions atomic.Bool
+
+	// Level is the apply level that the master reports. It is dfs.LevelFloor at first.
+	Level atomic.Uint32
 
 	Servers []*Server
 
@@ -84,6 +88,7 @@ func Start(t *testing.T, n int) *Cluster {
 		Net: memnet.New(), inodes: map[uint64]*inode{}, chunks: map[uint64]*chunk{}, sessions: map[uint64]bool{},
 		replies: map[[2]uint64]reply{}, opens: map[uint64]int{}, calls: map[string]int{}, next: 1,
 	}
+	c.Level.Store(dfs.LevelFloor)
 	c.inodes[1] = &inode{attr: &dfsv1.Attr{Inode: 1, Mode: 0o040755, Nlink: 2, MtimeNs: 1}, entries: map[string]uint64{}}
 	c.master = &masterService{c: c}
 	c.serve(t, "master", MasterAddr, c.registerMaster)

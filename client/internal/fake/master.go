@@ -162,13 +162,8 @@ func (m *masterService) GetAttr(_ context.Context, r *dfsv1.GetAttrRequest) (*df
 
 func (m *masterService) StatFs(_ context.Context, r *dfsv1.StatFsRequest) (*dfsv1.StatFsReply, error) {
 	return handle(m.c, "StatFs", r, nil, func() (*dfsv1.StatFsReply, error) {
-		return &dfsv1.StatFsReply{Inodes: int64(len(m.c.inodes))}, nil
+		return &dfsv1.StatFsReply{Inodes: int64(len(m.c.inodes)), Level: m.c.Level.Load()}, nil
 	})
-}
-
-// ScheduleSnapshots accepts every rule, and takes no snapshot.
-func (m *masterService) ScheduleSnapshots(_ context.Context, r *dfsv1.ScheduleSnapshotsRequest) (*dfsv1.ScheduleSnapshotsReply, error) {
-	return handle(m.c, "ScheduleSnapshots", r, nil, func() (*dfsv1.ScheduleSnapshotsReply, error) { return &dfsv1.ScheduleSnapshotsReply{}, nil })
 }
 
 // appendEntry appends an entry to every column.

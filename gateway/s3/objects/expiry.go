@@ -2,7 +2,6 @@ package objects
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"dfs/client"
@@ -27,7 +26,7 @@ func (b Bucket) expiryOf(ctx context.Context, dirKey string) (clauses []client.E
 		}
 		return err
 	})
-	return clauses, unlessTooOld(err)
+	return clauses, err
 }
 
 // SetExpiry replaces the bucket's expiry rule, or removes it if there are no clauses. user is the
@@ -38,7 +37,7 @@ func (b Bucket) SetExpiry(ctx context.Context, user string, clauses []client.Exp
 	}
 	return briefly(ctx, func(ctx context.Context) error {
 		if len(clauses) == 0 {
-			return unlessTooOld(b.FS.Admin().RemoveExpiry(ctx, b.dir))
+			return b.FS.Admin().RemoveExpiry(ctx, b.dir)
 		}
 		if err := b.checkDisabling(ctx, clauses); err != nil {
 			return err
@@ -68,12 +67,4 @@ func (b Bucket) checkDisabling(ctx context.Context, clauses []client.ExpiryClaus
 		}
 	}
 	return nil
-}
-
-// unlessTooOld drops the error of a cluster that cannot have expiry rules yet.
-func unlessTooOld(err error) error {
-	if errors.Is(err, client.ErrUnsupported) {
-		return nil
-	}
-	return err
 }

@@ -2,7 +2,6 @@ package hdfspolicy
 
 import (
 	"context"
-	"errors"
 	"path"
 	"time"
 
@@ -12,20 +11,10 @@ import (
 // defaultAfter is the idle time of a policy that one of HDFS's commands creates.
 const defaultAfter = 24 * time.Hour
 
-// At returns the policy that applies to a path, or nil if none does. Masters that do not support
-// policies have none.
-func At(ctx context.Context, a client.Admin, p string) (*client.AppliedPolicy, error) {
-	applied, err := a.PolicyAt(ctx, p)
-	if errors.Is(err, client.ErrUnsupported) {
-		return nil, nil
-	}
-	return applied, err
-}
-
 // ECAt returns the erasure coding policy that applies to a path. It is zero if files there stay
 // replicated.
 func ECAt(ctx context.Context, a client.Admin, p string) (EC, error) {
-	applied, err := At(ctx, a, p)
+	applied, err := a.PolicyAt(ctx, p)
 	if applied == nil || applied.Code == (client.Code{}) {
 		return EC{}, err
 	}

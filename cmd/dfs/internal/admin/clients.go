@@ -18,7 +18,7 @@ func clientsVerb() *shell.Verb {
 		Name: "clients", Parent: "admin", Usage: "[--users]", Short: "List the mounts, gateways and programs that have a session, with their load",
 		Long: `Each line has a client's machine and release, its calls to the masters, its traffic with the chunkservers, and the numbers of files that it has open or locked. WAITS counts the locks that it waits for. A client is normally silent for up to ten seconds, and its session expires after 30.
 With --users, the command lists the eight busiest users of each mount and gateway instead, and the user of each other program. The figures of mounts and gateways include requests that a cache has answered.
-Clients measure their load themselves, over five to ten seconds. Those of release 0.7.0 and earlier report none. The command needs an administrator.
+Clients measure their load themselves, over five to ten seconds. The command needs an administrator.
 
 Examples:
   dfs admin clients

@@ -18,7 +18,7 @@ func disksVerb() *shell.Verb {
 		Name: "disks", Parent: "admin", Short: "List the disks of all servers, with their state, space and encryption",
 		Long: `Each line is a directory of a server. It holds chunks, metadata, backups, the audit-log or keys. The servers find out the device and its encryption when they start.
 A disk with chunks is ok, slow, failed, hung, missing (not mounted or not unlocked), inaccessible (its chunkserver may not write there) or unencrypted (although require_encryption is on). The state is unknown while its server does not answer. The reason for each fault follows the table.
-The encryption is luks, fscrypt, declared (in encrypted_dirs), plain or unknown. Servers up to release 0.7.0 report neither that nor the device.`,
+The encryption is luks, fscrypt, declared (in encrypted_dirs), plain or unknown.`,
 		Max: shell.NoLimit, PrintsJSON: true, ForAnyUser: true, Run: runDisks,
 	}
 }

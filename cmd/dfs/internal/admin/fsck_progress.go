@@ -50,7 +50,7 @@ func checkTree(ctx context.Context, sh *shell.Shell, o shell.Operand, opts fsckO
 	default:
 		fsckFindings(sh, found)
 	}
-	if !errors.Is(err, dfserr.ErrInvalid) && !errors.Is(err, dfserr.ErrUnsupported) { // otherwise the cursor is of no use
+	if !errors.Is(err, dfserr.ErrInvalid) { // otherwise the cursor is of no use
 		operands := wording.Quote(o.Shown)
 		if opts.snapshots {
 			operands += " -includeSnapshots"

@@ -269,7 +269,7 @@ func runGetStorage(ctx context.Context, sh *shell.Shell, _ []string) error {
 	if err != nil {
 		return err
 	}
-	switch p, err := hdfspolicy.At(ctx, sh.FS.Admin(), o.Path); {
+	switch p, err := sh.FS.Admin().PolicyAt(ctx, o.Path); {
 	case err != nil:
 		return cli.WithPath(o.Shown, err)
 	case p == nil:

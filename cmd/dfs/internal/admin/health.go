@@ -2,12 +2,10 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
 
-	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/onclient/health"
@@ -32,7 +30,7 @@ func runHealth(ctx context.Context, sh *shell.Shell, args []string) error {
 		return healthUnknown(sh, err)
 	}
 	masters, err := sh.FS.Cluster.Masters(ctx)
-	if err != nil && !errors.Is(err, client.ErrUnsupported) { // a master of an earlier release has no peers to list
+	if err != nil {
 		return healthUnknown(sh, err)
 	}
 	v := health.Judge(r, masters, sh.Env.Now()).Without(ignored)

@@ -86,10 +86,6 @@ func quotasOf(ctx context.Context, sh *shell.Shell, args []string) (list []liste
 		}
 		own.Path = o.Shown
 		list = append(list, listedQuota{own, above})
-		if errors.Is(err, client.ErrUnsupported) {
-			sh.Notify("%s: the leader is of an earlier release, so the quotas above %s are not shown", sh.As, o.Shown)
-			return nil
-		}
 		return err
 	})
 	return list, err
@@ -103,8 +99,6 @@ func allQuotas(ctx context.Context, sh *shell.Shell) (list []listedQuota, _ erro
 	}
 	quotas, err := sh.FS.Admin().Quotas(ctx)
 	switch {
-	case errors.Is(err, client.ErrUnsupported):
-		return nil, errors.New("the masters do not support quotas: upgrade them, and then run 'dfs admin masters lead'")
 	case errors.Is(err, client.ErrNoAccess):
 		return homeQuotas(ctx, sh)
 	case err == nil && len(quotas) == 0 && !sh.JSON:

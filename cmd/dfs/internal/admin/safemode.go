@@ -2,11 +2,9 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"time"
 
-	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 )
@@ -51,11 +49,7 @@ func setSafeMode(ctx context.Context, sh *shell.Shell, value string) error {
 	if err := sh.RequireSuperuser(); err != nil {
 		return err
 	}
-	err := sh.FS.Cluster.SetSettings(ctx, map[string]string{"safe_mode": value})
-	if errors.Is(err, client.ErrRefused) { // the value is valid, so only the release can be the cause
-		return errors.New("some masters run an earlier release, which has no manual safe mode: upgrade them, and then run 'dfs admin masters lead'")
-	}
-	return err
+	return sh.FS.Cluster.SetSettings(ctx, map[string]string{"safe_mode": value})
 }
 
 func printSafeMode(sh *shell.Shell, on bool) {

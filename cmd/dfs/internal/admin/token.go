@@ -146,7 +146,7 @@ func runToken(ctx context.Context, sh *shell.Shell, args []string) error {
 // checkNoKeys refuses a token whose use would revoke keys, so that the administrator decides.
 func checkNoKeys(ctx context.Context, sh *shell.Shell, member string) error {
 	keys, err := sh.FS.AccessKeys().List(ctx, client.ListKeysOptions{AllUsers: true})
-	if err != nil && !errors.Is(err, client.ErrUnsupported) {
+	if err != nil {
 		return err
 	}
 	keys = slices.DeleteFunc(keys, func(k client.Key) bool { return k.MadeOn != member || k.Kind != client.KindKey })

@@ -3,7 +3,6 @@ package fscmd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -106,9 +105,6 @@ func retainedBelow(ctx context.Context, sh *shell.Shell, o shell.Operand) (int64
 		return 0, nil
 	}
 	total, top, err := retainedBy(ctx, sh, o.Path)
-	if errors.Is(err, client.ErrUnsupported) { // the cluster cannot have snapshots yet
-		return 0, nil
-	}
 	if err != nil {
 		return 0, err
 	}

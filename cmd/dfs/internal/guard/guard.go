@@ -72,7 +72,7 @@ func CheckCopy(src, dst Place, intent Intent) error {
 	case src.mount != "" && src.mount == dst.mount:
 		return nil
 	case src.system.isCluster && dst.system.isCluster && (src.system.unidentified() || dst.system.unidentified()):
-		text = "may overlap, because a mount of an earlier release does not say which cluster it shows; mount it again with this release"
+		text = "may overlap, because a mount does not say which cluster it shows; mount it again"
 	case src.system == dst.system && (src.partial || dst.partial):
 		text = "may overlap, because the directories above one of them are unknown; use paths in the cluster, or on one mount"
 	default:

@@ -71,10 +71,6 @@ func addMirror(ctx context.Context, sh *shell.Shell, dir shell.Operand, source *
 		}
 	}
 	m, err := own.Client.Admin().AddMirror(own.Pin(ctx), own.Path, o)
-	if errors.Is(err, client.ErrUnsupported) && o.Partial != nil { // the first round then compares everything
-		o.Pair, o.Partial = client.MirrorPair{}, nil
-		m, err = own.Client.Admin().AddMirror(own.Pin(ctx), own.Path, o)
-	}
 	switch err := own.advance(m, err); {
 	case errors.Is(err, client.ErrNotEmpty):
 		return cli.Failuref(own.Shown, "has files, which the mirror would replace; check the order of the operands, or add --adopt to keep them in a snapshot")

@@ -13,7 +13,6 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/reconcile"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/wording"
 )
@@ -231,18 +230,17 @@ func (r *run) job(ctx context.Context, target client.Snapshot) (reconcile.Job, e
 		Source: r.source.Dir, Copy: own.Dir, Target: target, Pair: own.pairWith(r.source, own.base()),
 		TrustNew: own.record.Note == cleanStart, Limit: r.limit, Env: r.sh.Env, Notify: r.sh.Notify,
 	}
-	report, err := own.settledReport(ctx)
+	// In safe mode, entries would fail only because their chunkservers have not registered yet.
+	_, err := own.settledReport(ctx)
 	if err != nil {
 		return job, err
 	}
-	if report.Level >= dfs.LevelPartialRounds {
-		job.Isolate = &reconcile.Isolation{Distrust: func(ctx context.Context) error {
-			own.record.Note = ""
-			return own.Client.Admin().FailMirrorRound(ctx, own.record, "it has not finished a round in which entries have failed")
-		}}
-		if adopted, ok := own.adoptedFiles(); ok && !job.TrustNew {
-			job.Isolate.Earlier = &adopted.Info.Attr
-		}
+	job.Isolate = &reconcile.Isolation{Distrust: func(ctx context.Context) error {
+		own.record.Note = ""
+		return own.Client.Admin().FailMirrorRound(ctx, own.record, "it has not finished a round in which entries have failed")
+	}}
+	if adopted, ok := own.adoptedFiles(); ok && !job.TrustNew {
+		job.Isolate.Earlier = &adopted.Info.Attr
 	}
 	// An ordinary round must not send much of the tree again because chunkservers are away.
 	if r.sh.Opts.On("checksum") || own.base().Synced.IsZero() || r.source.record.State == client.MirrorDemoted {

@@ -2,7 +2,6 @@ package mirrorcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"path"
 	"time"
@@ -75,11 +74,7 @@ func promoteCopy(ctx context.Context, sh *shell.Shell, own *site) (err error) {
 		}
 	}
 	kept := own.record.Kept
-	switch err := own.advance(own.Client.Admin().PromoteMirrorWith(ctx, own.record, o)); {
-	case errors.Is(err, client.ErrUnsupported) && o.LeftOut != "":
-		return cli.Failuref(own.Shown, "is not promoted yet, because some masters are too old to record that files are left out; "+
-			"bring the chunkservers back and repeat the command, or make it writable as it is with: dfs mirror rm %s", wording.QuoteOperand(own.Shown))
-	case err != nil:
+	if err := own.advance(own.Client.Admin().PromoteMirrorWith(ctx, own.record, o)); err != nil {
 		return err
 	}
 	extent := own.checkPromoted(ctx, sh)

@@ -68,7 +68,7 @@ func flushMount(ctx context.Context, env *cli.Env, path string) error {
 		select {
 		case err := <-done:
 			if errors.Is(err, dfserr.ErrUnsupported) {
-				return errors.New("not on a dfs mount, or the mount runs an older release that does not support flush")
+				return errors.New("not on a dfs mount")
 			}
 			return err
 		case <-time.After(pendingReportInterval):

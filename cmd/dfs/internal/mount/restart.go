@@ -105,8 +105,8 @@ func guardedMount(ctx context.Context, dir string) (mountStatus, error) {
 	case errors.Is(a.err, fs.ErrPermission):
 		return a.mountStatus, fmt.Errorf("%s: permission denied; run the command as the user who has mounted it", name)
 	case a.err == nil || mounted && fstype == "fuse.dfs":
-		return a.mountStatus, fmt.Errorf("the mount on %s has no guard: it is of release 0.4.0 or earlier, part of 'dfs mini', or a bind mount of a subdirectory; "+
-			"name the original mount point, or unmount and mount again once", name)
+		return a.mountStatus, fmt.Errorf("the mount on %s has no guard: it is part of 'dfs mini', or a bind mount of a subdirectory; "+
+			"name the original mount point", name)
 	}
 	return a.mountStatus, fmt.Errorf("%s is not the mount point of a dfs mount; %w", name, errNoMount)
 }

@@ -17,7 +17,7 @@ type mountStatus struct {
 
 	LostFiles int `json:"lost_files,omitempty"` // the number of closed files that were lost, with close=async or in a crash
 
-	// These are zero for a mount without a guard, and for one of release 0.4.0 or earlier.
+	// These are zero for a mount without a guard.
 	Guard   mountguard.Address `json:"guard,omitzero"`
 	PID     int                `json:"pid,omitempty"` // of the worker
 	Version string             `json:"version,omitempty"`
@@ -68,7 +68,7 @@ type statusAnswer struct {
 // askStatus queries the mount on dir. It fails only if ctx ends.
 func askStatus(ctx context.Context, dir string) (statusAnswer, error) {
 	got := make(chan statusAnswer, 1)
-	go func() { // a mount of an earlier release may block on a master
+	go func() { // the query blocks while the mount's process is stopped
 		var a statusAnswer
 		b, err := fusefs.Status(dir)
 		if a.err = err; err == nil {

@@ -55,8 +55,8 @@ const (
 )
 
 // awaitWriteBack waits until the mount on dir has sent all its write-back to the cluster, and
-// returns its last status. It returns at once if the status query fails. Such a mount is dead, is
-// not a dfs mount, or is of an earlier release, which waits before it rejects the query.
+// returns its last status. It returns at once if the status query fails. Such a mount is dead, or
+// is not a dfs mount.
 func awaitWriteBack(ctx context.Context, env *cli.Env, dir string) (last mountStatus, _ error) {
 	ask := func() (statusAnswer, error) {
 		a, err := askStatus(ctx, dir)

@@ -2,7 +2,6 @@ package shell
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path"
 	"path/filepath"
@@ -14,7 +13,6 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/fusefs"
-	"dfs/internal/dfserr"
 )
 
 // MountedPath is what a local path on a mount is called in the mount's cluster.
@@ -76,7 +74,7 @@ func (sh *Shell) translate(name string) (_ MountedPath, ok bool) {
 	return p, true
 }
 
-// ClusterOf asks a mount for its cluster. For a mount of an earlier release, only an address of the
+// ClusterOf asks a mount for its cluster. If the mount does not answer, only an address of the
 // command's cluster proves anything.
 func (sh *Shell) ClusterOf(m cli.Mount) (_ client.ClusterID, known bool) {
 	if cluster, err := fusefs.ClusterOf(m.Dir); err == nil {
@@ -101,8 +99,8 @@ func (sh *Shell) ShownAt(ctx context.Context, dir, local string) (info FileInfo,
 // cluster when it was mounted.
 func OriginOf(m cli.Mount) (masters, top string, known bool) {
 	origin, err := fusefs.OriginOf(m.Dir)
-	if errors.Is(err, dfserr.ErrUnsupported) {
-		origin = m.Source
+	if err != nil {
+		return "", "", false
 	}
 	masters, subdir, known := strings.Cut(origin, ":/")
 	return masters, path.Join("/", subdir, m.Root), known

@@ -158,7 +158,7 @@ func runRename(ctx context.Context, sh *shell.Shell, args []string) error {
 	sh.Printf("Renamed snapshot %s to %s under %s\n", args[1], args[2], dir.Path)
 	switch {
 	case !wasScheduled:
-	case isScheduled(ctx, sh, dir, args[2]): // it has kept its name, or the cluster's upgrade is unfinished
+	case isScheduled(ctx, sh, dir, args[2]): // it has kept its name
 		sh.Notify("Its schedule will still delete it.")
 	default:
 		sh.Notify("Its schedule will not delete it.")

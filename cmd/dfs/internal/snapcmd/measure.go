@@ -26,7 +26,7 @@ func measure(ctx context.Context, sh *shell.Shell, dir shell.Operand, about clie
 	}
 	if usage.Unmeasured > 0 {
 		sh.Notify("%s: warning: %d of the chunks that the snapshots of %s retain could not be measured, and count as whole. "+
-			"Their chunkservers may be down, busy or of an earlier release, or still be releasing a deleted snapshot.", sh.As, usage.Unmeasured, dir.Shown)
+			"Their chunkservers may be down or busy, or still be releasing a deleted snapshot.", sh.As, usage.Unmeasured, dir.Shown)
 	}
 	return &measurement{usage}, nil
 }

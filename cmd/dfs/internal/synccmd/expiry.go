@@ -24,9 +24,7 @@ func (s *syncJob) findExpiry(ctx context.Context) (string, error) {
 	}
 	top = strings.TrimSuffix(top, "/") + "/"
 	rules, err := s.sh.FS.Admin().ExpiryRules(ctx)
-	if errors.Is(err, client.ErrUnsupported) {
-		return "", nil
-	} else if err != nil {
+	if err != nil {
 		return "", err
 	}
 	rules = slices.DeleteFunc(rules, func(r client.ExpiryRule) bool { return !strings.HasPrefix(r.Path, top) })
