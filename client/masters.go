@@ -29,8 +29,8 @@ type MasterInfo struct {
 	// Differs says that its metadata and settings have diverged from another master's. If two
 	// masters agree, it is set only for the third.
 	Differs bool
-	// Only lists the members and machines that know no other master, because they run an older
-	// build. They wait while another master leads.
+	// Only lists the members and machines that know no other master. Only a leader of release 0.8.0
+	// or earlier reports them.
 	Only []string
 	// StateHash is the hash of its metadata at StateIndex, in hexadecimal; it is the same on every
 	// master at the same index. Masters hash their metadata every 250 changes.

@@ -39,26 +39,6 @@ func TestMasters(t *testing.T) {
 	}
 }
 
-// A leadership transfer from the only master that old programs know succeeds, with a warning.
-func TestLeadWarnsOfOldPrograms(t *testing.T) {
-	r := newRig(t)
-	old := []string{"client/a at 10.0.0.7", "client/b at 10.0.0.8", "client/c at 10.0.0.9", "client/d at 10.0.0.10"}
-	r.staged.masters = []client.MasterInfo{
-		{ID: "1", Name: "node1", Addr: "10.0.0.1:7400", Leads: true, Votes: true, Only: old},
-		{ID: "2", Name: "node2", Addr: "10.0.0.2:7400", Votes: true},
-	}
-	if out := r.ok("admin", "masters"); !strings.Contains(out, strings.Join(old, ", ")) {
-		t.Errorf("the list does not name all old programs:\n%s", out)
-	}
-	code, _, errOut := r.run("admin", "masters", "lead", "node2")
-	if code != 0 || !strings.Contains(errOut, "Warning") || !strings.Contains(errOut, "dfs admin masters lead 10.0.0.1:7400") {
-		t.Errorf("exit %d: %s", code, errOut)
-	}
-	if code, _, errOut := r.run("admin", "masters", "lead", "node1"); code != 0 || errOut != "" {
-		t.Errorf("giving the lead back: exit %d: %s", code, errOut)
-	}
-}
-
 // A leader that has not counted the replicas must not report that none is missing.
 func TestHealthInSafeMode(t *testing.T) {
 	r := newRig(t)

@@ -2,7 +2,6 @@ package health
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"dfs/client"
@@ -132,15 +131,6 @@ func MasterLog(addr, text string) Step {
 }
 
 const onlyKnownHint = ": upgrade dfs on those machines, and restart the programs"
-
-// OnlyKnown returns a warning that lists the programs that know no master other than m, or "" if
-// there are none.
-func OnlyKnown(m client.MasterInfo) string {
-	if len(m.Only) == 0 {
-		return ""
-	}
-	return onlyKnown(m, strings.Join(m.Only, ", ")) + onlyKnownHint
-}
 
 func onlyKnown(m client.MasterInfo, who string) string {
 	return fmt.Sprintf("programs of an earlier release know only master %s %s, and block while another master is the leader (%s)", m.Name, m.Addr, who)

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -11,7 +10,6 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/onclient/health"
-	"dfs/internal/wording"
 )
 
 // This file implements `dfs admin masters`.
@@ -49,37 +47,18 @@ func runMasters(ctx context.Context, sh *shell.Shell, args []string) error {
 			return sh.FS.Cluster.RemoveMaster(ctx, name, client.RemoveMasterOptions{Replace: args[0] == "replace"})
 		}
 	}
-	before, err := sh.FS.Cluster.Masters(ctx)
-	if err != nil {
+	if do == nil {
+		all, err := sh.FS.Cluster.Masters(ctx)
+		if err == nil {
+			printMasters(sh, all)
+		}
 		return err
 	}
-	if do == nil {
-		printMasters(sh, before)
-		return nil
-	}
-	switch err = do(ctx, args[1]); {
-	case errors.Is(err, client.ErrRefused):
+	err := do(ctx, args[1])
+	if errors.Is(err, client.ErrRefused) {
 		return &cli.Refusal{Text: err.Error()}
-	case err != nil:
-	case args[0] == "lead":
-		warnOfOldBuilds(ctx, sh, before)
-	default:
-		printSingleMasterPrograms(sh, before)
 	}
 	return err
-}
-
-// warnOfOldBuilds lists the programs that cannot find the new leader after a leadership transfer,
-// and tells how to undo the transfer.
-func warnOfOldBuilds(ctx context.Context, sh *shell.Shell, before []client.MasterInfo) {
-	now, _ := sh.FS.Cluster.Masters(ctx) // on failure, warn anyway
-	for _, m := range before {
-		if len(m.Only) > 0 && !slices.ContainsFunc(now, func(n client.MasterInfo) bool { return n.Leads && n.ID == m.ID }) {
-			sh.Notify("Warning: these programs run an earlier release and know only the master at %s: %s. "+
-				"They are blocked, and will soon fail with I/O errors. "+
-				"Upgrade and restart them, or transfer leadership back immediately: dfs admin masters lead %s", m.Addr, strings.Join(m.Only, ", "), wording.Quote(m.Addr))
-		}
-	}
 }
 
 func printMasters(sh *shell.Shell, all []client.MasterInfo) {
@@ -111,15 +90,5 @@ func printMasters(sh *shell.Shell, all []client.MasterInfo) {
 	}
 	if !sh.JSON {
 		t.Print(sh.Out)
-		printSingleMasterPrograms(sh, all)
-	}
-}
-
-// printSingleMasterPrograms lists the programs that know only one master.
-func printSingleMasterPrograms(sh *shell.Shell, all []client.MasterInfo) {
-	for _, m := range all {
-		if text := health.OnlyKnown(m); text != "" && !sh.JSON {
-			fmt.Fprintln(sh.Out, text)
-		}
 	}
 }

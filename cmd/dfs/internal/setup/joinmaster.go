@@ -73,8 +73,7 @@ func (j *joiner) asMaster(ctx context.Context, masters []string, token auth.Toke
 	}
 	cli.PrintWrapped(j.env.Out,
 		"Joined as master %s. To start it, run:\n\n  %s\n\n"+
-			"The new master copies the metadata, and gets a vote once the cluster has three masters. 'dfs admin masters' shows its state. "+
-			"It also lists chunkservers and mounts of an earlier release that know only the first master; upgrade and restart those.\n",
+			"The new master copies the metadata, and gets a vote once the cluster has three masters. 'dfs admin masters' shows its state.\n",
 		j.masterID, strings.Join(commands, "\n  "))
 	if noConfig != nil {
 		cli.PrintWrapped(j.env.Out, "\n%s is new: it has no audit_log, and its http_listen is on loopback. Set both as on the other masters.\n", j.File("master"))
