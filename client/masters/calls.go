@@ -44,8 +44,12 @@ func (m *Conn) Recall(cluster dfs.ClusterID, addrs []string) {
 	}
 }
 
-// learn takes the list of masters and the latest power failure from a reply, if it has them.
+// learn takes the apply level, the list of masters and the latest power failure from a reply, if it
+// has them.
 func (m *Conn) learn(reply any) {
+	if r, ok := reply.(*dfsv1.StatFsReply); ok {
+		m.belowFloor.Store(r.GetLevel() < dfs.LevelFloor)
+	}
 	if r, ok := reply.(interface{ GetPowerFailedAt() uint64 }); ok {
 		m.HeardOfPowerFailure(r.GetPowerFailedAt())
 	}
@@ -192,6 +196,9 @@ type callConn struct {
 
 // Invoke makes a unary call.
 func (c callConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	if err := c.checkFloor(ctx, method, req); err != nil {
+		return err
+	}
 	c.m.calls.Add(1)
 	limited := c.m.Permits.needed()
 	if limited {

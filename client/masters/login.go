@@ -55,17 +55,20 @@ func (l *login) held() any {
 	return l.m.cfg.Member.Holder.Held()
 }
 
-// Reach returns once a master has answered. It opens a session only if the client caches or must
-// verify the cluster id. Otherwise the first call that needs a session opens it.
+// Reach returns once a master has reported the apply level. It opens a session only if the client
+// caches or must verify the cluster id. Otherwise the first call that needs a session opens it.
+// A client that caches gets ErrBelowFloor at once, and any other from its later calls.
 func (m *Conn) Reach(ctx context.Context) error {
-	var err error
-	if m.cfg.ClusterID != 0 || m.cache != nil {
-		_, err = m.OpenSession(ctx)
-	} else {
-		err = m.Ask(ctx, Committed, statFS)
-	}
-	if err != nil {
+	if err := m.Ask(ctx, Committed, statFS); err != nil {
 		return err
+	}
+	if m.cache != nil && m.belowFloor.Load() {
+		return ErrBelowFloor
+	}
+	if m.cfg.ClusterID != 0 || m.cache != nil {
+		if _, err := m.OpenSession(ctx); err != nil {
+			return err
+		}
 	}
 	m.login.looking <- struct{}{}
 	defer func() { <-m.login.looking }()

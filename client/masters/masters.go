@@ -164,6 +164,7 @@ type Conn struct {
 	restoredAt    async.Highest          // see RestoredAt
 	noRestoreUpTo async.Highest          // restoredAt covers the power failures up to this index
 	failed        atomic.Pointer[error]  // why the latest attempt got no answer; nil if it got one
+	belowFloor    atomic.Bool            // the cluster has last reported a level below dfs.LevelFloor
 	reporting     atomic.Bool            // reportUnreachable is running
 	voters        atomic.Pointer[voters] // from the leader's latest reply to Witness
 	near          atomic.Pointer[near]   // nil before the first session

@@ -44,8 +44,11 @@ type Target struct {
 // DialError adds the cluster's address, and the source of that address, to a dial error.
 func (t Target) DialError(err error) error {
 	what := "cannot reach"
-	if errors.Is(err, fs.ErrPermission) {
+	switch {
+	case errors.Is(err, fs.ErrPermission):
 		what = "no access to"
+	case errors.Is(err, client.ErrUnsupported):
+		what = "cannot use"
 	}
 	return fmt.Errorf("%s the cluster at %s (from %s): %w%s", what, strings.Join(t.Masters, ","), t.Source, err, t.bracketsHint())
 }
