@@ -166,6 +166,11 @@ func (m *masterService) StatFs(_ context.Context, r *dfsv1.StatFsRequest) (*dfsv
 	})
 }
 
+// ListSnapshots finds none.
+func (m *masterService) ListSnapshots(_ context.Context, r *dfsv1.ListSnapshotsRequest) (*dfsv1.ListSnapshotsReply, error) {
+	return handle(m.c, "ListSnapshots", r, nil, func() (*dfsv1.ListSnapshotsReply, error) { return &dfsv1.ListSnapshotsReply{}, nil })
+}
+
 // appendEntry appends an entry to every column.
 func appendEntry(e *dfsv1.DirEntries, name string, a *dfsv1.Attr) {
 	e.Names, e.NameBytes = append(e.Names, name...), append(e.NameBytes, uint32(len(name)))
