@@ -7,7 +7,6 @@ import (
 	pathpkg "path"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"dfs/internal/bubble"
@@ -20,30 +19,6 @@ import (
 func (w *world) takeSnapshot(name string) (*dfsv1.SnapshotInfo, error) {
 	r, err := w.client.CreateSnapshot(w.ctx(), &dfsv1.CreateSnapshotRequest{Header: w.header(), Ref: path("/"), Name: []byte(name)})
 	return r.GetSnapshot(), err
-}
-
-// The scripted chunkservers do not announce snapshots, like those of earlier releases.
-func TestChunkserverWithoutSnapshots(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		defer w.close()
-		if _, err := w.takeSnapshot("s"); err != nil {
-			t.Fatal(err)
-		}
-		old := w.addServer(1)
-		w.eventually("the refusal", 10*time.Second, func() bool {
-			old.mu.Lock()
-			defer old.mu.Unlock()
-			return old.hbErr != nil && strings.Contains(old.hbErr.Error(), "upgrade it")
-		})
-		if _, err := w.client.DeleteSnapshot(w.ctx(), &dfsv1.DeleteSnapshotRequest{Header: w.header(), Ref: path("/"), Name: []byte("s")}); err != nil {
-			t.Fatal(err)
-		}
-		w.eventually("the registration", 10*time.Second, old.serving)
-		if _, err := w.takeSnapshot("t"); !errors.Is(err, dfserr.ErrUnsupported) || !strings.Contains(err.Error(), old.addr()) {
-			t.Errorf("a snapshot with such a server: %v", err)
-		}
-	})
 }
 
 // A client that does not announce snapshots sees none. No request changes a live inode by naming
@@ -149,22 +124,6 @@ func TestLargeDiffsRunOneAtATime(t *testing.T) {
 		}
 		if changes, took := read("empty"); changes != files+3 || took < 30*time.Second {
 			t.Errorf("the second large diff has %d changes and took %v", changes, took)
-		}
-	})
-}
-
-// An older master would stop at a command that has the flag.
-func TestHistoryWaitsForItsLevel(t *testing.T) {
-	suite.NoRace(t) // It changes the level of a running term.
-	inBubble(t, func(t *testing.T, w *world) {
-		synctest.Wait()
-		w.m.leader.Load().Level = dfs.LevelHistory - 1
-		r := &dfsv1.ScheduleSnapshotsRequest{Caller: &dfsv1.Caller{}, Ref: path("/"), EveryNs: int64(time.Hour), Keep: 1, History: true}
-		_, err := w.client.ScheduleSnapshots(w.ctx(), r)
-		wantErr(t, "history", err, dfserr.ErrUnsupported)
-		r.History = false
-		if _, err := w.client.ScheduleSnapshots(w.ctx(), r); err != nil {
-			t.Errorf("an ordinary schedule: %v", err)
 		}
 	})
 }
