@@ -260,46 +260,8 @@ const (
 // features up to it.
 const LevelFloor = 29
 
-// LevelPrograms is the apply level (docs/design/metadata.md) that added unnamed files,
-// batches, guarded locks, ACLs and flags.
-const LevelPrograms = 9
-
-// LevelReads is the apply level that added conditions on everything that a transaction has read,
-// including errors. It also refuses file content for a fifo, a socket or a device.
-const LevelReads = 11
-
-// LevelSnapshots is the apply level that added snapshots.
-const LevelSnapshots = 14
-
-// LevelXattrs is the apply level that added extended attributes to batches and listings.
-const LevelXattrs = 14
-
-// LevelGiveUp is the apply level from which an administrator can give up a chunk of snapshots.
-const LevelGiveUp = 15
-
-// LevelChildKeys is the apply level from which a key's secret can create further keys.
-const LevelChildKeys = 17
-
-// LevelExpiry is the apply level that added the expiry of files by age.
-const LevelExpiry = 17
-
-// LevelHeirs is the apply level from which a session can take over the locks of another.
-const LevelHeirs = 18
-
-// LevelProvisioners is the apply level that added provisioners, and tokens with a name prefix.
-const LevelProvisioners = 19
-
 // LevelPolicies is the apply level that added storage policies, classes and erasure coding.
 const LevelPolicies = 20
-
-// LevelMirrors is the apply level that added mirrors.
-const LevelMirrors = 22
-
-// LevelPartialRounds is the apply level from which a mirror's round can leave entries outdated.
-const LevelPartialRounds = 25
-
-// LevelHistory is the apply level that added schedules of history.
-const LevelHistory = 29
 
 // MaxMemberName is the length of a member's longest name, in bytes. With a role it has to fit into
 // a label of a DNS name.
