@@ -109,6 +109,11 @@ func (r *accessReader) ReadAt(ctx context.Context, p []byte, _ int64) (int, erro
 	}
 }
 
+func (r *accessReader) ReadViews(ctx context.Context, p []byte, off int64) (int, [][]byte, func(), error) {
+	n, err := r.ReadAt(ctx, p, off)
+	return n, nil, func() {}, err
+}
+
 // take fills p with the queued lines, without waiting.
 func (r *accessReader) take(p []byte) (n int, ended bool) {
 	r.mu.Lock()

@@ -2,6 +2,7 @@ package fusefs
 
 import (
 	"context"
+	"time"
 
 	"dfs/client"
 	"dfs/fusefs/internal/wire"
@@ -10,8 +11,19 @@ import (
 
 // Backend is the mount's interface to a cluster. Errors wrap the sentinels of internal/dfserr. All
 // methods are safe for concurrent use. Names are bytes without '/' and NUL.
+//
+// The mount never asks for the type of a Backend or a File. A wrapper that embeds one therefore
+// keeps all of the mount's behavior.
 type Backend interface {
+	Cluster
+	Monitor
+	LossTracker
+	Reserver
+
 	Lookup(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte) (Attr, error)
+	// LookupName is Lookup for a request during which the kernel locks the directory. It does not
+	// wait for the file's chunkservers, so the result may be Provisional.
+	LookupName(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte) (Attr, error)
 	GetAttr(ctx context.Context, inode dfs.InodeID) (Attr, error)
 	// LookupKnown is Lookup from the cache, for results that the user may see regardless of group
 	// membership. It never blocks, and ok is false in all other cases.
@@ -67,6 +79,9 @@ type Backend interface {
 	SyncDir(ctx context.Context, dir dfs.InodeID) error
 	// Flush returns when all completed operations, on all files, are durable.
 	Flush(ctx context.Context) error
+	// PrepareHandover makes everything durable that the mount has acknowledged, including the
+	// modification times that only it knows. A successor then loses nothing if no change follows.
+	PrepareHandover(ctx context.Context) error
 	// NoXattr reports whether an inode is known to lack an extended attribute whose name any user
 	// may query. It never blocks.
 	NoXattr(inode dfs.InodeID, name string) bool
@@ -75,20 +90,76 @@ type Backend interface {
 	// SetXattr honours XATTR_CREATE and XATTR_REPLACE through create and replace.
 	SetXattr(ctx context.Context, who client.Caller, inode dfs.InodeID, name string, value []byte, create, replace bool) error
 	RemoveXattr(ctx context.Context, who client.Caller, inode dfs.InodeID, name string) error
-	StatFS(ctx context.Context) (Totals, error)
-	// Away reports whether the masters have left calls unanswered for some seconds. It never
-	// blocks.
-	Away() bool
 	// Refers reports that the kernel has gained its first reference to an inode, and may ask about
-	// it at any time, or that it has dropped its last.
+	// it at any time, or that it has dropped its last. The mount reports its own references in the
+	// same way.
 	Refers(inode dfs.InodeID, refers bool)
+}
+
+// Cluster is the part of a Backend that describes what is mounted.
+type Cluster interface {
+	// ClusterID returns 0 if the backend shows no cluster. It never blocks.
+	ClusterID() client.ClusterID
+	// Masters returns the configured addresses of the masters. It never blocks.
+	Masters() []string
+	// TrashInterval returns how long the trash keeps files, or 0 if it is turned off.
+	TrashInterval(ctx context.Context) (time.Duration, error)
+	StatFS(ctx context.Context) (Totals, error)
+	// StatFSAt is StatFS that also returns the tightest limits on an inode.
+	StatFSAt(ctx context.Context, who client.Caller, inode dfs.InodeID) (Totals, client.Quota, error)
+	// ReachesAll reports whether the backend may access any inode by its number alone.
+	ReachesAll() bool
+	// LiveNumbers returns the function that gives the live number of each inode below a directory.
+	// It returns nil unless they are all in one snapshot.
+	LiveNumbers(dir dfs.InodeID) func(dfs.InodeID) dfs.InodeID
+}
+
+// Monitor is the part of a Backend that reports on its connection and its load. No method blocks.
+type Monitor interface {
+	// Away reports whether the masters have left calls unanswered for some seconds.
+	Away() bool
+	// AwaitsChunkserver reports whether a read or a write waits for a chunkserver that has failed
+	// or is silent.
+	AwaitsChunkserver() bool
+	// Pending returns the write-back that the cluster has not received yet.
+	Pending() client.Pending
+	Contact() client.Contact
+	// ReportUsers sets the function from which the masters learn the mount's busiest users.
+	ReportUsers(busiest func() []client.UserLoad)
+}
+
+// LossTracker is the part of a Backend that finds lost writes (powerfailure.go) and lost renames
+// (lostrenames.go). client.Inodes defines the methods.
+type LossTracker interface {
+	WatchPrograms(runs func(id uint64) bool)
+	AssumeLocks()
+	// MayHaveLostWrites reports whether File.Confirm could wait or fail. It never blocks.
+	MayHaveLostWrites(inode dfs.InodeID) bool
+	// TakeLostWrites completes Backend.Flush, which does not report the losses of programs.
+	TakeLostWrites(ctx context.Context, uid uint32, report func(dfs.InodeID, client.Program))
+	LastLoss() uint64
+	RenameLost(ctx context.Context, parent dfs.InodeID, name string, since time.Time) (bool, error)
+}
+
+// Reserver is the part of a Backend that holds reservations (reservations.go). client.Inodes
+// defines the methods.
+type Reserver interface {
+	Reserve(ctx context.Context, r client.Reservation) error
+	Unreserve(ctx context.Context, key uint64) error
+	Reserved() []uint64
 }
 
 // File is an open file of the backend.
 type File interface {
+	FileLossTracker
+
 	// ReadAt reads up to len(p) bytes at off. It reads fewer only at the end of the file, without
 	// an error.
 	ReadAt(ctx context.Context, p []byte, off int64) (int, error)
+	// ReadViews is ReadAt for large reads. If views is not nil, it holds the n bytes in the file's
+	// own buffers, and the content of p is undefined. The caller calls release when it no longer
+	// needs them, also after an error. A wrapper that changes ReadAt must change ReadViews too.
+	ReadViews(ctx context.Context, p []byte, off int64) (n int, views [][]byte, release func(), err error)
 	// WriteAt writes all of p at off. When it returns, the bytes are in the memory of every
 	// replica. With writeBack it may return earlier if no other client has the file open.
 	// Operations that depend on the bytes then wait for them, and if the write fails, Flush and
@@ -113,6 +184,8 @@ type File interface {
 	Sync(ctx context.Context) error
 	// Close records the length and releases the handle.
 	Close(ctx context.Context) error
+	// Save records the handle under a key in the state file, if there is one, for a successor.
+	Save(key uint64, opener client.Caller)
 
 	// SetLock takes a lock, replacing its owner's locks within the range. With wait, it waits for
 	// conflicting locks until ctx ends. Later reads see what the previous holders wrote before they
@@ -129,6 +202,17 @@ type File interface {
 	// UnderLocks runs a change of the file that uses other calls than the File's, for as long as
 	// the file's locks allow it.
 	UnderLocks(ctx context.Context, change func(context.Context) error) error
+}
+
+// FileLossTracker is the part of a File that works with LossTracker. client.LowLevelFile defines
+// the methods.
+type FileLossTracker interface {
+	// SetProgram names the program that makes the next writes.
+	SetProgram(p client.Program)
+	// Confirm returns an error if the handle must fail because writes are lost.
+	Confirm(ctx context.Context) error
+	// Lost reports a failed write whose program cannot get the error.
+	Lost(err error)
 }
 
 // Attr is what stat(2) reports: Inode, Mode (st_mode, with type bits), UID, GID, Nlink, Rdev,

@@ -193,7 +193,7 @@ func (s *Server) extraBackground(slow int) int64 {
 		return 0
 	}
 	extra := int64(min(2*slow, maxExtraBackground))
-	if b, ok := s.backend.(interface{ AwaitsChunkserver() bool }); ok && b.AwaitsChunkserver() {
+	if s.backend.AwaitsChunkserver() {
 		return extra
 	}
 	return min(extra, s.background.extra.Load())

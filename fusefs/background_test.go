@@ -62,6 +62,11 @@ func (f stalledFile) ReadAt(ctx context.Context, p []byte, _ int64) (int, error)
 	return 0, ctx.Err()
 }
 
+func (f stalledFile) ReadViews(ctx context.Context, p []byte, off int64) (int, [][]byte, func(), error) {
+	n, err := f.ReadAt(ctx, p, off)
+	return n, nil, func() {}, err
+}
+
 // playReaders reads a file at many places at once. Each read has its own descriptor, or a congested
 // kernel would take most of them for read-ahead, skip that, and read in the foreground.
 func playReaders(name string) error {

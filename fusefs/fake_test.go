@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"sync"
 	"syscall"
+	"time"
 
 	"dfs/client"
 	"dfs/fusefs"
@@ -72,6 +73,10 @@ func (f *fake) Lookup(_ context.Context, _ client.Caller, _ dfs.InodeID, name []
 		return fusefs.Attr{}, dfserr.ErrNotExist
 	}
 	return fakeFile(name), nil
+}
+
+func (f *fake) LookupName(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte) (fusefs.Attr, error) {
+	return f.Lookup(ctx, who, parent, name)
 }
 
 func (f *fake) GetAttr(_ context.Context, inode dfs.InodeID) (fusefs.Attr, error) {
@@ -228,3 +233,36 @@ func (f *fake) SetXattr(context.Context, client.Caller, dfs.InodeID, string, []b
 func (f *fake) RemoveXattr(context.Context, client.Caller, dfs.InodeID, string) error {
 	return dfserr.ErrUnsupported
 }
+
+func (f *fake) PrepareHandover(context.Context) error { return dfserr.ErrUnsupported }
+
+func (f *fake) ClusterID() client.ClusterID                           { return 0 }
+func (f *fake) Masters() []string                                     { return nil }
+func (f *fake) TrashInterval(context.Context) (time.Duration, error)  { return 0, nil }
+func (f *fake) ReachesAll() bool                                      { return false }
+func (f *fake) LiveNumbers(dfs.InodeID) func(dfs.InodeID) dfs.InodeID { return nil }
+
+// StatFSAt fails, so that the mount calls StatFS.
+func (f *fake) StatFSAt(context.Context, client.Caller, dfs.InodeID) (fusefs.Totals, client.Quota, error) {
+	return fusefs.Totals{}, client.Quota{}, dfserr.ErrUnsupported
+}
+
+func (f *fake) AwaitsChunkserver() bool              { return false }
+func (f *fake) Pending() client.Pending              { return client.Pending{} }
+func (f *fake) Contact() client.Contact              { return client.Contact{} }
+func (f *fake) ReportUsers(func() []client.UserLoad) {}
+
+func (f *fake) WatchPrograms(func(uint64) bool)    {}
+func (f *fake) AssumeLocks()                       {}
+func (f *fake) MayHaveLostWrites(dfs.InodeID) bool { return false }
+func (f *fake) LastLoss() uint64                   { return 0 }
+
+func (f *fake) TakeLostWrites(context.Context, uint32, func(dfs.InodeID, client.Program)) {}
+
+func (f *fake) RenameLost(context.Context, dfs.InodeID, string, time.Time) (bool, error) {
+	return false, nil
+}
+
+func (f *fake) Reserve(context.Context, client.Reservation) error { return dfserr.ErrUnsupported }
+func (f *fake) Unreserve(context.Context, uint64) error           { return nil }
+func (f *fake) Reserved() []uint64                                { return nil }

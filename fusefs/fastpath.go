@@ -53,7 +53,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		inode := s.inodeOf(r.Node)
 		id, reads := handleOf(r)
 		a, ok := s.backend.Known(inode)
-		if !ok || reads && s.mayHaveLost(inode) {
+		if !ok || reads && s.backend.MayHaveLostWrites(inode) {
 			return false
 		}
 		if a.regular() {

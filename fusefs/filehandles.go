@@ -16,14 +16,10 @@ import (
 // looks up "." in that inode, whatever its type. It then connects a directory to the tree by
 // looking up "..".
 
-// unlimited is a Backend that can report whether it may access any inode by its number.
-type unlimited interface{ ReachesAll() bool }
-
 // resolvesHandles reports whether the mount looks inodes up by number. A number says nothing about
 // where a file is, so a mount that is confined in any way must not.
 func (s *Server) resolvesHandles() bool {
-	b, ok := s.backend.(unlimited)
-	return ok && s.root == dfs.RootInode && b.ReachesAll()
+	return s.root == dfs.RootInode && s.backend.ReachesAll()
 }
 
 // lookupForHandle answers a LOOKUP of "." or "..". It checks no permission, as a local file system

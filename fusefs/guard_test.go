@@ -52,6 +52,10 @@ func (s *stuck) Lookup(ctx context.Context, _ client.Caller, _ dfs.InodeID, name
 	return fusefs.Attr{}, dfserr.ErrNotExist
 }
 
+func (s *stuck) LookupName(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte) (fusefs.Attr, error) {
+	return s.Lookup(ctx, who, parent, name)
+}
+
 func (s *stuck) Make(ctx context.Context, _ client.Caller, _ dfs.InodeID, name []byte, _ client.NewNode) (fusefs.Attr, error) {
 	_, repeated := s.seen.LoadOrStore(string(name), true)
 	if strings.HasPrefix(string(name), "notify") {

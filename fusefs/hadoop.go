@@ -70,13 +70,13 @@ func unmarkNode(dir fuse.NodeID, name string, node client.NewNode) (string, clie
 	return plain, node
 }
 
-// lookupMarked is lookupName for a name that may have a mark. Only a noLinkMark finds anything.
+// lookupMarked is LookupName for a name that may have a mark. Only a noLinkMark finds anything.
 func (s *Server) lookupMarked(ctx context.Context, r *fuse.LookupRequest) (Attr, error) {
 	name, noLink := unmark(r.Name, noLinkMark)
 	if _, marked := unmark(name, markPrefix); marked || name == "." || name == ".." || r.Node == fuse.RootID && name == virtualName {
 		return Attr{}, dfserr.ErrNotExist
 	}
-	a, err := s.lookupName(ctx, s.caller(&r.Header), s.inodeOf(r.Node), []byte(name))
+	a, err := s.backend.LookupName(ctx, s.caller(&r.Header), s.inodeOf(r.Node), []byte(name))
 	if err == nil && noLink && a.Mode&syscall.S_IFMT == syscall.S_IFLNK {
 		return Attr{}, dfserr.Errorf(dfserr.ErrLoop, "%q is a symbolic link", name)
 	}
@@ -130,10 +130,7 @@ func (s *Server) anchorName() string {
 
 // identity names what is mounted: the cluster, and the directory unless that is the root.
 func (s *Server) identity() string {
-	var cluster client.ClusterID
-	if b, ok := s.backend.(*sdk); ok {
-		cluster = b.c.ClusterID()
-	}
+	cluster := s.backend.ClusterID()
 	if s.root == dfs.RootInode {
 		return cluster.String()
 	}
@@ -142,28 +139,24 @@ func (s *Server) identity() string {
 
 // mountXattr returns an attribute of the virtual directories, which describes the whole mount.
 func (s *Server) mountXattr(ctx context.Context, name string) ([]byte, error) {
-	b, ok := s.backend.(*sdk)
-	if !ok {
-		return nil, dfserr.ErrNoAttr
-	}
 	switch name {
 	case "user.dfs.mount": // the anchor, and then the authorities of URLs that mean this mount
 		names := []string{s.anchorName(), s.identity()}
 		if s.root == dfs.RootInode {
-			for _, addr := range b.c.Masters() {
+			for _, addr := range s.backend.Masters() {
 				names = append(names, addr, strings.TrimSuffix(addr, ":7400")) // a URL may omit the default port
 			}
 		}
 		return []byte(strings.Join(names, " ")), nil
 	case "user.dfs.commit": // This takes no real directory's error away from its fsync.
-		if err := b.SyncDir(ctx, virtualDir); err != nil {
+		if err := s.backend.SyncDir(ctx, virtualDir); err != nil {
 			return nil, err
 		}
 		fallthrough
 	case "user.dfs.lost":
-		return fmt.Append(nil, b.LastLoss()), nil
+		return fmt.Append(nil, s.backend.LastLoss()), nil
 	case "user.dfs.trash-minutes": // rounded up, because 0 turns the trash off
-		interval, err := b.c.Admin().TrashInterval(ctx)
+		interval, err := s.backend.TrashInterval(ctx)
 		return fmt.Append(nil, int64((interval+time.Minute-1)/time.Minute)), err
 	}
 	return nil, dfserr.ErrNoAttr

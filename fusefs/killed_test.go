@@ -50,8 +50,15 @@ func (f hungFile) ReadAt(ctx context.Context, _ []byte, _ int64) (int, error) {
 	return 0, ctx.Err()
 }
 
+func (f hungFile) ReadViews(ctx context.Context, p []byte, off int64) (int, [][]byte, func(), error) {
+	n, err := f.ReadAt(ctx, p, off)
+	return n, nil, func() {}, err
+}
+
 func (hungFile) SetLock(context.Context, client.LockSpec, bool) error        { return nil }
 func (hungFile) ReleaseLocks(context.Context, client.LockKind, uint64) error { return nil }
+func (hungFile) SetProgram(client.Program)                                   {}
+func (hungFile) Confirm(context.Context) error                               { return nil }
 func (hungFile) Flush(context.Context) error                                 { return nil }
 func (hungFile) Close(context.Context) error                                 { return nil }
 

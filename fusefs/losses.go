@@ -252,7 +252,7 @@ func (s *Server) reportLossOf(r fuse.Request, inode dfs.InodeID) error {
 // cannot search the whole directory, it assumes that the caller's own files are there.
 func (s *Server) reportLossAt(ctx context.Context, r fuse.Request, dir dfs.InodeID, name string) error {
 	who := s.caller(r.Hdr())
-	a, err := s.lookupName(ctx, who, dir, []byte(name))
+	a, err := s.backend.LookupName(ctx, who, dir, []byte(name))
 	if err != nil {
 		return err
 	}
@@ -278,7 +278,7 @@ func (s *Server) lossError(r fuse.Request, inode dfs.InodeID) error {
 // lossEndingWith returns the file whose loss ends if a name is removed or replaced, or 0.
 func (s *Server) lossEndingWith(ctx context.Context, h *fuse.Header, dir fuse.NodeID, name string) dfs.InodeID {
 	if s.losses.count.Load() > 0 {
-		if a, err := s.lookupName(ctx, s.caller(h), s.inodeOf(dir), []byte(name)); err == nil && a.Nlink == 1 {
+		if a, err := s.backend.LookupName(ctx, s.caller(h), s.inodeOf(dir), []byte(name)); err == nil && a.Nlink == 1 {
 			return a.Inode
 		}
 	}

@@ -46,11 +46,19 @@ func (lossBackend) Lookup(_ context.Context, _ client.Caller, parent dfs.InodeID
 	return Attr{Inode: 11, Nlink: 1}, nil
 }
 
+func (b lossBackend) LookupName(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte) (Attr, error) {
+	return b.Lookup(ctx, who, parent, name)
+}
+
 func (lossBackend) GetAttr(_ context.Context, inode dfs.InodeID) (Attr, error) {
 	return Attr{Inode: inode}, nil
 }
 
 func (lossBackend) Refers(dfs.InodeID, bool) {}
+
+func (lossBackend) MayHaveLostWrites(dfs.InodeID) bool { return false }
+
+func (lossBackend) LastLoss() uint64 { return 0 }
 
 func (lossBackend) ReadDir(context.Context, client.Caller, dfs.InodeID, []byte, int) (DirPage, error) {
 	return DirPage{}, dfserr.ErrPermission

@@ -51,7 +51,7 @@ func (s *Server) findLosses(ctx context.Context, who client.Caller, top *Attr, l
 					missing--
 					paths[e.Inode] = filepath.Join(path, string(e.Name))
 				} else if e.Mode&syscall.S_IFMT == syscall.S_IFDIR && budget >= 0 && missing > 0 {
-					_, _ = s.lookupName(ctx, who, dir, e.Name) // It fetches that permit. The listing reports any error.
+					_, _ = s.backend.LookupName(ctx, who, dir, e.Name) // It fetches that permit. The listing reports any error.
 					search(e.Inode, filepath.Join(path, string(e.Name)))
 				}
 			}

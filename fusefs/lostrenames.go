@@ -36,7 +36,7 @@ type recentRenames struct {
 type recentRename struct {
 	thread   uint32
 	began    time.Time
-	lastLoss uint64 // client.Inodes.LastLoss at that time
+	lastLoss uint64 // Backend.LastLoss at that time
 }
 
 func (r *recentRenames) add(old kcache.Location, one recentRename) {
@@ -72,45 +72,39 @@ func (r *recentRenames) forget(old kcache.Location, one recentRename) {
 
 // beginRename returns the record of a rename that is about to be made.
 func (s *Server) beginRename(h *fuse.Header) recentRename {
-	one := recentRename{thread: h.Pid, began: time.Now()}
-	if b, ok := s.backend.(*sdk); ok {
-		one.lastLoss = b.LastLoss()
-	}
-	return one
+	return recentRename{thread: h.Pid, began: time.Now(), lastLoss: s.backend.LastLoss()}
 }
 
 // mayUnlink returns an error if a request must not remove or replace a name.
 func (s *Server) mayUnlink(ctx context.Context, h *fuse.Header, at kcache.Location) error {
-	b, isSDK := s.backend.(*sdk)
 	one, renamed := s.renames.find(at, h.Pid)
-	if !isSDK || !renamed {
+	if !renamed {
 		return nil
 	}
-	if _, absent, known := b.LookupKnown(h.Uid, s.inodeOf(at.Parent), []byte(at.Name)); known && absent {
+	if _, absent, known := s.backend.LookupKnown(h.Uid, s.inodeOf(at.Parent), []byte(at.Name)); known && absent {
 		return nil
 	}
-	return s.confirmRename(ctx, b, at, one)
+	return s.confirmRename(ctx, at, one)
 }
 
 // mayEmpty returns an error if a request must not empty a file. A thread can find a file under its
 // old name only after the loss, so this need not wait for a pending rename.
 func (s *Server) mayEmpty(ctx context.Context, h *fuse.Header, inode dfs.InodeID) error {
-	b, isSDK := s.backend.(*sdk)
 	at := s.renames.lastOf(h.Pid)
 	one, renamed := s.renames.find(at, h.Pid)
-	if !isSDK || !renamed || b.LastLoss() == one.lastLoss {
+	if !renamed || s.backend.LastLoss() == one.lastLoss {
 		return nil
 	}
-	a, err := b.Lookup(ctx, s.caller(h), s.inodeOf(at.Parent), []byte(at.Name))
+	a, err := s.backend.Lookup(ctx, s.caller(h), s.inodeOf(at.Parent), []byte(at.Name))
 	if errors.Is(err, dfserr.ErrNotExist) || err == nil && a.Inode != inode {
 		return nil
 	}
-	return s.confirmRename(ctx, b, at, one)
+	return s.confirmRename(ctx, at, one)
 }
 
 // confirmRename waits for the commit of a rename, and returns an error if it was lost.
-func (s *Server) confirmRename(ctx context.Context, b *sdk, old kcache.Location, one recentRename) error {
-	lost, err := b.RenameLost(ctx, s.inodeOf(old.Parent), old.Name, one.began)
+func (s *Server) confirmRename(ctx context.Context, old kcache.Location, one recentRename) error {
+	lost, err := s.backend.RenameLost(ctx, s.inodeOf(old.Parent), old.Name, one.began)
 	if err != nil {
 		return err
 	}

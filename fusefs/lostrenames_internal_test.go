@@ -73,7 +73,8 @@ func TestOnlyTheRenamedFileIsGuarded(t *testing.T) {
 		document := made.Inode
 		must(nil, a.SyncDir(ctx, dir))
 
-		s, editor := &Server{backend: a, dentries: new(kcache.Dentries)}, &fuse.Header{Pid: 7}
+		wrapped := struct{ Backend }{a} // The protection must not depend on the backend's type.
+		s, editor := &Server{backend: wrapped, dentries: new(kcache.Dentries)}, &fuse.Header{Pid: 7}
 		first, name := kcache.Location{Parent: fuse.NodeID(dir), Name: "first"}, kcache.Location{Parent: fuse.NodeID(dir), Name: "document"}
 		s.renames.add(first, s.beginRename(editor))
 		create(dir, "first", 0o100644)

@@ -53,12 +53,6 @@ func (m *Mount) Health() error {
 	return nil
 }
 
-// monitored is a Backend that reports on its connection to the cluster without waiting for it.
-type monitored interface {
-	Pending() client.Pending
-	Contact() client.Contact
-}
-
 func (s *Server) metrics() []Metric {
 	var counts, failures, seconds, latencies []Metric
 	for kind, name := range opNames {
@@ -91,10 +85,7 @@ func (s *Server) metrics() []Metric {
 	s.mu.Unlock()
 	pending, contact := client.Pending{}, client.Contact{Silence: time.Since(s.stats.begun)}
 	if s.hasBegun() {
-		contact.Silence = 0
-		if b, ok := s.backend.(monitored); ok {
-			pending, contact = b.Pending(), b.Contact()
-		}
+		pending, contact = s.backend.Pending(), s.backend.Contact()
 	}
 	add("read_bytes_total", Counter, "Bytes read from files.", float64(s.stats.readBytes.Load()))
 	add("written_bytes_total", Counter, "Bytes written to files.", float64(s.stats.writtenBytes.Load()))

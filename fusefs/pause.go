@@ -93,8 +93,7 @@ func (s *Server) pause(ctx context.Context) (resume func(), err error) {
 	if !s.hasBegun() {
 		return nil, errors.New("the mount has not connected to its cluster yet; try again when it has")
 	}
-	b, ok := s.backend.(*sdk)
-	if !ok || s.saved.file.Incomplete() {
+	if s.saved.file.Incomplete() {
 		return nil, errors.New("the mount's state file is incomplete; unmount and mount again")
 	}
 	s.gate.pausing.Store(true)
@@ -107,14 +106,14 @@ func (s *Server) pause(ctx context.Context) (resume func(), err error) {
 	namesExpire := s.names.Expiry()
 	for hold := firstHold; ; hold = min(2*hold, maxHold) {
 		// Most of the work happens here, while programs still run.
-		if err := b.prepareHandover(ctx); err != nil {
+		if err := s.backend.PrepareHandover(ctx); err != nil {
 			return nil, s.explainPause(ctx, err)
 		}
 		if err := async.Sleep(ctx, time.Until(namesExpire)); err != nil {
 			return nil, s.explainPause(ctx, err)
 		}
 		release := s.holdBetweenJobs(ctx)
-		if err = s.quiesce(ctx, b, hold); err == nil {
+		if err = s.quiesce(ctx, hold); err == nil {
 			return func() {
 				s.saved.header.Set(headerPhase, phaseServing)
 				s.gate.pausing.Store(false)
@@ -162,7 +161,7 @@ func (s *Server) holdRequests() (release func()) {
 }
 
 // quiesce waits for the running requests and their write-back, and then marks the state file.
-func (s *Server) quiesce(ctx context.Context, b *sdk, timeout time.Duration) error {
+func (s *Server) quiesce(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for s.gate.unfinished.Load() > 0 || s.owners.releasing() {
@@ -172,7 +171,7 @@ func (s *Server) quiesce(ctx context.Context, b *sdk, timeout time.Duration) err
 	}
 	// The client may invalidate attributes, which waits for an unread FORGET regardless of ctx.
 	flushed := make(chan error, 1)
-	go func() { flushed <- b.prepareHandover(ctx) }()
+	go func() { flushed <- s.backend.PrepareHandover(ctx) }()
 	select {
 	case err := <-flushed:
 		if err != nil && ctx.Err() != nil {
@@ -200,13 +199,12 @@ func (s *Server) explainPause(ctx context.Context, err error) error {
 	if ctx.Err() == nil {
 		return err
 	}
-	b, _ := s.backend.(*sdk)
 	within := fmt.Sprintf("within %v", mountguard.PauseTimeout)
 	s.mu.Lock()
 	waiting := slices.ContainsFunc(slices.Collect(maps.Values(s.running)), func(op running) bool { return waitsIndefinitely(op.request) })
 	s.mu.Unlock()
-	switch pending := b.Pending(); {
-	case b.Away():
+	switch pending := s.backend.Pending(); {
+	case s.backend.Away():
 		return fmt.Errorf("no master has responded %s; try again when 'dfs admin health' passes", within)
 	case !pending.None():
 		return fmt.Errorf("the cluster has not received %s %s; check the chunkservers with 'dfs admin health', and try again", pending, within)
@@ -216,10 +214,9 @@ func (s *Server) explainPause(ctx context.Context, err error) error {
 	return fmt.Errorf("the mount's requests and writes have not finished %s; check the cluster with 'dfs admin health', and try again", within)
 }
 
-// prepareHandover makes everything durable that the mount has acknowledged, including the
-// modification times that only it knows.
-func (s *sdk) prepareHandover(ctx context.Context) error {
-	if err := s.PrepareHandover(ctx); err != nil { // first, because write-back leaves times to record
+// PrepareHandover adds the modification times to what the client hands over.
+func (s *sdk) PrepareHandover(ctx context.Context) error {
+	if err := s.Inodes.PrepareHandover(ctx); err != nil { // first, because write-back leaves times to record
 		return err
 	}
 	s.mu.Lock()
@@ -244,5 +241,5 @@ func (s *sdk) prepareHandover(ctx context.Context) error {
 	if err := g.Wait(); err != nil || !recorded {
 		return err
 	}
-	return s.PrepareHandover(ctx) // A record may be write-back too.
+	return s.Inodes.PrepareHandover(ctx) // A record may be write-back too.
 }

@@ -23,24 +23,9 @@ import (
 // such call, but the kernel can end a read by the file's length alone.
 func (s *Server) confirm(ctx context.Context, id fuse.HandleID) error {
 	if h, _ := s.file(id); h != nil {
-		if f, ok := h.file.(*sdkFile); ok {
-			return f.f.LowLevel().Confirm(ctx)
-		}
+		return h.file.Confirm(ctx)
 	}
 	return nil
-}
-
-// mayHaveLost reports whether confirm could wait or fail for a file. It never blocks.
-func (s *Server) mayHaveLost(inode dfs.InodeID) bool {
-	b, ok := s.backend.(*sdk)
-	return ok && b.MayHaveLostWrites(inode)
-}
-
-// loseStores takes the error of a mapped page's write-back.
-func (h *fileHandle) loseStores(err error) {
-	if f, ok := h.file.(*sdkFile); ok {
-		f.f.LowLevel().Lost(err)
-	}
 }
 
 // programCache remembers the programs of threads, because /proc costs as much as a small write.
@@ -86,9 +71,9 @@ func (s *Server) programOf(thread uint32) uint64 {
 // of that program. For a reader only the user matters, which spares a look into /proc.
 func (s *Server) noteOpener(h *fileHandle, thread uint32) {
 	if h.writes {
-		s.setProgram(h, s.programOf(thread))
+		h.setProgram(s.programOf(thread))
 	} else if h.opener != 0 {
-		s.setProgram(h, 0)
+		h.setProgram(0)
 	}
 }
 
@@ -109,19 +94,15 @@ func (s *Server) noteWriter(h *fileHandle, r *fuse.WriteRequest, mayBlock bool) 
 		program = s.programOf(r.Pid)
 	}
 	if program != proc.Kernel {
-		s.setProgram(h, program)
+		h.setProgram(program)
 	}
 	h.writer.Store(writer)
 	return true
 }
 
-// setProgram names a handle's writer. Behind another Backend, the client writes for itself, and
-// reports its losses to Backend.Flush.
-func (s *Server) setProgram(h *fileHandle, program uint64) {
-	_, watched := s.backend.(*sdk)
-	if f, ok := h.file.(*sdkFile); ok && watched {
-		f.f.LowLevel().SetProgram(client.Program{ID: program, UID: h.opener})
-	}
+// setProgram names the handle's writer.
+func (h *fileHandle) setProgram(program uint64) {
+	h.file.SetProgram(client.Program{ID: program, UID: h.opener})
 }
 
 // A database dies when its sync reports a loss, and then kills its other processes. One of those
@@ -161,8 +142,8 @@ func (l *reportedLosses) noteSync(inode dfs.InodeID, thread uint32, err error) {
 // the mount looks for a loss now, and then fetches the file's attributes again. The open succeeds
 // all the same, because a sync needs a descriptor to report the loss.
 func (s *Server) admitOpen(ctx context.Context, f File, a *Attr) (err error) {
-	if f, ok := f.(*sdkFile); ok && s.mayHaveLost(a.Inode) {
-		_ = f.f.LowLevel().Confirm(ctx) // The handle's calls get the same result.
+	if s.backend.MayHaveLostWrites(a.Inode) {
+		_ = f.Confirm(ctx) // The handle's calls get the same result.
 		s.attrs.Invalidate(a.Inode)
 		if *a, err = s.backend.GetAttr(ctx, a.Inode); err != nil {
 			return err
@@ -189,11 +170,9 @@ func (s *Server) awaitReport(ctx context.Context, inode dfs.InodeID, dumpsCore f
 // takeLostWrites returns an error if a power failure has taken writes of the caller of a flush. It
 // does so once for each file, which then waits for TakeLostFiles to name it.
 func (s *Server) takeLostWrites(ctx context.Context, uid uint32) (err error) {
-	if b, ok := s.backend.(*sdk); ok {
-		b.TakeLostWrites(ctx, uid, func(inode dfs.InodeID, p client.Program) {
-			s.losses.addForFlush(inode, p.UID)
-			err = dfserr.Errorf(dfserr.ErrUnsyncedLost, "inode %d", inode)
-		})
-	}
+	s.backend.TakeLostWrites(ctx, uid, func(inode dfs.InodeID, p client.Program) {
+		s.losses.addForFlush(inode, p.UID)
+		err = dfserr.Errorf(dfserr.ErrUnsyncedLost, "inode %d", inode)
+	})
 	return err
 }

@@ -66,6 +66,7 @@ func TestWriterIsLookedUpAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r, write := newLossRig(t), &fuse.WriteRequest{Header: fuse.Header{Pid: uint32(os.Getpid())}}
 		h := r.files[writeHandle]
+		h.file = textFile{}
 		if r.noteWriter(h, write, true); !r.noteWriter(h, write, false) {
 			t.Error("the next write looks its program up again")
 		}

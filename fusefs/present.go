@@ -9,13 +9,6 @@ import (
 // live inode. A mount whose root is in a snapshot has only one version of each inode. It shows the
 // live numbers, by which backup programs recognize unchanged files. Node ids stay the mount's own.
 
-// versioned is a Backend that has snapshots.
-type versioned interface {
-	// LiveNumbers returns the function that gives the live number of each inode below a directory.
-	// It returns nil unless they are all in one snapshot.
-	LiveNumbers(dir dfs.InodeID) func(dfs.InodeID) dfs.InodeID
-}
-
 // present turns an inode's attributes into those that programs see.
 func (s *Server) present(a *Attr) {
 	s.opts.show.apply(a)

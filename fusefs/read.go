@@ -2,8 +2,6 @@ package fusefs
 
 import (
 	"context"
-	"errors"
-	"io"
 
 	"bazil.org/fuse"
 
@@ -11,12 +9,6 @@ import (
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 )
-
-// viewReader is a File that can leave the bytes of a read in its own buffers.
-type viewReader interface {
-	// readViews is client.Inodes.ReadViews, but the end of the file is no error.
-	readViews(ctx context.Context, p []byte, off int64) (n int, views [][]byte, release func(), err error)
-}
 
 // viewRead is the size from which a READ is answered from the backend's buffers.
 const viewRead = 64 * dfs.KiB
@@ -41,9 +33,9 @@ func (s *Server) readFile(ctx context.Context, r *fuse.ReadRequest) error {
 	out := wire.NewReadReply(r.Size)
 	defer out.Recycle()
 	var n int
-	if v, ok := h.file.(viewReader); ok && r.Size >= viewRead {
+	if r.Size >= viewRead {
 		var release func()
-		n, out.Views, release, err = v.readViews(ctx, out.Bytes[wire.OutHeaderSize:], r.Offset)
+		n, out.Views, release, err = h.file.ReadViews(ctx, out.Bytes[wire.OutHeaderSize:], r.Offset)
 		defer release()
 	} else {
 		n, err = h.file.ReadAt(ctx, out.Bytes[wire.OutHeaderSize:], r.Offset)
@@ -71,12 +63,4 @@ func (s *Server) readFile(ctx context.Context, r *fuse.ReadRequest) error {
 	defer s.gate.replying.Add(-1)
 	s.send(&r.Header, out)
 	return nil
-}
-
-func (h *sdkFile) readViews(ctx context.Context, p []byte, off int64) (int, [][]byte, func(), error) {
-	n, views, release, err := h.s.ReadViews(ctx, h.f, p, off)
-	if errors.Is(err, io.EOF) {
-		err = nil
-	}
-	return n, views, release, err
 }

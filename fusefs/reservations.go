@@ -68,19 +68,19 @@ func askMount(dir, name string, buf []byte) ([]byte, error) {
 }
 
 // reservationXattr answers GETXATTR for the names above. ok is false for other names.
-func (s *Server) reservationXattr(ctx context.Context, b *sdk, r *fuse.GetxattrRequest) (ok bool, err error) {
+func (s *Server) reservationXattr(ctx context.Context, r *fuse.GetxattrRequest) (ok bool, err error) {
 	var value []byte
 	if link, ok := strings.CutPrefix(r.Name, reservePrefix); ok {
-		err = s.reserve(ctx, b, link, client.Reservation{Tree: s.inodeOf(r.Node)})
+		err = s.reserve(ctx, link, client.Reservation{Tree: s.inodeOf(r.Node)})
 	} else if link, ok := strings.CutPrefix(r.Name, renewPrefix); ok {
-		err = s.reserve(ctx, b, link, client.Reservation{Tree: s.inodeOf(r.Node), Renew: true})
+		err = s.reserve(ctx, link, client.Reservation{Tree: s.inodeOf(r.Node), Renew: true})
 	} else if name, ok := strings.CutPrefix(r.Name, unreservePrefix); ok {
 		var key uint64
 		if key, err = reservationKey(name); err == nil {
-			err = b.Unreserve(ctx, key)
+			err = s.backend.Unreserve(ctx, key)
 		}
 	} else if r.Name == reservedName {
-		for _, key := range b.Reserved() {
+		for _, key := range s.backend.Reserved() {
 			value = binary.BigEndian.AppendUint64(value, key)
 		}
 	} else {
@@ -93,21 +93,21 @@ func (s *Server) reservationXattr(ctx context.Context, b *sdk, r *fuse.GetxattrR
 }
 
 // reserve completes a reservation from the path of its link, and takes it.
-func (s *Server) reserve(ctx context.Context, b *sdk, link string, r client.Reservation) (err error) {
+func (s *Server) reserve(ctx context.Context, link string, r client.Reservation) (err error) {
 	if r.Key, err = reservationKey(path.Base(link)); err != nil {
 		return err
 	}
 	r.Links = s.root
 	for name := range strings.SplitSeq(path.Dir(link), "/") {
-		dir, err := b.Inodes.Lookup(ctx, client.Caller{}, r.Links, []byte(name))
+		dir, err := s.backend.Lookup(ctx, client.Caller{}, r.Links, []byte(name))
 		if err != nil {
 			return err
 		}
 		r.Links = dir.Inode
-		b.Keep(dir.Inode)
-		defer b.Drop(dir.Inode)
+		s.backend.Refers(dir.Inode, true)
+		defer s.backend.Refers(dir.Inode, false)
 	}
-	return b.Reserve(ctx, r)
+	return s.backend.Reserve(ctx, r)
 }
 
 // reservationKey is the inverse of client.ReservationName.

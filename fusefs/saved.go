@@ -170,8 +170,8 @@ func (s *Server) saveHandle(id fuse.HandleID, f File, a *Attr, flags uint32, ope
 	h := s.newHandle(f, a, flags)
 	h.opener = opener.UID
 	s.noteOpener(h, thread)
-	if f, ok := f.(*sdkFile); ok && s.saved.file != nil {
-		f.f.LowLevel().Save(uint64(id), opener)
+	if s.saved.file != nil {
+		f.Save(uint64(id), opener)
 		h.saved = s.saved.handles.Add(uint64(id), uint64(a.Inode), uint64(thread)<<handleThread|uint64(flags))
 	}
 	return h

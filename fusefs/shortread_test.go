@@ -57,6 +57,11 @@ func (f lateFile) ReadAt(ctx context.Context, p []byte, off int64) (int, error) 
 	return f.File.ReadAt(ctx, p, off)
 }
 
+func (f lateFile) ReadViews(ctx context.Context, p []byte, off int64) (int, [][]byte, func(), error) {
+	n, err := f.ReadAt(ctx, p, off)
+	return n, nil, func() {}, err
+}
+
 // sharedFile creates a file of a given length, and opens it for writing on one mount and for
 // reading on another. The reader's kernel gets the first pages, and reads ahead only on request.
 func sharedFile(t *testing.T, writes, reads string, length int) (w *os.File, fd int) {

@@ -23,19 +23,13 @@ type usage struct {
 	quota *client.Quota // the tightest limits; may be nil
 }
 
-// quotaReader is a Backend that knows of quotas.
-type quotaReader interface {
-	usageAt(ctx context.Context, who client.Caller, inode dfs.InodeID) (usage, error)
-}
-
 // usageAt returns the usage for an inode, or the cluster's totals if its quota cannot be read.
 func (s *Server) usageAt(ctx context.Context, who client.Caller, inode dfs.InodeID) (usage, error) {
-	if b, ok := s.backend.(quotaReader); ok {
-		if u, err := b.usageAt(ctx, who, inode); err == nil || ctx.Err() != nil {
-			return u, err
-		}
+	t, quota, err := s.backend.StatFSAt(ctx, who, inode)
+	if err == nil || ctx.Err() != nil {
+		return usage{t, &quota}, err
 	}
-	t, err := s.backend.StatFS(ctx)
+	t, err = s.backend.StatFS(ctx)
 	return usage{Totals: t}, err
 }
 

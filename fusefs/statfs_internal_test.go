@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"bazil.org/fuse"
+
+	"dfs/client"
+	"dfs/internal/dfs"
 )
 
 // frozenLeader is a backend whose leader answers no statfs.
@@ -15,9 +18,9 @@ type frozenLeader struct{ Backend }
 
 func (frozenLeader) Away() bool { return true }
 
-func (frozenLeader) StatFS(ctx context.Context) (Totals, error) {
+func (frozenLeader) StatFSAt(ctx context.Context, _ client.Caller, _ dfs.InodeID) (Totals, client.Quota, error) {
 	<-ctx.Done()
-	return Totals{}, ctx.Err()
+	return Totals{}, client.Quota{}, ctx.Err()
 }
 
 // A directory with a quota showed the whole cluster's space while the leader was slow.

@@ -12,6 +12,7 @@ import (
 
 	"dfs/client"
 	"dfs/fusefs"
+	"dfs/internal/dfs"
 	"dfs/internal/suite"
 )
 
@@ -21,12 +22,12 @@ type stalledStatFS struct {
 	told atomic.Bool
 }
 
-func (b *stalledStatFS) StatFS(ctx context.Context) (fusefs.Totals, error) {
+func (b *stalledStatFS) StatFSAt(ctx context.Context, _ client.Caller, _ dfs.InodeID) (fusefs.Totals, client.Quota, error) {
 	if b.told.Swap(true) {
 		<-ctx.Done()
-		return fusefs.Totals{}, ctx.Err()
+		return fusefs.Totals{}, client.Quota{}, ctx.Err()
 	}
-	return fusefs.Totals{Capacity: 1 << 30}, nil
+	return fusefs.Totals{Capacity: 1 << 30}, client.Quota{SpaceLimit: client.NoLimit, NameLimit: client.NoLimit}, nil
 }
 
 // While a new leader waits for its chunkservers, statfs returns the last totals.

@@ -83,13 +83,15 @@ func OriginOf(path string) (string, error) {
 
 // controlXattr answers GETXATTR for the names above. ok is false for other names.
 func (s *Server) controlXattr(ctx context.Context, r *fuse.GetxattrRequest) (ok bool, err error) {
-	if b, ok := s.backend.(*sdk); ok {
-		if r.Name == clusterName {
-			return true, s.sendXattr(&r.Header, r.Size, binary.BigEndian.AppendUint64(nil, uint64(b.c.ClusterID())))
+	if r.Name == clusterName {
+		cluster := s.backend.ClusterID()
+		if cluster == 0 {
+			return true, dfserr.ErrNoAttr
 		}
-		if ok, err := s.reservationXattr(ctx, b, r); ok {
-			return true, err
-		}
+		return true, s.sendXattr(&r.Header, r.Size, binary.BigEndian.AppendUint64(nil, uint64(cluster)))
+	}
+	if ok, err := s.reservationXattr(ctx, r); ok {
+		return true, err
 	}
 	if r.Name == lossesName {
 		return true, s.nameLosses(ctx, r)

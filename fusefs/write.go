@@ -66,7 +66,7 @@ func (s *Server) writeAndDrop(ctx context.Context, h *fileHandle, r *fuse.WriteR
 		s.pages.Overlay(h.inode, r.Offset, r.Data)
 		_, err := s.write(ctx, h, r)
 		if err != nil {
-			h.loseStores(err)
+			h.file.Lost(err)
 		}
 		return err
 	}

@@ -25,13 +25,12 @@ func (s *Server) pauseOrYield(ctx context.Context) (resume func(), err error) {
 	if !s.hasBegun() {
 		return s.holdRequests(), nil
 	}
-	b, _ := s.backend.(*sdk)
-	hasSentAll := func() bool { return b.Pending().None() && client.CheckState(s.saved.file) == nil }
+	hasSentAll := func() bool { return s.backend.Pending().None() && client.CheckState(s.saved.file) == nil }
 	attempt, giveUp := context.WithCancel(ctx)
 	defer giveUp()
 	go func() { // It ends with the attempt.
 		for async.Sleep(attempt, time.Second) == nil {
-			if b.Contact().Silence >= yieldAfter && hasSentAll() {
+			if s.backend.Contact().Silence >= yieldAfter && hasSentAll() {
 				giveUp()
 			}
 		}

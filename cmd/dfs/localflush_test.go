@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"dfs/client"
 	"dfs/fusefs"
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
@@ -90,6 +91,8 @@ type dirSyncRecorder struct {
 	fusefs.Backend
 	synced sync.Map // by inode
 }
+
+func (*dirSyncRecorder) ClusterID() client.ClusterID { return 0 }
 
 func (b *dirSyncRecorder) SyncDir(ctx context.Context, dir dfs.InodeID) error {
 	b.synced.Store(dir, true)

@@ -212,6 +212,8 @@ type flushCounter struct {
 	flushes atomic.Int64
 }
 
+func (*flushCounter) ClusterID() client.ClusterID { return 0 }
+
 func (b *flushCounter) Flush(ctx context.Context) error {
 	b.flushes.Add(1)
 	return b.Backend.Flush(ctx)
