@@ -47,7 +47,7 @@ func (s *Server) getACL(ctx context.Context, r *fuse.GetxattrRequest) error {
 	var a Attr
 	var err error
 	if r.Node == fuse.RootID { // df and umount must not block
-		a, err = orLastKnown(ctx, s, &s.lastKnown.root, ask)
+		a, err = s.orLastKnown(ctx, &s.lastKnown.root, ask)
 	} else {
 		a, err = ask(ctx)
 	}

@@ -105,14 +105,14 @@ type generator struct {
 
 func newGenerator(t testing.TB, seed uint64) *generator {
 	g := &generator{t: t, Rand: rand.New(rand.NewPCG(seed, 0)), left: sequenceCalls}
-	g.stickiness, g.looksAcross = pick(g, 1, 4, 30), g.IntN(2) == 0
+	g.stickiness, g.looksAcross = g.pick(1, 4, 30), g.IntN(2) == 0
 	for _, k := range slices.Concat(nameCalls(), attributeCalls(), fileCalls()) {
 		g.kinds = append(g.kinds, slices.Repeat([]*callKind{k}, k.weight)...)
 	}
 	return g
 }
 
-func pick[T any](g *generator, choices ...T) T { return choices[g.IntN(len(choices))] }
+func (g *generator) pick[T any](choices ...T) T { return choices[g.IntN(len(choices))] }
 
 // sometimes returns flag one time in n, and else 0.
 func (g *generator) sometimes(flag, n int) int {
@@ -131,7 +131,7 @@ func (g *generator) next(local *side) *call {
 	}
 	g.mount ^= g.sometimes(1, g.stickiness)
 	for {
-		c := &call{kind: pick(g, g.kinds...), user: pick(g, 0, 0, 1, 2), mount: g.mount, slot: g.IntN(slots)}
+		c := &call{kind: g.pick(g.kinds...), user: g.pick(0, 0, 1, 2), mount: g.mount, slot: g.IntN(slots)}
 		f := local.files[c.slot]
 		if c.kind.onFile && f == nil || c.kind.name == "open" && f != nil {
 			continue
@@ -160,20 +160,20 @@ func (g *generator) existing(kind uint32) string {
 	if len(fit) == 0 || g.IntN(15) == 0 {
 		return g.child()
 	}
-	return pick(g, fit...).name
+	return g.pick(fit...).name
 }
 
 // child returns a name below one that exists, mostly in a directory.
 func (g *generator) child() string {
 	for {
-		if n := pick(g, g.tree...); n.kind == unix.S_IFDIR || g.IntN(20) == 0 {
-			return path.Join(n.name, pick(g, "a", "b", "c", "d", "e"))
+		if n := g.pick(g.tree...); n.kind == unix.S_IFDIR || g.IntN(20) == 0 {
+			return path.Join(n.name, g.pick("a", "b", "c", "d", "e"))
 		}
 	}
 }
 
 func (g *generator) permissions() int {
-	return pick(g, 0o777, 0o777, 0o777, 0o775, 0o766, 0o666, 0o755, g.IntN(0o1000)) |
+	return g.pick(0o777, 0o777, 0o777, 0o775, 0o766, 0o666, 0o755, g.IntN(0o1000)) |
 		g.sometimes(unix.S_ISUID, 5) | g.sometimes(unix.S_ISGID, 5) | g.sometimes(unix.S_ISVTX, 8)
 }
 
@@ -182,19 +182,19 @@ const maxSize = 160 << 10
 
 // span draws a range. Files of up to one page are stored in their inodes.
 func (g *generator) span(c *call) {
-	length := func() int { return g.IntN(pick(g, 100, 4096, 4096, 20_000, 20_000, maxSize)) &^ g.sometimes(4095, 4) }
+	length := func() int { return g.IntN(g.pick(100, 4096, 4096, 20_000, 20_000, maxSize)) &^ g.sometimes(4095, 4) }
 	c.off, c.size = length(), max(1, length())
 }
 
 func (g *generator) owner(c *call) {
-	c.uid, c.gid = pick(g, -1, -1, 0, alice, bob), pick(g, -1, 0, team, nobody)
+	c.uid, c.gid = g.pick(-1, -1, 0, alice, bob), g.pick(-1, 0, team, nobody)
 }
 
 func (g *generator) acl() []byte {
-	perm := func() int { return pick(g, 7, 7, 6, g.IntN(8)) }
+	perm := func() int { return g.pick(7, 7, 6, g.IntN(8)) }
 	text := fmt.Sprintf("u::%d g::%d o::%d", perm(), perm(), perm())
 	if g.IntN(4) > 0 {
-		text += fmt.Sprintf(" u:%d:%d g:%d:%d m::%d", pick(g, alice, bob), perm(), pick(g, team, nobody), perm(), perm())
+		text += fmt.Sprintf(" u:%d:%d g:%d:%d m::%d", g.pick(alice, bob), perm(), g.pick(team, nobody), perm(), perm())
 	}
 	return aclOf(g.t, text)
 }
@@ -219,13 +219,13 @@ func nameCalls() []*callKind {
 		{name: "mkdir", weight: 12, draw: newName, do: onPath(func(p string, c *call) error { return unix.Mkdir(p, uint32(c.mode)) })},
 		{name: "mknod", weight: 3, draw: func(g *generator, c *call) {
 			newName(g, c)
-			c.mode |= pick(g, unix.S_IFREG, unix.S_IFSOCK)
+			c.mode |= g.pick(unix.S_IFREG, unix.S_IFSOCK)
 		}, do: onPath(func(p string, c *call) error { return unix.Mknod(p, uint32(c.mode), 0) })},
 		{name: "symlink", weight: 3, draw: func(g *generator, c *call) {
-			c.path, c.text = g.child(), pick(g, "a", "b", "c", "a/b")
+			c.path, c.text = g.child(), g.pick("a", "b", "c", "a/b")
 		}, do: onPath(func(p string, c *call) error { return unix.Symlink(c.text, p) })},
 		{name: "link", weight: 5, draw: func(g *generator, c *call) {
-			c.path, c.path2 = g.existing(pick[uint32](g, 0, unix.S_IFREG)), g.child()
+			c.path, c.path2 = g.existing(g.pick[uint32](0, unix.S_IFREG)), g.child()
 		}, do: onPaths(func(from, to string, _ *call) error { return unix.Link(from, to) })},
 		{name: "linkat", weight: 3, onFile: true, draw: func(g *generator, c *call) { c.path2 = g.child() }, do: func(s *side, c *call) result {
 			return status(unix.Linkat(unix.AT_FDCWD, s.files[c.slot].procPath(), unix.AT_FDCWD, s.path(c.mount, c.path2), unix.AT_SYMLINK_FOLLOW))
@@ -233,7 +233,7 @@ func nameCalls() []*callKind {
 		{name: "unlink", weight: 7, draw: func(g *generator, c *call) { c.path = g.existing(0) }, do: onPath(func(p string, _ *call) error { return unix.Unlink(p) })},
 		{name: "rmdir", weight: 5, draw: func(g *generator, c *call) { c.path = g.existing(unix.S_IFDIR) }, do: onPath(func(p string, _ *call) error { return unix.Rmdir(p) })},
 		{name: "rename", weight: 22, draw: func(g *generator, c *call) {
-			c.path, c.path2, c.flags = g.existing(pick[uint32](g, 0, unix.S_IFDIR)), g.child(), pick(g, 0, 0, unix.RENAME_NOREPLACE, unix.RENAME_EXCHANGE)
+			c.path, c.path2, c.flags = g.existing(g.pick[uint32](0, unix.S_IFDIR)), g.child(), g.pick(0, 0, unix.RENAME_NOREPLACE, unix.RENAME_EXCHANGE)
 			if c.flags == unix.RENAME_EXCHANGE {
 				c.path2 = g.existing(0)
 			}
@@ -246,13 +246,13 @@ func nameCalls() []*callKind {
 		k.changesNames = true
 	}
 	return append(kinds, &callKind{name: "list the large directory", weight: 1, draw: func(g *generator, c *call) {
-		c.user, c.size, c.off = 0, pick(g, 200, 2048, 4096, 32<<10, 200+g.IntN(8000)), g.IntN(1<<30)
+		c.user, c.size, c.off = 0, g.pick(200, 2048, 4096, 32<<10, 200+g.IntN(8000)), g.IntN(1<<30)
 	}, do: listLargeDir})
 }
 
 func drawOpen(g *generator, c *call) {
-	c.flags = pick(g, unix.O_RDONLY, unix.O_WRONLY, unix.O_RDWR, unix.O_RDWR) | g.sometimes(unix.O_APPEND, 4) | g.sometimes(unix.O_DIRECT, 5) |
-		g.sometimes(pick(g, unix.O_SYNC, unix.O_DSYNC), 8) | g.sometimes(unix.O_TRUNC, 8) | g.sometimes(unix.O_NOFOLLOW, 10) | g.sometimes(unix.O_NOATIME, 15)
+	c.flags = g.pick(unix.O_RDONLY, unix.O_WRONLY, unix.O_RDWR, unix.O_RDWR) | g.sometimes(unix.O_APPEND, 4) | g.sometimes(unix.O_DIRECT, 5) |
+		g.sometimes(g.pick(unix.O_SYNC, unix.O_DSYNC), 8) | g.sometimes(unix.O_TRUNC, 8) | g.sometimes(unix.O_NOFOLLOW, 10) | g.sometimes(unix.O_NOATIME, 15)
 	switch k := g.IntN(20); {
 	case k == 0:
 		c.path, c.mode = g.existing(unix.S_IFDIR), g.permissions()
@@ -288,7 +288,7 @@ func capabilityValue(permitted byte) []byte { return []byte{0, 0, 0, 2, permitte
 func attributeCalls() []*callKind {
 	anyName := func(g *generator, c *call) { c.path = g.existing(0) }
 	attribute := func(g *generator, c *call) {
-		c.path, c.text = g.existing(0), pick(g, "user.a", "user.a", "user.b", "trusted.a", accessACL, defaultACL, capabilityAttribute)
+		c.path, c.text = g.existing(0), g.pick("user.a", "user.a", "user.b", "trusted.a", accessACL, defaultACL, capabilityAttribute)
 	}
 	set := onPath(func(p string, c *call) error { return unix.Setxattr(p, c.text, c.value, c.flags) })
 	return []*callKind{
@@ -304,7 +304,7 @@ func attributeCalls() []*callKind {
 		}, do: onPath(func(p string, c *call) error { return unix.Lchown(p, c.uid, c.gid) })},
 		{name: "fchown", weight: 3, onFile: true, draw: (*generator).owner, do: onFD(func(fd int, c *call) error { return unix.Fchown(fd, c.uid, c.gid) })},
 		{name: "utimensat", weight: 10, draw: func(g *generator, c *call) {
-			c.path, c.off = g.existing(0), pick(g, 0, 1, 1, 1)*g.IntN(1e8)
+			c.path, c.off = g.existing(0), g.pick(0, 1, 1, 1)*g.IntN(1e8)
 		}, do: onPath(func(p string, c *call) error {
 			if c.off == 0 {
 				return unix.UtimesNano(p, nil)
@@ -320,15 +320,15 @@ func attributeCalls() []*callKind {
 			c.path, c.mode = g.existing(0), g.IntN(8)
 		}, do: onPath(func(p string, c *call) error { return unix.Faccessat2(unix.AT_FDCWD, p, uint32(c.mode), 0) })},
 		{name: "chattr", weight: 14, draw: func(g *generator, c *call) {
-			c.path = g.existing(pick[uint32](g, unix.S_IFREG, unix.S_IFREG, unix.S_IFREG, unix.S_IFDIR))
-			c.flags = pick(g, 0, 0, immutable, appendOnly) | g.sometimes(pick(g, noDump, noAtime), 6)
+			c.path = g.existing(g.pick[uint32](unix.S_IFREG, unix.S_IFREG, unix.S_IFREG, unix.S_IFDIR))
+			c.flags = g.pick(0, 0, immutable, appendOnly) | g.sometimes(g.pick(noDump, noAtime), 6)
 		}, do: onPath(func(p string, c *call) error { return setFlags(p, c.flags) })},
 		{name: "setfacl", weight: 10, draw: func(g *generator, c *call) {
-			c.path, c.text, c.value = g.existing(0), pick(g, accessACL, accessACL, defaultACL), g.acl()
+			c.path, c.text, c.value = g.existing(0), g.pick(accessACL, accessACL, defaultACL), g.acl()
 		}, do: set},
 		{name: "setxattr", weight: 6, draw: func(g *generator, c *call) {
-			c.path, c.text = g.existing(0), pick(g, "user.a", "user.b", "trusted.a", capabilityAttribute)
-			c.value, c.flags = capabilityValue(byte(g.IntN(256))), pick(g, 0, 0, unix.XATTR_CREATE, unix.XATTR_REPLACE)
+			c.path, c.text = g.existing(0), g.pick("user.a", "user.b", "trusted.a", capabilityAttribute)
+			c.value, c.flags = capabilityValue(byte(g.IntN(256))), g.pick(0, 0, unix.XATTR_CREATE, unix.XATTR_REPLACE)
 		}, do: set},
 		{name: "removexattr", weight: 4, draw: attribute, do: onPath(func(p string, c *call) error { return unix.Removexattr(p, c.text) })},
 		{name: "getxattr", weight: 4, draw: attribute, do: func(s *side, c *call) result {
@@ -344,7 +344,7 @@ func fileCalls() []*callKind {
 		{name: "close", weight: 16, do: func(s *side, c *call) result { return status(s.close(c.slot)) }},
 		{name: "pwritev2", weight: 55, draw: func(g *generator, c *call) {
 			g.span(c)
-			c.flags = g.sometimes(pick(g, unix.RWF_DSYNC, unix.RWF_SYNC), 15)
+			c.flags = g.sometimes(g.pick(unix.RWF_DSYNC, unix.RWF_SYNC), 15)
 		}, do: func(s *side, c *call) result {
 			return transfer(s, c, func(fd int, b []byte, off int64) result {
 				c.fill(b)
@@ -367,7 +367,7 @@ func fileCalls() []*callKind {
 		{name: "fallocate", weight: 14, draw: func(g *generator, c *call) {
 			const keep, zero = unix.FALLOC_FL_KEEP_SIZE, unix.FALLOC_FL_ZERO_RANGE
 			g.span(c)
-			c.flags = pick(g, 0, keep, unix.FALLOC_FL_PUNCH_HOLE|keep, unix.FALLOC_FL_PUNCH_HOLE|keep, zero, zero|keep)
+			c.flags = g.pick(0, keep, unix.FALLOC_FL_PUNCH_HOLE|keep, unix.FALLOC_FL_PUNCH_HOLE|keep, zero, zero|keep)
 		}, do: onFD(func(fd int, c *call) error { return unix.Fallocate(fd, uint32(c.flags), int64(c.off), int64(c.size)) })},
 		{name: "fsync", weight: 3, do: onFD(func(fd int, _ *call) error { return unix.Fsync(fd) })},
 		{name: "SEEK_END", weight: 3, do: func(s *side, c *call) result { return outcome(unix.Seek(s.files[c.slot].fd, 0, unix.SEEK_END)) }},

@@ -86,7 +86,7 @@ const refreshTimeout = time.Second
 const awayPoll = 100 * time.Millisecond
 
 // orLastKnown returns the result of ask, or the last known value if no master answers.
-func orLastKnown[T any](ctx context.Context, s *Server, last *atomic.Pointer[T], ask func(context.Context) (T, error)) (T, error) {
+func (s *Server) orLastKnown[T any](ctx context.Context, last *atomic.Pointer[T], ask func(context.Context) (T, error)) (T, error) {
 	type answer struct {
 		v   T
 		err error

@@ -177,7 +177,8 @@ func threadsStopped(pid int) error {
 		if err != nil {
 			return err
 		}
-		if state := b[bytes.LastIndexByte(b, ')')+2]; state != 'T' {
+		_, fields, _ := bytes.CutLast(b, []byte(") "))
+		if state := fields[0]; state != 'T' {
 			return fmt.Errorf("%s: state %c", name, state)
 		}
 	}

@@ -83,7 +83,8 @@ func states(pid int) (letters []byte, parent int) {
 	stats, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
 	for _, name := range stats {
 		if b, err := os.ReadFile(name); err == nil && len(b) > 0 {
-			fields := bytes.Fields(b[bytes.LastIndexByte(b, ')')+1:])
+			_, afterName, _ := bytes.CutLast(b, []byte(")"))
+			fields := bytes.Fields(afterName)
 			letters = append(letters, fields[0][0])
 			parent, _ = strconv.Atoi(string(fields[1]))
 		}

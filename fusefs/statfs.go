@@ -53,7 +53,7 @@ func (s *Server) statfs(ctx context.Context, r *fuse.StatfsRequest) error {
 		ctx, cancel = context.WithTimeout(ctx, statfsTimeout)
 		defer cancel()
 	}
-	u, err := orLastKnown(ctx, s, last, func(ctx context.Context) (usage, error) { return s.usageAt(ctx, who, inode) })
+	u, err := s.orLastKnown(ctx, last, func(ctx context.Context) (usage, error) { return s.usageAt(ctx, who, inode) })
 	if deadline, ok := ctx.Deadline(); err != nil && ok && !time.Now().Before(deadline) {
 		u, err = *last.Load(), nil
 	}
