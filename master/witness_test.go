@@ -4,6 +4,8 @@ import (
 	"io"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/intents"
@@ -98,6 +100,48 @@ func TestLeaderRefusesIntents(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSingleMasterTakesOnlyChanges(t *testing.T) {
+	inWitnessBubble(t, func(t *testing.T, w *witnessWorld) {
+		r := w.creation()
+		r.Contents = []*dfsv1.NewContent{{Inode: w.file, Data: make([]byte, 5000), Created: 1, Home: w.right}}
+		reply, err := w.client.Witness(w.ctx(), r)
+		wantErr(t, "the intents", err, nil)
+		if voters := reply.GetVoters(); len(voters) != 1 || voters[0].GetMaster() != reply.GetMaster() || !reply.GetNoContents() {
+			t.Errorf("the reply is %v, want the master as the only voter, and no contents", reply)
+		}
+		if list := w.m.intents.Of(w.holder); len(list) != 1 || list[0].Inode != 0 {
+			t.Errorf("the log has %d intents, want only that of the changes", len(list))
+		}
+	})
+}
+
+// A client of release 0.8.0 sends a single master its intents through ChangeNames. It waits for its
+// commits after ErrInvalid, and the changes must then apply.
+func TestIntentsInChangeNamesAreRefused(t *testing.T) {
+	inWitnessBubble(t, func(t *testing.T, w *witnessWorld) {
+		r := w.creation()
+		old := &dfsv1.ChangeNamesRequest{Header: &dfsv1.MutationHeader{Session: w.session}, Intents: true, Rights: r.GetRights(), Changes: r.GetChanges()}
+		wantErr(t, "the intents", second(w.client.ChangeNames(w.ctx(), old)), dfserr.ErrInvalid)
+		wantErr(t, "the file before the commit", second(w.l.Inode(dfs.InodeID(w.file))), dfserr.ErrStaleInode)
+		w.commitCreation()
+		wantErr(t, "the file after the commit", second(w.l.Inode(dfs.InodeID(w.file))), nil)
+	})
+}
+
+// A single master of release 0.8.0 has stored the request itself as the intent.
+func TestUnwitnessedIntentsAreCommitted(t *testing.T) {
+	inWitnessBubble(t, func(t *testing.T, w *witnessWorld) {
+		r := w.creation()
+		data, err := proto.Marshal(&dfsv1.ChangeNamesRequest{
+			Header: &dfsv1.MutationHeader{Session: w.session}, Intents: true, Rights: r.GetRights(), Changes: r.GetChanges(),
+		})
+		wantErr(t, "encode", err, nil)
+		wantErr(t, "add", w.m.intents.Add(nil, intents.Intent{Session: w.holder, Number: 1, Data: data}), nil)
+		wantErr(t, "commit the intents", w.l.meta.CommitAllIntents(w.ctx()), nil)
+		wantErr(t, "the file", second(w.l.Inode(dfs.InodeID(w.file))), nil)
+	})
 }
 
 // A new voter lacks the present intents, and could lead without them.

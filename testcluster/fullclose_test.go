@@ -13,13 +13,11 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/internal/vfs/vfstest"
 	"dfs/master"
 	"dfs/master/intents"
-	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // These tests fill disks faster than any estimate of free space can follow. A file whose close
@@ -169,9 +167,7 @@ func TestMasterDiskFillsAfterClose(t *testing.T) {
 	}
 }
 
-// TestFileDataInIntentsOfEarlierReleases checks both sides of an upgrade. The master refuses the
-// file data that an old client offers, with an error after which that client waits for the
-// replicas. It still applies the file data that an old master has stored.
+// The master still applies the file data that a master of an earlier release has stored as intents.
 func TestFileDataInIntentsOfEarlierReleases(t *testing.T) {
 	withHome(t, time.Minute, func(w *homeCluster) {
 		f, other, want := w.file(w.home, "f"), w.file(w.home, "other"), pattern(20_000, 3)
@@ -185,18 +181,6 @@ func TestFileDataInIntentsOfEarlierReleases(t *testing.T) {
 		stored, err := vfs.ReadFile(disk, "intents", dfs.MiB)
 		w.must(err)
 		session := binary.LittleEndian.Uint64(stored[8:])
-
-		pool := rpc.NewPool(w.cl.network(ClientHost(9)), rpc.PoolOptions{})
-		defer pool.Close()
-		conn, err := pool.Get(w.cl.Masters()[0])
-		w.must(err)
-		_, err = dfsv1.NewMasterClient(conn).ChangeNames(w.ctx, &dfsv1.ChangeNamesRequest{
-			Header: &dfsv1.MutationHeader{Session: session}, Intents: true,
-			Contents: []*dfsv1.FileContent{{Inode: uint64(f.Inode()), Data: want}},
-		})
-		if !errors.Is(err, dfserr.ErrUnsupported) {
-			w.t.Errorf("an old client offers file data and gets %v", err)
-		}
 
 		w.must(w.cl.KillMaster(w.ctx))
 		log, err := intents.Open(disk, "intents")

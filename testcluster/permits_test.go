@@ -303,7 +303,7 @@ func TestBytesStayOutOfLogs(t *testing.T) {
 				Write: &dfsv1.WriteInlineRequest{Inode: numbers.GetReserved() + i, Data: []byte("the patient has")}, // into a file that is not there
 			}})
 		}
-		_, err = ws1.master.ChangeNames(ctx, &dfsv1.ChangeNamesRequest{Header: &dfsv1.MutationHeader{Session: ws1.session}, Intents: true, Rights: rights, Changes: changes})
+		_, err = ws1.master.Witness(ctx, &dfsv1.WitnessRequest{Session: ws1.session, Rights: rights, Changes: changes})
 		ws1.must(err)
 		time.Sleep(5 * time.Second)
 		if n := log.count("failed and are lost"); n != 1 || !log.has("changes=3") || !log.has("first=write") {

@@ -180,7 +180,7 @@ type Conn struct {
 	busy        chan struct{}                    // signals that the cache is about to be used
 	asksNames   atomic.Bool                      // the leader sends ForgetName before a directory loses its name
 	unwitnessed atomic.Int64                     // see WitnessFailures
-	witnesses   atomic.Bool                      // the masters take intents through Witness
+	witnesses   atomic.Bool                      // see Witnesses
 	speculates  atomic.Bool                      // the leader knows speculative requests
 	idle        atomic.Bool                      // the next keep-alive message may be seconds away
 	silentSince atomic.Pointer[boottime.Instant] // since when a keep-alive reply is outstanding; nil if none is

@@ -24,10 +24,11 @@ type voters struct {
 	all    []*dfsv1.Voter
 }
 
-// Witnesses reports whether the cluster has several masters, which take intents through Witness.
+// Witnesses reports whether the cluster has several masters that take this client's intents. Only
+// they take the contents of files too.
 func (m *Conn) Witnesses() bool { return m.witnesses.Load() }
 
-// WitnessFailures returns how many calls of Witness have failed.
+// WitnessFailures returns how many calls of Witness have failed while Witnesses was true.
 func (m *Conn) WitnessFailures() int64 { return m.unwitnessed.Load() }
 
 // Witness sends intents to all voters at once, and returns the leader's reply if each has logged
@@ -35,7 +36,7 @@ func (m *Conn) WitnessFailures() int64 { return m.unwitnessed.Load() }
 // late if a follower is slow, and keeps waiting. It makes only one attempt.
 func (m *Conn) Witness(ctx context.Context, req *dfsv1.WitnessRequest, late func()) (_ *dfsv1.WitnessReply, err error) {
 	defer func() {
-		if err != nil {
+		if err != nil && m.Witnesses() {
 			m.unwitnessed.Add(1)
 		}
 	}()

@@ -2,14 +2,12 @@ package pending
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"dfs/client/masters"
-	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -26,11 +24,10 @@ const (
 
 // intents tracks the changes that the masters have logged.
 type intents struct {
-	logged        uint64            // changes up to this seq are logged, committed or void
-	sent          uint64            // changes up to this seq may be logged
-	round         *round            // nil if none is in flight
-	contents      []*WitnessedClose // wait for the next round
-	unsupportedIn *masters.Session  // a session whose masters take no intents, because they are older
+	logged   uint64            // changes up to this seq are logged, committed or void
+	sent     uint64            // changes up to this seq may be logged
+	round    *round            // nil if none is in flight
+	contents []*WitnessedClose // wait for the next round
 
 	pause           time.Duration // the latest one; 0 after a good round
 	warned          bool          // of a long series of pauses
@@ -48,7 +45,6 @@ type round struct {
 	after, upTo uint64 // the numbers of the change that precedes it, and of its last
 	names       *dfsv1.ChangeNamesRequest
 	contents    []*WitnessedClose
-	witnessed   bool // it goes to all voters, and not to a single master
 
 	late   bool // a voter is late, so the closes also hurry their commits
 	failed bool // it has failed, or a commit was faster
@@ -98,7 +94,7 @@ func (q *changeQueue) awaitRounds(ctx context.Context, seq uint64, safe func() b
 
 // failLocked makes the closes give up a round, and pauses further ones.
 func (q *changeQueue) failLocked(r *round) {
-	if in := &q.intents; !r.failed && r.witnessed {
+	if in := &q.intents; !r.failed {
 		in.pause = min(max(2*in.pause, firstPause), longestPause)
 		in.pausedUntil = time.Now().Add(in.pause)
 	}
@@ -115,13 +111,13 @@ func (q *changeQueue) mayBeClosed(ch *change) bool {
 }
 
 // beginRoundLocked starts a round with the changes that are neither committed nor logged, as many
-// as fit. It returns nil if the masters take no intents, or if the round would not reach seq.
+// as fit. It returns nil if the client has no session, or if the round would not reach seq.
 func (q *changeQueue) beginRoundLocked(seq uint64) *round {
 	in, s := &q.intents, q.cfg.Masters.Session()
-	r := &round{names: &dfsv1.ChangeNamesRequest{Intents: true}, witnessed: q.cfg.Masters.Witnesses()}
-	if s == nil || in.unsupportedIn == s && !r.witnessed {
+	if s == nil {
 		return nil
 	}
+	r := &round{names: &dfsv1.ChangeNamesRequest{}}
 	bytes := 0
 	for _, ch := range slices.Concat(q.committing, q.unsent) {
 		if ch.seq > in.logged && !ch.void {
@@ -137,9 +133,7 @@ func (q *changeQueue) beginRoundLocked(seq uint64) *round {
 	if max(r.upTo, q.doneSeq, in.logged) < seq {
 		return nil
 	}
-	if r.witnessed {
-		q.takeContentsLocked(r, bytes)
-	}
+	q.takeContentsLocked(r, bytes)
 	if len(r.names.GetChanges())+len(r.contents) == 0 && r.upTo <= in.logged {
 		return nil
 	}
@@ -150,17 +144,7 @@ func (q *changeQueue) beginRoundLocked(seq uint64) *round {
 
 // runRound sends a round, and records its outcome.
 func (q *changeQueue) runRound(s *masters.Session, r *round) {
-	var reply *dfsv1.WitnessReply
-	var err error
-	if r.witnessed {
-		reply, err = q.witness(s, r)
-	} else {
-		r.names.Header = &dfsv1.MutationHeader{Session: s.ID}
-		err = q.cfg.Masters.NoBarrier().Once(q.cfg.Tasks.Life, func(ctx context.Context, m dfsv1.MasterClient) error {
-			_, err := m.ChangeNames(ctx, r.names)
-			return err
-		})
-	}
+	reply, err := q.witness(s, r)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	in := &q.intents
@@ -172,12 +156,9 @@ func (q *changeQueue) runRound(s *masters.Session, r *round) {
 		in.noContentsUntil = time.Now().Add(longestPause)
 	}
 	if err != nil {
-		if r.witnessed && in.pause == longestPause && !in.warned {
+		if q.cfg.Masters.Witnesses() && in.pause == longestPause && !in.warned {
 			q.cfg.Logger.Warn("closes of small files are slow, because not all masters log them; see 'dfs admin masters'", "error", err)
 			in.warned = true
-		}
-		if !r.witnessed && errors.Is(err, dfserr.ErrInvalid) {
-			in.unsupportedIn = s
 		}
 		q.failLocked(r)
 		return

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/claim"
 	"dfs/internal/dfs"
@@ -21,10 +20,10 @@ import (
 )
 
 // Intents (docs/design/intents.md). A session commits its write-back changes within
-// milliseconds (dir_delegation.go). Before a file's close returns, the session logs them here as
+// milliseconds (dir_delegation.go). Before a file's close returns, the session logs them as
 // intents, which needs no Raft commit. The leader commits the intents itself before the session
 // ends or loses a directory delegation that they need. The state machine uses their numbers to
-// apply each change only once. With several masters, every voter logs them (witness.go).
+// apply each change only once. Every voter logs them (witness.go).
 
 const (
 	// IntentsFile is in the data directory.
@@ -38,45 +37,6 @@ const (
 	// commitsAtOnce is how many commands for intents may wait for Raft, so that they share syncs.
 	commitsAtOnce = 64
 )
-
-// LogIntents logs the changes that a session is about to commit, if they would be accepted now.
-func (s *Service) LogIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*dfsv1.ChangeNamesReply, error) {
-	session := dfs.SessionID(r.GetHeader().GetSession())
-	if err := checkChanges(r); err != nil {
-		return nil, err
-	}
-	if err := s.CheckSpace(); err != nil {
-		return nil, err
-	}
-	if len(r.GetContents()) > 0 {
-		// Clients of earlier releases offer the data of files that need a chunk. The master cannot
-		// guarantee that a chunkserver will have space for it. After this error the client waits
-		// for the replicas; after ErrInvalid it would send no intents at all.
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "the master does not log intents with data for chunks")
-	}
-	number, err := lastNumber(r.GetChanges())
-	if err != nil {
-		return nil, err
-	}
-	check := func() error {
-		if s.MultiMaster.Load() { // the client then waits for the commit
-			return dfserr.Errorf(dfserr.ErrInvalid, "intents are not supported with several masters")
-		}
-		return s.checkIntents(session, r.GetRights())
-	}
-	var list []intents.Intent
-	if number > 0 {
-		b, err := proto.Marshal(r)
-		if err != nil {
-			return nil, dfserr.Errorf(dfserr.ErrInvalid, "intents: %v", err)
-		}
-		list = append(list, intents.Intent{Session: session, Number: number, Data: b})
-	}
-	if err := s.intents.Add(check, list...); err != nil {
-		return nil, err
-	}
-	return &dfsv1.ChangeNamesReply{}, nil
-}
 
 // lastNumber returns the number of the last change, or ErrInvalid unless the numbers ascend.
 func lastNumber(changes []*dfsv1.NameChange) (number uint64, _ error) {
@@ -320,7 +280,7 @@ func (s *Service) commitOverdue(ctx context.Context, session dfs.SessionID) erro
 }
 
 // EndIntents commits the pending intents, because a master that is about to get a vote has not
-// logged them. From now on the leader accepts only intents that all voters get.
+// logged them. From now on the leader counts as one of several masters.
 func (s *Service) EndIntents(ctx context.Context) error {
 	s.MultiMaster.Store(true)
 	return s.CommitAllIntents(ctx)

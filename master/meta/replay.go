@@ -29,7 +29,7 @@ const replayBytes = 512 * dfs.KiB
 // by number, and how many of them it replaces. The request may be empty.
 func (s *Service) nextChanges(ctx context.Context, list []intents.Intent) (r *dfsv1.ChangeNamesRequest, used int, err error) {
 	r = &dfsv1.ChangeNamesRequest{Intents: true}
-	if first := list[0]; !first.Witnessed { // a single master has checked it
+	if first := list[0]; !first.Witnessed { // a single master of release 0.8.0 or earlier has checked it
 		if err := proto.Unmarshal(first.Data, r); err != nil {
 			return nil, 0, dfserr.Errorf(dfserr.ErrCorrupt, "intents of session %d: %v", first.Session, err)
 		}

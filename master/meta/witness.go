@@ -18,9 +18,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// With several masters, a client sends its intents to every voter (docs/design/intents.md). This
-// file logs them, and drops those that are done. A follower's state may lag, so it checks only what
-// cannot change. The leader that commits an intent checks the rest (replay.go).
+// A client sends its intents to every voter (docs/design/intents.md), and a single master is the
+// only one. This file logs them, and drops those that are done. A follower's state may lag, so it
+// checks only what cannot change. The leader that commits an intent checks the rest (replay.go).
 
 // maxContents bounds the files of one request.
 const maxContents = 256
@@ -45,7 +45,7 @@ func (s *Service) Witness(ctx context.Context, r *dfsv1.WitnessRequest, voters f
 		return nil, err
 	}
 	reply, session := &dfsv1.WitnessReply{}, dfs.SessionID(r.GetSession())
-	if len(r.GetContents()) > 0 && (s.SeedBytes() >= maxSeedBytes || s.refusingContents.Load() > 0 || slices.ContainsFunc(r.GetContents(), s.comesLate)) {
+	if len(r.GetContents()) > 0 && (s.SeedBytes() >= maxSeedBytes || s.refusesContents(voters()) || slices.ContainsFunc(r.GetContents(), s.comesLate)) {
 		reply.NoContents, list = true, slices.DeleteFunc(list, func(in intents.Intent) bool { return in.Inode != 0 })
 	}
 	if err := s.authz.Authorize(ctx, changeNamesOf(r)); err != nil {
@@ -55,14 +55,23 @@ func (s *Service) Witness(ctx context.Context, r *dfsv1.WitnessRequest, voters f
 		return nil, dfserr.Errorf(dfserr.ErrPermission, "a change of session %d", session)
 	}
 	return reply, s.intents.Add(func() error {
-		if reply.Voters = voters(); s.Level < fsm.LevelWitnesses || s.Promoting.Load() || len(reply.GetVoters()) < 2 {
+		// This comes before the voters are listed, or a promotion could end in between. A later one
+		// waits for the log, and then commits these intents.
+		if s.Promoting.Load() {
 			return dfserr.Errorf(dfserr.ErrBusy, "the masters take no intents at the moment")
 		}
-		if len(r.GetContents()) > 0 && !reply.GetNoContents() && s.refusingContents.Load() > 0 {
+		reply.Voters = voters()
+		if len(r.GetContents()) > 0 && !reply.GetNoContents() && s.refusesContents(reply.GetVoters()) {
 			return dfserr.Errorf(dfserr.ErrBusy, "the leader has just begun to refuse contents")
 		}
 		return s.checkIntents(session, r.GetRights())
 	}, list...)
+}
+
+// refusesContents reports whether the leader takes only changes as intents. A single master always
+// does, because it would have the only copy of the bytes.
+func (s *Service) refusesContents(voters []*dfsv1.Voter) bool {
+	return len(voters) < 2 || s.refusingContents.Load() > 0
 }
 
 // RefuseContents makes the closes of small files wait for their replicas, until the caller calls

@@ -137,7 +137,7 @@ type MasterClient interface {
 	Batch(ctx context.Context, in *BatchRequest, opts ...grpc.CallOption) (*BatchReply, error)
 	// ChangeNames commits the write-back changes that a session has made locally in directories delegated to it.
 	ChangeNames(ctx context.Context, in *ChangeNamesRequest, opts ...grpc.CallOption) (*ChangeNamesReply, error)
-	// Witness logs intents on one of several masters, which need not lead. It needs apply level 26.
+	// Witness logs intents on a master, which need not lead. A single master of release 0.8.0 refuses them.
 	Witness(ctx context.Context, in *WitnessRequest, opts ...grpc.CallOption) (*WitnessReply, error)
 	// StoreContent commits the bytes of a new small file, unless the file has got them otherwise. It is idempotent.
 	StoreContent(ctx context.Context, in *StoreContentRequest, opts ...grpc.CallOption) (*StoreContentReply, error)
@@ -1122,7 +1122,7 @@ type MasterServer interface {
 	Batch(context.Context, *BatchRequest) (*BatchReply, error)
 	// ChangeNames commits the write-back changes that a session has made locally in directories delegated to it.
 	ChangeNames(context.Context, *ChangeNamesRequest) (*ChangeNamesReply, error)
-	// Witness logs intents on one of several masters, which need not lead. It needs apply level 26.
+	// Witness logs intents on a master, which need not lead. A single master of release 0.8.0 refuses them.
 	Witness(context.Context, *WitnessRequest) (*WitnessReply, error)
 	// StoreContent commits the bytes of a new small file, unless the file has got them otherwise. It is idempotent.
 	StoreContent(context.Context, *StoreContentRequest) (*StoreContentReply, error)
