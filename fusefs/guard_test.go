@@ -52,6 +52,10 @@ func (s *stuck) Lookup(ctx context.Context, _ client.Caller, _ dfs.InodeID, name
 	return fusefs.Attr{}, dfserr.ErrNotExist
 }
 
+func (s *stuck) LookupName(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte) (fusefs.Attr, error) {
+	return s.Lookup(ctx, who, parent, name)
+}
+
 func (s *stuck) Make(ctx context.Context, _ client.Caller, _ dfs.InodeID, name []byte, _ client.NewNode) (fusefs.Attr, error) {
 	_, repeated := s.seen.LoadOrStore(string(name), true)
 	if strings.HasPrefix(string(name), "notify") {
@@ -79,7 +83,8 @@ func states(pid int) (letters []byte, parent int) {
 	stats, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
 	for _, name := range stats {
 		if b, err := os.ReadFile(name); err == nil && len(b) > 0 {
-			fields := bytes.Fields(b[bytes.LastIndexByte(b, ')')+1:])
+			_, afterName, _ := bytes.CutLast(b, []byte(")"))
+			fields := bytes.Fields(afterName)
 			letters = append(letters, fields[0][0])
 			parent, _ = strconv.Atoi(string(fields[1]))
 		}

@@ -175,7 +175,7 @@ type Conn struct {
 	opening     chan struct{}                    // held while a session is being opened
 	busy        chan struct{}                    // signals that the cache is about to be used
 	unwitnessed atomic.Int64                     // see WitnessFailures
-	witnesses   atomic.Bool                      // the masters take intents through Witness
+	witnesses   atomic.Bool                      // see Witnesses
 	idle        atomic.Bool                      // the next keep-alive message may be seconds away
 	silentSince atomic.Pointer[boottime.Instant] // since when a keep-alive reply is outstanding; nil if none is
 
