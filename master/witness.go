@@ -100,15 +100,9 @@ func (s clusterService) CollectIntents(r *dfsv1.CollectIntentsRequest, stream gr
 // collectIntents adds the other voters' intents to those of a new leader. Its own are complete
 // unless it has lost power, which it cannot always tell.
 func (m *Master) collectIntents(ctx context.Context) error {
-	v, err := m.fsm.View()
-	if err != nil {
-		return err
-	}
-	level, err := v.Level()
-	v.Close()
 	others := slices.DeleteFunc(m.group.Voters(), func(v *dfsv1.Voter) bool { return v.GetMaster() == m.dir.Identity.Node })
-	if err != nil || level < fsm.LevelWitnesses || len(others) == 0 {
-		return err
+	if len(others) == 0 {
+		return nil
 	}
 	asking, cancel := context.WithTimeout(ctx, collectTimeout)
 	defer cancel()

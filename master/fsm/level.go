@@ -68,9 +68,9 @@ const (
 	levelAdoptionKeepsLag = 23
 	// levelPowerFailures marks the files that may have unsynced writes, and accepts their loss.
 	levelPowerFailures = 24
-	// LevelWitnesses makes ContentCommand finalize the tail. It also keeps out masters that would
+	// levelWitnesses makes ContentCommand finalize the tail. It also keeps out masters that would
 	// lead without the intents that the voters have witnessed.
-	LevelWitnesses = 26
+	levelWitnesses = 26
 	// levelAccessTimes stores the times of reads apart from the inodes.
 	levelAccessTimes = 27
 	// LevelKeptForUnheard added KeepOrphansCommand, which no older log contains.
@@ -92,7 +92,7 @@ const (
 
 // Floor is the lowest apply level at which a cluster serves: that of release 0.8.0. Only stored
 // states and logs have a lower one.
-const Floor = 29
+const Floor = dfs.LevelFloor
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
 const maxDepth = 1000
@@ -185,7 +185,7 @@ func rulesOf(level uint32) rules {
 	r.codeOwnerless = level >= levelLosses
 	r.marksRevoked = level >= levelLosses
 	r.expiry = level >= levelExpiry
-	r.finalContent = level >= LevelWitnesses
+	r.finalContent = level >= levelWitnesses
 	r.accessTimes = level >= levelAccessTimes
 	r.marksHuge = level >= levelHugeSums
 	r.keepsSettings = level >= levelKeptSettings

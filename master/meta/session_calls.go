@@ -191,7 +191,7 @@ func (s *Service) renewSession(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRe
 			TtlMs: s.sessionTTL.Milliseconds(), RenewSlowly: sessions > dfs.ManySessions,
 			Number: req.GetNumber(), Refused: refused, Revoked: s.existing(refused), TimeNs: s.Now().UnixNano(), AsksNames: true,
 			PowerFailedAt: s.replicas.PowerFailedAt(), Speculates: true,
-			Witnesses: s.Level >= fsm.LevelWitnesses && s.MultiMaster.Load() && !pki.PeerOf(stream.Context()).IsLocal(),
+			Witnesses: s.MultiMaster.Load() && !pki.PeerOf(stream.Context()).IsLocal(),
 		}
 		if now := s.MasterAddrs(); !slices.Equal(now, masters) {
 			reply.Masters, masters = now, now

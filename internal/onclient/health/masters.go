@@ -126,12 +126,6 @@ func MasterLog(addr, text string) Step {
 	return orLocal(addr, Step{text, "journalctl -u dfs-master -n 50"}, text)
 }
 
-const onlyKnownHint = ": upgrade dfs on those machines, and restart the programs"
-
-func onlyKnown(m client.MasterInfo, who string) string {
-	return fmt.Sprintf("programs of an earlier release know only master %s %s, and block while another master is the leader (%s)", m.Name, m.Addr, who)
-}
-
 // The ages at which a backup counts as old. oldOwnBackup applies if the master makes the backups
 // itself, and is twice their interval.
 const (
