@@ -15,7 +15,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/client"
-	"dfs/client/files"
 	"dfs/client/saved"
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
@@ -92,7 +91,11 @@ func (d *description) clientTables() {
 	for _, r := range d.state.Table(statefile.LostFiles).Records() {
 		d.add("closed file %d is lost: %v", r.Key(), dfserr.Errno(saved.Error(r.Get(0), 0)))
 	}
-	d.add("the client has handles of %v", slices.Sorted(slices.Values(files.SavedInodes(d.state))))
+	var inodes []uint64
+	for _, r := range d.state.Table(statefile.ClientHandles).Records() {
+		inodes = append(inodes, r.Get(0))
+	}
+	d.add("the client has handles of %v", slices.Sorted(slices.Values(inodes)))
 }
 
 func (d *description) handles(t *testing.T) {

@@ -714,7 +714,7 @@ func (m *Master) openIntents() error {
 	m.witnessed = make(chan struct{}, 1)
 	disk, err := m.logFS()
 	if err == nil {
-		m.intents, err = intents.Open(disk, meta.IntentsFile)
+		m.intents, err = intents.Open(disk, intents.File)
 	}
 	return err
 }

@@ -10,7 +10,6 @@ import (
 
 	"dfs/chunkserver"
 	"dfs/client"
-	"dfs/client/chunkio"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
@@ -154,7 +153,7 @@ func TestWriteWindowStaysSmall(t *testing.T) {
 				}
 				cl.setLink(ClientHost(0), tc.rate, tc.roundTrip)
 				f := createLarge(ctx, t, c, "/f", 1)
-				if got, want := cl.mostAhead(t, f.Buffered(), size, tc.roundTrip), int64(chunkio.WindowBytes+dfs.FrameSize); got > want {
+				if got, want := cl.mostAhead(t, f.Buffered(), size, tc.roundTrip), int64(dfs.WriterWindowBytes+dfs.FrameSize); got > want {
 					t.Errorf("the writer was %d bytes ahead, want at most %d", got, want)
 				}
 				check(t, f.Close())
@@ -247,7 +246,7 @@ func TestChunkserverFailsUnderWideWrite(t *testing.T) {
 					if off != failAt {
 						return
 					}
-					if unsent := off - cl.sent(host); unsent <= chunkio.WindowBytes+dfs.FrameSize {
+					if unsent := off - cl.sent(host); unsent <= dfs.WriterWindowBytes+dfs.FrameSize {
 						t.Errorf("the window is not wide: %d bytes wait for the link", unsent)
 					}
 					check(t, fail(cl, ctx, 1))

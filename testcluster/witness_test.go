@@ -22,7 +22,7 @@ import (
 	"dfs/internal/suite"
 	"dfs/internal/vfs/vfstest"
 	"dfs/master"
-	"dfs/master/meta"
+	"dfs/master/intents"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -101,7 +101,7 @@ func (w *witnessCluster) cutPower(i int) {
 	w.t.Helper()
 	w.cl.killMaster(i)
 	disk, _ := w.logs.Load(w.cl.masterDir(i))
-	w.must(disk.(*vfstest.Mem).Remove(meta.IntentsFile))
+	w.must(disk.(*vfstest.Mem).Remove(intents.File))
 	w.must(w.cl.startMaster(w.ctx, i))
 }
 

@@ -161,7 +161,7 @@ type Config struct {
 }
 
 // WindowBytes bounds the payload that one Writer has outstanding, except on a wide stream.
-const WindowBytes = 8 * dfs.MiB
+const WindowBytes = dfs.WriterWindowBytes
 
 // windowRequests bounds the requests that one Writer has outstanding, counted from the oldest one.
 const windowRequests = dfs.WriterWindow / 2

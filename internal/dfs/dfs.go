@@ -96,6 +96,8 @@ const (
 	// FrameSize is the largest payload of one data frame on the wire and of one record in a replica
 	// log.
 	FrameSize = 1 * MiB
+	// WriterWindowBytes bounds the payload that a writer has outstanding on an ordinary stream.
+	WriterWindowBytes = 8 * MiB
 	// PrefetchSize is the longest range that a scan asks one chunkserver to cache.
 	PrefetchSize = 16 * MiB
 	// WriteStep is how far a writer near a quota may get ahead of the file's recorded length. It is

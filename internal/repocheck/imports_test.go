@@ -151,6 +151,8 @@ func mayImport() map[string][]string {
 		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/access", "master/internal/rebuild", "master/internal/releases", "master/internal/schema", "master/internal/flaw", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
+		"gateway/gatewaytest": {"gateway/frontend", "gateway/s3/objects", "client"},
+
 		"chunkserver/store": {"internal/lru", "internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter"},
 		"chunkserver/scrub": {"chunkserver/store", "internal/async", "internal/dfs", "internal/dfserr"},
 		"chunkserver":       {"chunkserver/…", "proto/…", "internal/…"},

@@ -70,6 +70,9 @@ type Log struct {
 	frozen map[dfs.SessionID]int      // guarded by mu: sessions that may not add intents at present
 }
 
+// File is the name of the log in a master's data directory.
+const File = "intents"
+
 // Open loads the intents from a file, which it creates if necessary. It stops reading at the first
 // record that is torn or was lost in a power failure.
 func Open(fsys vfs.FS, name string) (*Log, error) {

@@ -26,8 +26,6 @@ import (
 // apply each change only once. Every voter logs them (witness.go).
 
 const (
-	// IntentsFile is in the data directory.
-	IntentsFile = "intents"
 	// intentsTimeout is the age at which the leader commits intents even though their session is
 	// alive. A power loss drops younger ones.
 	intentsTimeout = 500 * time.Millisecond
