@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"dfs/chunkserver/internal/fragments"
-	"dfs/chunkserver/scrub"
+	"dfs/chunkserver/internal/scrub"
 	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
 	"dfs/internal/meter"

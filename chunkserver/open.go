@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"dfs/chunkserver/internal/fragments"
-	"dfs/chunkserver/scrub"
+	"dfs/chunkserver/internal/scrub"
 	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"

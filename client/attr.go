@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"dfs/client/metacache"
+	"dfs/client/internal/metacache"
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	dfsv1 "dfs/proto/dfs/v1"

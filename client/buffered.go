@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"dfs/client/files"
+	"dfs/client/internal/files"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )

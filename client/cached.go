@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"dfs/client/metacache"
+	"dfs/client/internal/metacache"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"

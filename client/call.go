@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"dfs/client/masters"
+	"dfs/client/internal/masters"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"dfs/client/files"
+	"dfs/client/internal/files"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"dfs/client/masters"
+	"dfs/client/internal/masters"
 	"dfs/internal/dfserr"
 )
 

@@ -1,7 +1,7 @@
 package client
 
 import (
-	"dfs/client/metacache"
+	"dfs/client/internal/metacache"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )

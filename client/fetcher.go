@@ -3,8 +3,8 @@ package client
 import (
 	"io"
 
-	"dfs/client/files"
-	"dfs/client/metacache"
+	"dfs/client/internal/files"
+	"dfs/client/internal/metacache"
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 )

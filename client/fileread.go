@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"dfs/client/files"
+	"dfs/client/internal/files"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"

@@ -7,7 +7,7 @@ import (
 	"io"
 	"math"
 
-	"dfs/client/masters"
+	"dfs/client/internal/masters"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )

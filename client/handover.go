@@ -9,13 +9,13 @@ import (
 	"os"
 	"slices"
 
-	"dfs/client/files"
-	"dfs/client/masters"
-	"dfs/client/metacache"
-	"dfs/client/saved"
+	"dfs/client/internal/files"
+	"dfs/client/internal/masters"
+	"dfs/client/internal/metacache"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/statefile"
+	"dfs/internal/statefile/saved"
 )
 
 // A mount outlives its process (docs/design/locks.md). Its client keeps records in a state file,

@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"time"
 
-	"dfs/client/masters"
+	"dfs/client/internal/masters"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

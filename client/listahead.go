@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"dfs/client/ahead"
-	"dfs/client/masters"
+	"dfs/client/internal/ahead"
+	"dfs/client/internal/masters"
 	"dfs/internal/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )

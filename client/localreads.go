@@ -1,6 +1,6 @@
 package client
 
-import "dfs/client/chunkio"
+import "dfs/client/internal/chunkio"
 
 // LocalReads counts the reads that went directly to replica logs on this host, bypassing the
 // network.

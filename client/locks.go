@@ -5,7 +5,7 @@ import (
 	"context"
 	"os"
 
-	"dfs/client/masters"
+	"dfs/client/internal/masters"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"

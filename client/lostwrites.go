@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"dfs/client/files"
-	"dfs/client/metacache"
+	"dfs/client/internal/files"
+	"dfs/client/internal/metacache"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"

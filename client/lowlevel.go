@@ -5,8 +5,8 @@ import (
 	"context"
 	"time"
 
-	"dfs/client/masters"
-	"dfs/client/metacache"
+	"dfs/client/internal/masters"
+	"dfs/client/internal/metacache"
 	"dfs/internal/dfs"
 )
 

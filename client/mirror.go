@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"dfs/client/masters"
+	"dfs/client/internal/masters"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"

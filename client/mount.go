@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"dfs/client/masters"
-	"dfs/client/metacache"
-	"dfs/client/pending"
+	"dfs/client/internal/masters"
+	"dfs/client/internal/metacache"
+	"dfs/client/internal/pending"
 	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )

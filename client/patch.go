@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"dfs/client/files"
-	"dfs/client/metacache"
+	"dfs/client/internal/files"
+	"dfs/client/internal/metacache"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"dfs/client/chunkio"
-	"dfs/client/files"
+	"dfs/client/internal/chunkio"
+	"dfs/client/internal/files"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 )

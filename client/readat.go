@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"dfs/client/files"
+	"dfs/client/internal/files"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 )

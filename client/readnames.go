@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"dfs/client/ahead"
+	"dfs/client/internal/ahead"
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	dfsv1 "dfs/proto/dfs/v1"

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"dfs/client/chunkio"
+	"dfs/client/internal/chunkio"
 	"dfs/internal/dfs"
 )
 

@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"dfs/client/masters"
+	"dfs/client/internal/masters"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 )

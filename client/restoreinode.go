@@ -15,9 +15,9 @@ import (
 
 	"google.golang.org/grpc"
 
-	"dfs/client/masters"
-	"dfs/client/metacache"
-	"dfs/client/pending"
+	"dfs/client/internal/masters"
+	"dfs/client/internal/metacache"
+	"dfs/client/internal/pending"
 	"dfs/internal/copymode"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"

@@ -6,7 +6,7 @@ import (
 	"io"
 	"io/fs"
 
-	"dfs/client/masters"
+	"dfs/client/internal/masters"
 	"dfs/internal/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )

@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"sync"
 
-	"dfs/client/metacache"
+	"dfs/client/internal/metacache"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 )

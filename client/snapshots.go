@@ -5,8 +5,8 @@ import (
 	"io/fs"
 	"time"
 
-	"dfs/client/masters"
-	"dfs/client/metacache"
+	"dfs/client/internal/masters"
+	"dfs/client/internal/metacache"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"dfs/client/files"
+	"dfs/client/internal/files"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"

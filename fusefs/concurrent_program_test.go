@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"dfs/fusefs/internal/history"
+	"dfs/fusefs/internal/historycheck"
 )
 
 // This file is the process that makes and records the calls of one program of a concurrent test.
@@ -88,7 +88,7 @@ type recorder struct {
 	fd       int
 	created  []int // They stay open, so that ext4 does not reuse their inode numbers.
 	position int64
-	calls    []*history.Call
+	calls    []*historycheck.Call
 }
 
 // playRecorder takes each plan three times: to open the file, to run, and to close it. It answers
@@ -167,12 +167,12 @@ func (r *recorder) run() {
 }
 
 func (r *recorder) underLock(a action) {
-	kind, how, typ := history.Hold, unix.LOCK_EX, int16(unix.F_WRLCK)
+	kind, how, typ := historycheck.Hold, unix.LOCK_EX, int16(unix.F_WRLCK)
 	if r.Flags&unix.O_ACCMODE == unix.O_RDONLY {
-		kind, how, typ = history.Share, unix.LOCK_SH, unix.F_RDLCK
+		kind, how, typ = historycheck.Share, unix.LOCK_SH, unix.F_RDLCK
 	}
 	r.lock(how, typ)
-	r.record(kind, func(*history.Call) error {
+	r.record(kind, func(*historycheck.Call) error {
 		r.do([]action{seekEnd, readEnd, a}[r.random.IntN(3)])
 		r.do(a)
 		return nil
@@ -198,8 +198,8 @@ func (r *recorder) now() int64 {
 	return ts.Nano()
 }
 
-func (r *recorder) record(kind history.Kind, call func(*history.Call) error) *history.Call {
-	c := &history.Call{Kind: kind, Program: r.Program, Mount: r.Mount, Direct: r.Flags&unix.O_DIRECT != 0, Locked: r.Locking >= withFlock, Begin: r.now()}
+func (r *recorder) record(kind historycheck.Kind, call func(*historycheck.Call) error) *historycheck.Call {
+	c := &historycheck.Call{Kind: kind, Program: r.Program, Mount: r.Mount, Direct: r.Flags&unix.O_DIRECT != 0, Locked: r.Locking >= withFlock, Begin: r.now()}
 	if err := call(c); !errors.As(err, &c.Errno) {
 		r.must(err)
 	}
@@ -208,28 +208,28 @@ func (r *recorder) record(kind history.Kind, call func(*history.Call) error) *hi
 }
 
 // records returns the length of fewer than n records.
-func (r *recorder) records(n int64) int64 { return r.random.Int64N(n) * history.Record }
+func (r *recorder) records(n int64) int64 { return r.random.Int64N(n) * historycheck.Record }
 
 // size returns the length of a change, which now and then covers a whole page.
 func (r *recorder) size() int64 {
 	if r.random.IntN(10) == 0 {
-		return history.Record + r.records(90)
+		return historycheck.Record + r.records(90)
 	}
-	return history.Record + r.records(3)
+	return historycheck.Record + r.records(3)
 }
 
 func (r *recorder) do(a action) {
 	switch end := r.board.end.Load(); a {
 	case readEnd:
-		r.read(max(0, end-r.records(5)), 20*history.Record)
+		r.read(max(0, end-r.records(5)), 20*historycheck.Record)
 	case readOn:
-		r.position += r.read(r.position, 100*history.Record) / history.Record * history.Record
+		r.position += r.read(r.position, 100*historycheck.Record) / historycheck.Record * historycheck.Record
 	case readStart:
-		r.read(r.records(3), 3*history.Record+r.size())
+		r.read(r.records(3), 3*historycheck.Record+r.size())
 	case overwriteStart:
 		r.write(r.records(3), r.size())
 	case overwriteMiddle:
-		r.write((startRecords-5)*history.Record, history.Record)
+		r.write((startRecords-5)*historycheck.Record, historycheck.Record)
 	case extend:
 		r.board.end.Add(r.write(end, r.size()))
 	case cutEnd:
@@ -237,13 +237,13 @@ func (r *recorder) do(a action) {
 	case growEnd:
 		r.truncate(end + r.size())
 	case openTruncating:
-		r.record(history.Truncate, func(*history.Call) error { return os.WriteFile(r.path(), nil, 0o644) }).Opens = true
+		r.record(historycheck.Truncate, func(*historycheck.Call) error { return os.WriteFile(r.path(), nil, 0o644) }).Opens = true
 		r.board.end.Store(0)
 	case reopen:
 		r.close()
 		r.open()
 	case statPath, statOpen:
-		r.record(history.Stat, func(c *history.Call) (err error) {
+		r.record(historycheck.Stat, func(c *historycheck.Call) (err error) {
 			var st unix.Stat_t
 			if a == statPath {
 				err = unix.Stat(r.path(), &st)
@@ -254,7 +254,7 @@ func (r *recorder) do(a action) {
 			return err
 		})
 	case seekEnd:
-		r.record(history.Seek, func(c *history.Call) (err error) {
+		r.record(historycheck.Seek, func(c *historycheck.Call) (err error) {
 			c.Length, err = unix.Seek(r.fd, 0, io.SeekEnd)
 			return err
 		})
@@ -267,7 +267,7 @@ func (r *recorder) do(a action) {
 
 func (r *recorder) read(offset, length int64) int64 {
 	data := make([]byte, length)
-	return int64(len(r.record(history.Read, func(c *history.Call) error {
+	return int64(len(r.record(historycheck.Read, func(c *historycheck.Call) error {
 		n, err := unix.Pread(r.fd, data, offset)
 		c.Offset, c.Length, c.Data = offset, length, data[:max(0, n)]
 		return err
@@ -276,12 +276,12 @@ func (r *recorder) read(offset, length int64) int64 {
 
 // write repeats a call that is interrupted or ends short.
 func (r *recorder) write(offset, length int64) int64 {
-	kind, id := history.Write, uint64(r.Program)<<32|uint64(len(r.calls))
+	kind, id := historycheck.Write, uint64(r.Program)<<32|uint64(len(r.calls))
 	if r.Flags&unix.O_APPEND != 0 {
-		kind = history.Append
+		kind = historycheck.Append
 	}
-	data := history.Content(id, length)
-	r.record(kind, func(c *history.Call) error {
+	data := historycheck.Content(id, length)
+	r.record(kind, func(c *historycheck.Call) error {
 		c.ID, c.Offset, c.Length = id, offset, length
 		for done := 0; ; c.Repeated = true {
 			n, err := unix.Pwrite(r.fd, data[done:], offset+int64(done))
@@ -294,7 +294,7 @@ func (r *recorder) write(offset, length int64) int64 {
 }
 
 func (r *recorder) truncate(length int64) {
-	r.record(history.Truncate, func(c *history.Call) error {
+	r.record(historycheck.Truncate, func(c *historycheck.Call) error {
 		c.Length = length
 		return unix.Ftruncate(r.fd, length)
 	})
@@ -302,23 +302,23 @@ func (r *recorder) truncate(length int64) {
 }
 
 func (r *recorder) changeNames() {
-	kinds := []history.Kind{history.Create, history.Rename, history.Link, history.Unlink, history.Lookup, history.Listed}
-	kind, names := kinds[r.random.IntN(len(kinds))], r.random.Perm(history.Names)
-	if kind == history.Listed {
+	kinds := []historycheck.Kind{historycheck.Create, historycheck.Rename, historycheck.Link, historycheck.Unlink, historycheck.Lookup, historycheck.Listed}
+	kind, names := kinds[r.random.IntN(len(kinds))], r.random.Perm(historycheck.Names)
+	if kind == historycheck.Listed {
 		r.list()
 		return
 	}
 	name, target := filepath.Join(r.Dir, strconv.Itoa(names[0])), filepath.Join(r.Dir, strconv.Itoa(names[1]))
 	var st unix.Stat_t
-	c := r.record(kind, func(*history.Call) error {
+	c := r.record(kind, func(*historycheck.Call) error {
 		switch kind {
-		case history.Rename:
+		case historycheck.Rename:
 			return unix.Rename(name, target)
-		case history.Link:
+		case historycheck.Link:
 			return unix.Link(name, target)
-		case history.Unlink:
+		case historycheck.Unlink:
 			return unix.Unlink(name)
-		case history.Lookup:
+		case historycheck.Lookup:
 			return unix.Stat(name, &st)
 		}
 		fd, err := unix.Open(name, unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY|unix.O_CLOEXEC, 0o644)
@@ -335,8 +335,8 @@ func (r *recorder) list() {
 	begin := r.now()
 	entries, err := os.ReadDir(r.Dir)
 	r.must(err)
-	for name := range history.Names {
-		r.record(history.Listed, func(c *history.Call) error {
+	for name := range historycheck.Names {
+		r.record(historycheck.Listed, func(c *historycheck.Call) error {
 			c.Begin, c.Name = begin, name
 			if !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == strconv.Itoa(name) }) {
 				return unix.ENOENT

@@ -14,12 +14,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"dfs/fusefs/internal/history"
+	"dfs/fusefs/internal/historycheck"
 	"dfs/internal/suite"
 )
 
 // In these tests, several processes on each of two mounts use one file or directory at once, and
-// package history judges their results.
+// package historycheck judges their results.
 
 // workload is a set of programs. They open the file in their order. Readers come first, because
 // they would otherwise bypass the page cache.
@@ -117,7 +117,8 @@ func newArena(t *testing.T, a, b string) *arena {
 	return s
 }
 
-// readsPerStall bounds the rate of history.Stalled. Without refreshes, one read in twenty looks so.
+// readsPerStall bounds the rate of historycheck.Stalled. Without refreshes, one read in twenty
+// looks so.
 const readsPerStall = 5000
 
 // run runs each workload once, and repeats it for its share of the time.
@@ -131,14 +132,14 @@ func (s *arena) run(t *testing.T, length time.Duration) {
 				for _, c := range calls {
 					counts[string(c.Kind)]++
 				}
-				for _, f := range slices.CompactFunc(faults, func(a, b history.Fault) bool { return a.Call == b.Call && a.Exception == b.Exception }) {
+				for _, f := range slices.CompactFunc(faults, func(a, b historycheck.Fault) bool { return a.Call == b.Call && a.Exception == b.Exception }) {
 					if counts[cmp.Or(string(f.Exception), "faults")]++; f.Exception == "" && counts["faults"] <= 3 {
 						t.Errorf("%v: %s\n%s", f.Call, f.Problem, callsAround(f.Call, calls))
 					}
 				}
 			}
 			t.Log(counts)
-			if counts[string(history.Stalled)] > 1+counts[string(history.Read)]/readsPerStall {
+			if counts[string(historycheck.Stalled)] > 1+counts[string(historycheck.Read)]/readsPerStall {
 				t.Error("more reads have returned the padding of the last page than stalls explain")
 			}
 		})
@@ -146,12 +147,12 @@ func (s *arena) run(t *testing.T, length time.Duration) {
 }
 
 // round runs a workload on a new file.
-func (s *arena) round(t *testing.T, w workload, random *rand.Rand) ([]*history.Call, []history.Fault) {
+func (s *arena) round(t *testing.T, w workload, random *rand.Rand) ([]*historycheck.Call, []historycheck.Fault) {
 	name := filepath.Base(freshDir(t, s.dirs[0]))
 	own := &recorder{plan: plan{Program: len(w.plans), Dir: filepath.Join(s.dirs[0], name), Flags: unix.O_CREAT | unix.O_WRONLY}}
 	defer os.RemoveAll(own.Dir)
 	own.open()
-	s.board.end.Store(own.write(0, startRecords*history.Record))
+	s.board.end.Store(own.write(0, startRecords*historycheck.Record))
 	own.close()
 	plans := slices.Clone(w.plans)
 	for i := range plans {
@@ -171,25 +172,25 @@ func (s *arena) round(t *testing.T, w workload, random *rand.Rand) ([]*history.C
 	calls := s.nextPhase(t, plans...)
 	s.nextPhase(t, plans...)
 	if plans[0].Actions[0] == changeNames {
-		return calls, history.CheckNames(calls)
+		return calls, historycheck.CheckNames(calls)
 	}
 	for mount, dir := range s.dirs {
 		own.Mount, own.Dir, own.Flags = mount, filepath.Join(dir, name), unix.O_RDONLY
 		own.open()
-		own.read(0, 10_000*history.Record)
+		own.read(0, 10_000*historycheck.Record)
 		own.close()
 	}
 	calls = append(calls, own.calls...)
-	return calls, history.CheckFile(calls)
+	return calls, historycheck.CheckFile(calls)
 }
 
 // nextPhase lets some programs open the file, run, or close it.
-func (s *arena) nextPhase(t *testing.T, plans ...plan) (all []*history.Call) {
+func (s *arena) nextPhase(t *testing.T, plans ...plan) (all []*historycheck.Call) {
 	for _, p := range plans {
 		must(t, s.programs[p.Program].plans.Encode(p))
 	}
 	for _, p := range plans {
-		var calls []*history.Call
+		var calls []*historycheck.Call
 		must(t, s.programs[p.Program].calls.Decode(&calls))
 		all = append(all, calls...)
 	}
@@ -197,7 +198,7 @@ func (s *arena) nextPhase(t *testing.T, plans ...plan) (all []*history.Call) {
 }
 
 // callsAround lists the last calls of each program that have begun before the end of one.
-func callsAround(c *history.Call, calls []*history.Call) string {
+func callsAround(c *historycheck.Call, calls []*historycheck.Call) string {
 	var lines []string
 	listed := map[int]int{}
 	for _, other := range slices.Backward(calls) {

@@ -15,12 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/client"
-	"dfs/client/saved"
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/mountguard"
 	"dfs/internal/statefile"
+	"dfs/internal/statefile/saved"
 )
 
 // DescribeState lets a worker without a kernel continue from a state file, and returns what it then

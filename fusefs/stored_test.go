@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/client"
-	"dfs/client/saved"
 	"dfs/fusefs"
 	"dfs/internal/statefile"
+	"dfs/internal/statefile/saved"
 	"dfs/testcluster"
 )
 

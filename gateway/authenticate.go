@@ -10,8 +10,8 @@ import (
 	"unicode"
 
 	"dfs/client"
-	"dfs/gateway/frontend"
-	"dfs/gateway/webhdfs"
+	"dfs/gateway/internal/frontend"
+	"dfs/gateway/internal/webhdfs"
 )
 
 // This file authenticates requests. A principal that has presented a key comes with a credential,

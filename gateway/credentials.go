@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
-	"dfs/gateway/frontend"
+	"dfs/gateway/internal/frontend"
 	"dfs/internal/accounts"
 	"dfs/internal/async"
 	"dfs/internal/boottime"

@@ -1,7 +1,7 @@
 // Package gateway serves a cluster over HTTP through three front ends: pages for browsers
-// (gateway/web), WebHDFS (gateway/webhdfs), and S3 (gateway/s3), which has its own listener. A
-// gateway is a client of the cluster, like a mount. It holds no essential state, so several can run
-// behind one name (docs/design/gateway.md).
+// (gateway/internal/web), WebHDFS (gateway/internal/webhdfs), and S3 (gateway/internal/s3), which
+// has its own listener. A gateway is a client of the cluster, like a mount. It holds no essential
+// state, so several can run behind one name (docs/design/gateway.md).
 //
 // This package authenticates each request and checks its origin; routes.go has the table. It does
 // not authorize access to files: a front end calls the cluster as the user, with the key that the

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/frontend"
+	"dfs/gateway/internal/frontend"
 	"dfs/internal/dfs"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"dfs/client"
-	"dfs/gateway/frontend"
+	"dfs/gateway/internal/frontend"
 	"dfs/internal/auth"
 	"dfs/internal/localuser"
 )

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/frontend"
-	"dfs/gateway/s3/objects"
+	"dfs/gateway/internal/frontend"
+	"dfs/gateway/internal/s3/objects"
 )
 
 // An upload failed if S3 deleted the last object in its directory meanwhile.

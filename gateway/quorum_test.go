@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
-	"dfs/gateway/web"
+	"dfs/gateway/internal/web"
 	"dfs/internal/bubble"
 	"dfs/internal/suite"
 	"dfs/testcluster"

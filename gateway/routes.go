@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"dfs/gateway/frontend"
-	"dfs/gateway/web"
-	"dfs/gateway/webhdfs"
+	"dfs/gateway/internal/frontend"
+	"dfs/gateway/internal/web"
+	"dfs/gateway/internal/webhdfs"
 )
 
 // audience is the kind of caller that a route serves.

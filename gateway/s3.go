@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"dfs/client"
-	"dfs/gateway/s3"
-	"dfs/gateway/s3/s3err"
+	"dfs/gateway/internal/s3"
+	"dfs/gateway/internal/s3/s3err"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"

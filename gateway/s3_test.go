@@ -18,8 +18,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
-	"dfs/gateway/s3/s3test"
-	"dfs/gateway/s3/signature"
+	"dfs/gateway/internal/s3/s3test"
+	"dfs/gateway/internal/s3/signature"
 	"dfs/internal/auth"
 	"dfs/internal/bubble"
 	"dfs/internal/suite"

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/s3/signature"
+	"dfs/gateway/internal/s3/signature"
 	"dfs/internal/boottime"
 )
 

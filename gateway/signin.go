@@ -10,7 +10,7 @@ import (
 	"unicode"
 
 	"dfs/client"
-	"dfs/gateway/frontend"
+	"dfs/gateway/internal/frontend"
 )
 
 // A browser signs in with a key or with the link from 'dfs web'. Its cookie holds a token that any

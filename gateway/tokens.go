@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/frontend"
+	"dfs/gateway/internal/frontend"
 )
 
 // This file issues tokens to programs that present a key.

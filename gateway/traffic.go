@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/frontend"
+	"dfs/gateway/internal/frontend"
 	"dfs/internal/meter"
 )
 

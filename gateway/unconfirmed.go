@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"dfs/client"
-	"dfs/gateway/frontend"
+	"dfs/gateway/internal/frontend"
 )
 
 // While the cluster has no leader, no master can confirm a sign-in, yet that is when operators need

@@ -8,13 +8,13 @@ import (
 
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
-	"dfs/master/admin"
 	"dfs/master/backup"
-	"dfs/master/group"
-	"dfs/master/internal/clients"
-	"dfs/master/internal/losses"
-	"dfs/master/internal/schema"
-	"dfs/master/keys"
+	"dfs/master/internal/access/keys"
+	"dfs/master/internal/service/admin"
+	"dfs/master/internal/service/clients"
+	"dfs/master/internal/service/group"
+	"dfs/master/internal/service/losses"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -3,7 +3,7 @@ package master
 import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
-	"dfs/master/audit"
+	"dfs/master/internal/access/audit"
 )
 
 // openAudit opens the audit log, if one is configured.

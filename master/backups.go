@@ -7,7 +7,7 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
-	"dfs/master/admin"
+	"dfs/master/internal/service/admin"
 )
 
 // KeepBackups writes a backup to dir every hour until Close. It retains the last 24, and one a day

@@ -14,8 +14,8 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
-	"dfs/master/admin"
 	"dfs/master/backup"
+	"dfs/master/internal/service/admin"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
 )

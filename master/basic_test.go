@@ -19,7 +19,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/datadir"
-	"dfs/master/meta"
+	"dfs/master/internal/service/meta"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

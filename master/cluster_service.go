@@ -10,8 +10,8 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
-	"dfs/master/group"
-	"dfs/master/pki"
+	"dfs/master/internal/access/pki"
+	"dfs/master/internal/service/group"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -14,9 +14,9 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/internal/vfs"
-	"dfs/master/coherence"
-	"dfs/master/group"
-	"dfs/master/session"
+	"dfs/master/internal/clientstate/coherence"
+	"dfs/master/internal/clientstate/session"
+	"dfs/master/internal/service/group"
 	"dfs/master/settings"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/master/coherence"
+	"dfs/master/internal/clientstate/coherence"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

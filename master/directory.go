@@ -6,7 +6,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/master/backup"
 	"dfs/master/datadir"
-	"dfs/master/group"
+	"dfs/master/internal/service/group"
 	"dfs/master/restore"
 )
 

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"dfs/internal/dfserr"
-	"dfs/master/coherence"
-	"dfs/master/term"
+	"dfs/master/internal/clientstate/coherence"
+	"dfs/master/internal/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

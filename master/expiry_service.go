@@ -3,7 +3,7 @@ package master
 import (
 	"context"
 
-	"dfs/master/expiry"
+	"dfs/master/internal/service/expiry"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

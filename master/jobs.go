@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/master/meta"
+	"dfs/master/internal/service/meta"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -7,30 +7,30 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/vfs"
-	"dfs/master/admin"
-	"dfs/master/authz"
-	"dfs/master/cluster"
-	"dfs/master/coherence"
-	"dfs/master/emptier"
-	"dfs/master/expiry"
 	"dfs/master/fsm"
-	"dfs/master/group"
-	"dfs/master/internal/access"
-	"dfs/master/internal/chunkcalls"
-	"dfs/master/internal/clients"
-	"dfs/master/internal/losses"
-	"dfs/master/internal/policy"
+	"dfs/master/internal/access/authz"
+	"dfs/master/internal/access/keys"
+	"dfs/master/internal/access/pki"
+	"dfs/master/internal/clientstate/coherence"
+	"dfs/master/internal/clientstate/session"
 	"dfs/master/internal/releases"
-	"dfs/master/internal/replicaenv"
-	"dfs/master/keys"
-	"dfs/master/members"
-	"dfs/master/meta"
-	"dfs/master/pki"
-	"dfs/master/replicas"
-	"dfs/master/session"
+	"dfs/master/internal/replica/chunkcalls"
+	"dfs/master/internal/replica/cluster"
+	"dfs/master/internal/replica/replicaenv"
+	"dfs/master/internal/replica/replicas"
+	"dfs/master/internal/service/accessrecord"
+	"dfs/master/internal/service/admin"
+	"dfs/master/internal/service/clients"
+	"dfs/master/internal/service/emptier"
+	"dfs/master/internal/service/expiry"
+	"dfs/master/internal/service/group"
+	"dfs/master/internal/service/losses"
+	"dfs/master/internal/service/members"
+	"dfs/master/internal/service/meta"
+	"dfs/master/internal/service/policy"
+	"dfs/master/internal/service/snapshots"
+	"dfs/master/internal/term"
 	"dfs/master/settings"
-	"dfs/master/snapshots"
-	"dfs/master/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -41,7 +41,7 @@ type leader struct {
 	replicas  *replicas.Replicas
 	sessions  *session.Table
 	group     *group.Leader
-	access    *access.Publisher
+	access    *accessrecord.Publisher
 	members   *members.Service
 	keys      *keys.Service
 	authz     *authz.Authorizer
@@ -123,8 +123,8 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if l.replicas, err = replicas.New(ctx, m.replicasConfig(l.Term, values, permits, admissions), l.Term); err != nil {
 		return nil, err
 	}
-	l.access = access.NewPublisher(l.Term, access.Config{
-		Sealer: access.NewSealer(m.authority, l.Cluster), Pool: m.pool, Servers: l.replicas.Fleet.Servers, Recipients: m.cfg.BackupRecipients,
+	l.access = accessrecord.NewPublisher(l.Term, accessrecord.Config{
+		Sealer: accessrecord.NewSealer(m.authority, l.Cluster), Pool: m.pool, Servers: l.replicas.Fleet.Servers, Recipients: m.cfg.BackupRecipients,
 	})
 	l.members = members.New(l.Term, m.authority, l.replicas, m.cfg.Deployment)
 	l.keys = keys.New(l.Term, m.authority, m.dir.KeySeed, m.cfg.Insecure)

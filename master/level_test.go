@@ -15,7 +15,7 @@ import (
 	"dfs/master/backup"
 	"dfs/master/datadir"
 	"dfs/master/fsm"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
 )

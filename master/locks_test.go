@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"dfs/internal/dfserr"
-	"dfs/master/lockwait"
+	"dfs/master/internal/clientstate/lockwait"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/master/cluster"
+	"dfs/master/internal/replica/cluster"
 )
 
 // A boot id is evidence only beside another, so the masters must remember what it has shown.

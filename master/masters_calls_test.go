@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"dfs/internal/dfserr"
-	"dfs/master/group"
+	"dfs/master/internal/service/group"
 )
 
 // A single master redirects no caller while it starts. It may be a clone, and the original may

@@ -6,7 +6,7 @@ import (
 
 	"dfs/internal/auth"
 	"dfs/internal/dfserr"
-	"dfs/master/members"
+	"dfs/master/internal/service/members"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

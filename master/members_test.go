@@ -18,8 +18,8 @@ import (
 	"dfs/internal/rpc"
 	"dfs/internal/suite"
 	"dfs/master/backup"
-	"dfs/master/members"
-	"dfs/master/pki"
+	"dfs/master/internal/access/pki"
+	"dfs/master/internal/service/members"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -3,7 +3,7 @@ package master
 import (
 	"context"
 
-	"dfs/master/internal/policy"
+	"dfs/master/internal/service/policy"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
-	"dfs/master/meta"
+	"dfs/master/internal/service/meta"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

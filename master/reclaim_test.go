@@ -9,7 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
-	"dfs/master/gc"
+	"dfs/master/internal/service/gc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

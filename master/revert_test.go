@@ -9,7 +9,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
-	"dfs/master/replicas"
+	"dfs/master/internal/replica/replicas"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc"
 
 	"dfs/internal/rpc"
-	"dfs/master/snapshots"
+	"dfs/master/internal/service/snapshots"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"dfs/master/session"
+	"dfs/master/internal/clientstate/session"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -13,9 +13,8 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/master/fsm"
 	"dfs/master/intents"
-	"dfs/master/meta"
+	"dfs/master/internal/service/meta"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

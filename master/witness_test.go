@@ -9,7 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/intents"
-	"dfs/master/meta"
+	"dfs/master/internal/service/meta"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

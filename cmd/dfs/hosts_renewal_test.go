@@ -30,10 +30,10 @@ func buildWithShortCerts(t *testing.T) string {
 	}
 	overlay := map[string]string{}
 	for file, change := range map[string][]string{
-		"internal/auth/ca.go":                 {"backdated = time.Hour", "backdated = time.Second"},
-		"internal/join/join.go":               {"lookEvery = 10 * time.Second", "lookEvery = time.Second", "retryAfter = time.Hour", "retryAfter = time.Second", "retryExpiredAfter = time.Minute", "retryExpiredAfter = time.Second"},
-		"internal/onclient/health/servers.go": {"certificateSoon = 14 * 24 * time.Hour", "certificateSoon = 0"},
-		"master/pki/authority.go":             {"CertificateLife = 90 * 24 * time.Hour", fmt.Sprintf("CertificateLife = %d", shortCertLife), "certificateCheckEvery = 10 * time.Second", "certificateCheckEvery = time.Second"},
+		"internal/auth/ca.go":                     {"backdated = time.Hour", "backdated = time.Second"},
+		"internal/join/join.go":                   {"lookEvery = 10 * time.Second", "lookEvery = time.Second", "retryAfter = time.Hour", "retryAfter = time.Second", "retryExpiredAfter = time.Minute", "retryExpiredAfter = time.Second"},
+		"internal/onclient/health/servers.go":     {"certificateSoon = 14 * 24 * time.Hour", "certificateSoon = 0"},
+		"master/internal/access/pki/authority.go": {"CertificateLife = 90 * 24 * time.Hour", fmt.Sprintf("CertificateLife = %d", shortCertLife), "certificateCheckEvery = 10 * time.Second", "certificateCheckEvery = time.Second"},
 	} {
 		text, err := os.ReadFile(filepath.Join(root, file))
 		if err != nil {

@@ -7,8 +7,8 @@ import (
 	"io"
 
 	"dfs/client"
-	"dfs/gateway/frontend"
-	"dfs/gateway/s3/objects"
+	"dfs/gateway/internal/frontend"
+	"dfs/gateway/internal/s3/objects"
 )
 
 // The types that a bucket's methods take and return.

@@ -8,7 +8,7 @@ import (
 )
 
 // The keyed hashes of AWS Signature Versions 4 and 2, which the master and the gateway share.
-// Package gateway/s3/signature builds the strings to sign.
+// Package gateway/internal/s3/signature builds the strings to sign.
 
 // AWSSigningKey derives the Version 4 key for a scope, such as 20260131/us-east-1/s3/aws4_request.
 // The key does not reveal the secret.

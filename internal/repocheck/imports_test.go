@@ -63,121 +63,121 @@ func mayImport() map[string][]string {
 
 		"internal/suite/loopdisk": {"internal/suite"},
 
-		"master/kv":                 {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
-		"master/raftlog":            {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
-		"master/chunks":             {"internal/dfs", "internal/dfserr"},
-		"master/locks":              {"internal/dfs", "internal/dfserr"},
-		"master/internal/schema":    {"master/chunks", "master/locks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/internal/listing":   {"master/internal/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/internal/retained":  {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/internal/snapdiff":  {"master/internal/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/internal/invariant": {"master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/internal/flaw":      {"proto/…", "internal/dfs"},
-		"master/internal/rebuild":   {"master/internal/flaw", "master/internal/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/fsm":                {"master/internal/schema", "master/internal/invariant", "internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/trash", "internal/wording"},
-		"master/cluster":            {"internal/dfs", "internal/dfserr", "internal/wording"},
-		"master/settings":           {"proto/…", "internal/agekey", "internal/conf", "internal/dfs", "internal/dfserr"},
-		"master/lease":              {"internal/dfs", "internal/dfserr"},
-		"master/coherence":          {"internal/async", "internal/dfs", "internal/dfserr", "internal/smallset"},
-		"master/placement":          {"internal/dfs", "internal/dfserr"},
-		"master/repair":             {"internal/dfs", "master/placement"},
-		"master/intents":            {"internal/vfs", "internal/dfs", "internal/dfserr"},
-		"master/audit":              {"master/fsm", "master/pki", "proto/…", "internal/…"},
-		"master/datadir":            {"master/backup", "proto/…", "internal/dfs", "internal/dfserr", "internal/vfs"},
-		"master/pki":                {"master/datadir", "master/fsm", "master/raftlog", "proto/…", "internal/…"},
-		"master/admission":          {"master/pki", "proto/…", "internal/…"},
-		"master/session":            {"proto/…", "internal/async", "internal/auth", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/smallset"},
-		"master/lockwait":           {"master/locks", "proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/smallset"},
+		"master/kv":                             {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
+		"master/raftlog":                        {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
+		"master/chunks":                         {"internal/dfs", "internal/dfserr"},
+		"master/internal/state/locks":           {"internal/dfs", "internal/dfserr"},
+		"master/internal/state/schema":          {"master/chunks", "master/internal/state/locks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/internal/state/listing":         {"master/internal/state/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/internal/state/retained":        {"master/internal/state/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/internal/state/snapdiff":        {"master/internal/state/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/internal/state/invariant":       {"master/internal/state/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/internal/replica/flaw":          {"proto/…", "internal/dfs"},
+		"master/internal/state/rebuild":         {"master/internal/replica/flaw", "master/internal/state/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/fsm":                            {"master/internal/state/schema", "master/internal/state/invariant", "internal/namespace", "master/chunks", "master/internal/state/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/trash", "internal/wording"},
+		"master/internal/replica/cluster":       {"internal/dfs", "internal/dfserr", "internal/wording"},
+		"master/settings":                       {"proto/…", "internal/agekey", "internal/conf", "internal/dfs", "internal/dfserr"},
+		"master/internal/replica/lease":         {"internal/dfs", "internal/dfserr"},
+		"master/internal/clientstate/coherence": {"internal/async", "internal/dfs", "internal/dfserr", "internal/smallset"},
+		"master/internal/replica/placement":     {"internal/dfs", "internal/dfserr"},
+		"master/internal/replica/repairplan":    {"internal/dfs", "master/internal/replica/placement"},
+		"master/intents":                        {"internal/vfs", "internal/dfs", "internal/dfserr"},
+		"master/internal/access/audit":          {"master/fsm", "master/internal/access/pki", "proto/…", "internal/…"},
+		"master/datadir":                        {"master/backup", "proto/…", "internal/dfs", "internal/dfserr", "internal/vfs"},
+		"master/internal/access/pki":            {"master/datadir", "master/fsm", "master/raftlog", "proto/…", "internal/…"},
+		"master/internal/access/admission":      {"master/internal/access/pki", "proto/…", "internal/…"},
+		"master/internal/clientstate/session":   {"proto/…", "internal/async", "internal/auth", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/smallset"},
+		"master/internal/clientstate/lockwait":  {"master/internal/state/locks", "proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/smallset"},
 		// Replica management, from the bottom up. It sees files only as owners of chunks, and
 		// neither sessions nor locks. Where a lower part calls a higher one, it defines an
 		// interface.
-		"master/internal/fleet": {
-			"master/chunks", "master/cluster", "master/lease", "master/placement", "master/settings",
+		"master/internal/replica/fleet": {
+			"master/chunks", "master/internal/replica/cluster", "master/internal/replica/lease", "master/internal/replica/placement", "master/settings",
 			"proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/meter",
 		},
-		"master/internal/records":    {"master/internal/fleet", "master/chunks", "master/fsm", "proto/…", "internal/async", "internal/dfs", "internal/dfserr"},
-		"master/internal/chunkcalls": {"master/internal/flaw", "master/internal/records", "master/internal/fleet", "master/chunks", "master/settings", "proto/…", "internal/…"},
-		"master/internal/replicaenv": {
-			"master/internal/chunkcalls", "master/internal/records", "master/internal/fleet", "master/cluster", "master/settings",
+		"master/internal/replica/records":    {"master/internal/replica/fleet", "master/chunks", "master/fsm", "proto/…", "internal/async", "internal/dfs", "internal/dfserr"},
+		"master/internal/replica/chunkcalls": {"master/internal/replica/flaw", "master/internal/replica/records", "master/internal/replica/fleet", "master/chunks", "master/settings", "proto/…", "internal/…"},
+		"master/internal/replica/replicaenv": {
+			"master/internal/replica/chunkcalls", "master/internal/replica/records", "master/internal/replica/fleet", "master/internal/replica/cluster", "master/settings",
 			"proto/…", "internal/…",
 		},
-		"master/internal/configs":  replicaPart("master/repair", "internal/lru"),
-		"master/internal/garbage":  replicaPart("master/repair"),
-		"master/internal/repairer": replicaPart("master/internal/snapdiff", "master/internal/garbage", "master/placement", "master/repair", "master/settings"),
-		"master/internal/coder":    replicaPart("master/internal/garbage", "master/internal/schema", "master/placement", "master/repair"),
-		"master/internal/reports":  replicaPart("master/internal/repairer", "master/internal/garbage", "master/internal/releases", "internal/dirreport"),
-		"master/internal/releases": {"master/fsm", "proto/…", "internal/dfs", "internal/dfserr", "internal/rpc"},
-		"master/internal/unsynced": replicaPart("master/internal/repairer", "master/internal/configs"),
-		"master/internal/clients":  {"master/fsm", "master/locks", "master/lockwait", "master/pki", "master/session", "master/term", "master/internal/schema", "proto/…", "internal/…"},
-		"master/internal/losses":   {"master/fsm", "proto/…", "internal/…"},
+		"master/internal/replica/configs":  replicaPart("master/internal/replica/repairplan", "internal/lru"),
+		"master/internal/replica/garbage":  replicaPart("master/internal/replica/repairplan"),
+		"master/internal/replica/repairer": replicaPart("master/internal/state/snapdiff", "master/internal/replica/garbage", "master/internal/replica/placement", "master/internal/replica/repairplan", "master/settings"),
+		"master/internal/replica/coder":    replicaPart("master/internal/replica/garbage", "master/internal/state/schema", "master/internal/replica/placement", "master/internal/replica/repairplan"),
+		"master/internal/replica/reports":  replicaPart("master/internal/replica/repairer", "master/internal/replica/garbage", "master/internal/releases", "internal/dirreport"),
+		"master/internal/releases":         {"master/fsm", "proto/…", "internal/dfs", "internal/dfserr", "internal/rpc"},
+		"master/internal/replica/unsynced": replicaPart("master/internal/replica/repairer", "master/internal/replica/configs"),
+		"master/internal/service/clients":  {"master/fsm", "master/internal/state/locks", "master/internal/clientstate/lockwait", "master/internal/access/pki", "master/internal/clientstate/session", "master/internal/term", "master/internal/state/schema", "proto/…", "internal/…"},
+		"master/internal/service/losses":   {"master/fsm", "proto/…", "internal/…"},
 		// Scripted chunkservers and a state machine without Raft, for the tests of these parts.
-		"master/internal/replicatest": replicaPart("master/kv", "master/settings", "internal/rpc/memnet"),
-		"master/replicas": replicaPart(
-			"master/internal/reports", "master/internal/repairer", "master/internal/garbage", "master/internal/configs", "master/internal/coder", "master/settings",
-			"master/internal/unsynced", "internal/hosts",
+		"master/internal/replica/replicatest": replicaPart("master/kv", "master/settings", "internal/rpc/memnet"),
+		"master/internal/replica/replicas": replicaPart(
+			"master/internal/replica/reports", "master/internal/replica/repairer", "master/internal/replica/garbage", "master/internal/replica/configs", "master/internal/replica/coder", "master/settings",
+			"master/internal/replica/unsynced", "internal/hosts",
 		),
 
 		"master/backup": {"proto/…", "internal/…"},
 		// The services of a term, from the bottom up.
-		"master/term":    {"master/coherence", "master/fsm", "master/kv", "master/raftlog", "proto/…", "internal/…"},
-		"master/gc":      {"master/term", "master/fsm", "master/session", "proto/…", "internal/…"},
-		"master/emptier": {"master/fsm", "proto/…", "internal/…"},
-		"master/group":   {"master/term", "master/cluster", "master/datadir", "master/fsm", "master/kv", "master/pki", "master/raftlog", "proto/…", "internal/…"},
-		"master/members": {"master/term", "master/authz", "master/group", "master/fsm", "master/pki", "master/replicas", "proto/…", "internal/…"},
-		"master/keys":    {"master/term", "master/fsm", "master/pki", "proto/…", "internal/…"},
+		"master/internal/term":            {"master/internal/clientstate/coherence", "master/fsm", "master/kv", "master/raftlog", "proto/…", "internal/…"},
+		"master/internal/service/gc":      {"master/internal/term", "master/fsm", "master/internal/clientstate/session", "proto/…", "internal/…"},
+		"master/internal/service/emptier": {"master/fsm", "proto/…", "internal/…"},
+		"master/internal/service/group":   {"master/internal/term", "master/internal/replica/cluster", "master/datadir", "master/fsm", "master/kv", "master/internal/access/pki", "master/raftlog", "proto/…", "internal/…"},
+		"master/internal/service/members": {"master/internal/term", "master/internal/access/authz", "master/internal/service/group", "master/fsm", "master/internal/access/pki", "master/internal/replica/replicas", "proto/…", "internal/…"},
+		"master/internal/access/keys":     {"master/internal/term", "master/fsm", "master/internal/access/pki", "proto/…", "internal/…"},
 
-		"master/internal/access": {"master/term", "master/cluster", "master/fsm", "master/pki", "master/internal/schema", "proto/…", "internal/…"},
+		"master/internal/service/accessrecord": {"master/internal/term", "master/internal/replica/cluster", "master/fsm", "master/internal/access/pki", "master/internal/state/schema", "proto/…", "internal/…"},
 
-		"master/authz": {"master/term", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
-		"master/meta": {
-			"master/term", "master/authz", "master/gc", "master/audit", "master/chunks", "master/coherence", "master/fsm", "master/intents",
-			"master/locks", "master/lockwait", "master/pki", "master/replicas", "master/session", "proto/…", "master/internal/schema", "master/internal/listing", "internal/…",
-			"master/internal/configs", "master/internal/releases",
+		"master/internal/access/authz": {"master/internal/term", "master/internal/access/keys", "master/fsm", "master/internal/access/pki", "master/internal/clientstate/session", "proto/…", "internal/…"},
+		"master/internal/service/meta": {
+			"master/internal/term", "master/internal/access/authz", "master/internal/service/gc", "master/internal/access/audit", "master/chunks", "master/internal/clientstate/coherence", "master/fsm", "master/intents",
+			"master/internal/state/locks", "master/internal/clientstate/lockwait", "master/internal/access/pki", "master/internal/replica/replicas", "master/internal/clientstate/session", "proto/…", "master/internal/state/schema", "master/internal/state/listing", "internal/…",
+			"master/internal/replica/configs", "master/internal/releases",
 		},
-		"master/expiry": {"master/term", "master/meta", "master/keys", "master/fsm", "master/pki", "master/session", "proto/…", "internal/…"},
-		"master/internal/policy": {
-			"master/internal/retained", "master/internal/records", "master/internal/fleet",
-			"master/term", "master/replicas", "master/internal/coder", "master/repair", "master/chunks", "master/cluster", "master/fsm", "master/pki", "proto/…", "internal/…",
+		"master/internal/service/expiry": {"master/internal/term", "master/internal/service/meta", "master/internal/access/keys", "master/fsm", "master/internal/access/pki", "master/internal/clientstate/session", "proto/…", "internal/…"},
+		"master/internal/service/policy": {
+			"master/internal/state/retained", "master/internal/replica/records", "master/internal/replica/fleet",
+			"master/internal/term", "master/internal/replica/replicas", "master/internal/replica/coder", "master/internal/replica/repairplan", "master/chunks", "master/internal/replica/cluster", "master/fsm", "master/internal/access/pki", "proto/…", "internal/…",
 		},
-		"master/snapdir": {"master/fsm", "proto/…", "internal/…"},
-		"master/snapshots": {
-			"master/term", "master/authz", "master/meta", "master/gc", "master/fsm", "master/pki", "master/replicas", "master/internal/configs", "master/snapdir",
-			"proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "master/session", "master/chunks", "internal/…",
+		"master/internal/service/snapdir": {"master/fsm", "proto/…", "internal/…"},
+		"master/internal/service/snapshots": {
+			"master/internal/term", "master/internal/access/authz", "master/internal/service/meta", "master/internal/service/gc", "master/fsm", "master/internal/access/pki", "master/internal/replica/replicas", "master/internal/replica/configs", "master/internal/service/snapdir",
+			"proto/…", "master/internal/state/snapdiff", "master/internal/state/retained", "master/internal/state/listing", "master/internal/clientstate/session", "master/chunks", "internal/…",
 		},
-		"master/admin": {
-			"master/snapdir", "master/term", "master/authz", "master/backup", "master/chunks", "master/cluster", "master/datadir", "master/fsm", "master/pki",
-			"master/repair", "master/replicas", "master/internal/repairer", "master/internal/records", "master/settings", "proto/…", "master/internal/snapdiff", "master/internal/retained", "master/internal/listing", "internal/…",
+		"master/internal/service/admin": {
+			"master/internal/service/snapdir", "master/internal/term", "master/internal/access/authz", "master/backup", "master/chunks", "master/internal/replica/cluster", "master/datadir", "master/fsm", "master/internal/access/pki",
+			"master/internal/replica/repairplan", "master/internal/replica/replicas", "master/internal/replica/repairer", "master/internal/replica/records", "master/settings", "proto/…", "master/internal/state/snapdiff", "master/internal/state/retained", "master/internal/state/listing", "internal/…",
 		},
-		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/group", "master/kv", "master/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/access", "master/internal/rebuild", "master/internal/releases", "master/internal/schema", "master/internal/flaw", "internal/…"},
+		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/internal/service/group", "master/kv", "master/internal/access/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/service/accessrecord", "master/internal/state/rebuild", "master/internal/releases", "master/internal/state/schema", "master/internal/replica/flaw", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
-		"gateway/gatewaytest": {"gateway/frontend", "gateway/s3/objects", "client"},
+		"gateway/gatewaytest": {"gateway/internal/frontend", "gateway/internal/s3/objects", "client"},
 
-		"chunkserver/store": {"internal/lru", "internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter"},
-		"chunkserver/scrub": {"chunkserver/store", "internal/async", "internal/dfs", "internal/dfserr"},
-		"chunkserver":       {"chunkserver/…", "proto/…", "internal/…"},
+		"chunkserver/store":          {"internal/lru", "internal/async", "internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter"},
+		"chunkserver/internal/scrub": {"chunkserver/store", "internal/async", "internal/dfs", "internal/dfserr"},
+		"chunkserver":                {"chunkserver/…", "proto/…", "internal/…"},
 
 		"chunkserver/internal/linkprobe": {"internal/async", "internal/dfs"},
 		"chunkserver/internal/fragments": {
 			"chunkserver/store", "proto/…", "internal/dfs", "internal/dfserr", "internal/erasure", "internal/lru", "internal/rpc",
 		},
 
-		"client/chunkio":   {"internal/platform", "proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
-		"client/ahead":     {"internal/lru", "internal/dfs"},
-		"client/metacache": {"proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/boottime", "internal/namespace"},
-		"client/saved":     {"internal/dfs", "internal/dfserr"},
-		"client/locks":     {"internal/statefile", "client/masters", "client/chunkio", "internal/async", "proto/…", "internal/dfs", "internal/dfserr"},
-		"client/pending": {
-			"internal/lru", "client/saved", "internal/statefile",
-			"client/masters", "client/metacache", "client/chunkio", "internal/async", "proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace",
+		"client/internal/chunkio":   {"internal/platform", "proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
+		"client/internal/ahead":     {"internal/lru", "internal/dfs"},
+		"client/internal/metacache": {"proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/boottime", "internal/namespace"},
+		"internal/statefile/saved":  {"internal/dfs", "internal/dfserr"},
+		"client/internal/locks":     {"internal/statefile", "client/internal/masters", "client/internal/chunkio", "internal/async", "proto/…", "internal/dfs", "internal/dfserr"},
+		"client/internal/pending": {
+			"internal/lru", "internal/statefile/saved", "internal/statefile",
+			"client/internal/masters", "client/internal/metacache", "client/internal/chunkio", "internal/async", "proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace",
 		},
-		"client/files": {
-			"client/saved", "internal/statefile",
-			"client/pending", "client/locks", "client/ahead", "client/masters", "client/metacache", "client/chunkio", "internal/async",
+		"client/internal/files": {
+			"internal/statefile/saved", "internal/statefile",
+			"client/internal/pending", "client/internal/locks", "client/internal/ahead", "client/internal/masters", "client/internal/metacache", "client/internal/chunkio", "internal/async",
 			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/digest", "internal/namespace", "internal/rpc",
 		},
-		"client/masters": {"client/saved", "internal/statefile", "proto/…", "internal/async", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/meter", "internal/method", "internal/resolver", "internal/rpc"},
-		"client":         {"client/…", "proto/…", "internal/…"},
+		"client/internal/masters": {"internal/statefile/saved", "internal/statefile", "proto/…", "internal/async", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/meter", "internal/method", "internal/resolver", "internal/rpc"},
+		"client":                  {"client/…", "proto/…", "internal/…"},
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},
 
@@ -188,23 +188,23 @@ func mayImport() map[string][]string {
 		"internal/onclient/inuse":      {"client", "internal/accounts", "internal/wording"},
 		"internal/onclient/trashcan":   {"client", "internal/accounts", "internal/dfs", "internal/dfserr", "internal/trash"},
 
-		"gateway/frontend": {"client", "internal/…"},
-		"gateway/web":      {"gateway/frontend", "client", "internal/…"},
-		"gateway/webhdfs":  {"gateway/frontend", "client", "internal/…"},
-		"gateway":          {"gateway/…", "client", "internal/…"},
+		"gateway/internal/frontend": {"client", "internal/…"},
+		"gateway/internal/web":      {"gateway/internal/frontend", "client", "internal/…"},
+		"gateway/internal/webhdfs":  {"gateway/internal/frontend", "client", "internal/…"},
+		"gateway":                   {"gateway/…", "client", "internal/…"},
 
-		"gateway/s3/s3err":     {},
-		"gateway/s3/s3test":    {},
-		"gateway/s3/signature": {"gateway/s3/s3err", "internal/auth"},
-		"gateway/s3/payload":   {"gateway/s3/signature", "gateway/s3/s3err"},
-		"gateway/s3/objects":   {"gateway/s3/payload", "gateway/s3/s3err", "gateway/frontend", "client", "internal/…"},
-		"gateway/s3":           {"gateway/s3/…", "gateway/frontend", "client", "internal/…"},
+		"gateway/internal/s3/s3err":     {},
+		"gateway/internal/s3/s3test":    {},
+		"gateway/internal/s3/signature": {"gateway/internal/s3/s3err", "internal/auth"},
+		"gateway/internal/s3/payload":   {"gateway/internal/s3/signature", "gateway/internal/s3/s3err"},
+		"gateway/internal/s3/objects":   {"gateway/internal/s3/payload", "gateway/internal/s3/s3err", "gateway/internal/frontend", "client", "internal/…"},
+		"gateway/internal/s3":           {"gateway/internal/s3/…", "gateway/internal/frontend", "client", "internal/…"},
 
-		"fusefs/internal/wire":    {"internal/dfs", "internal/namespace", "internal/race"},
-		"fusefs/internal/kcache":  {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/statefile"},
-		"fusefs/internal/guard":   {"internal/async", "fusefs/internal/wire", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/procstat"},
-		"fusefs/internal/history": {},
-		"fusefs/internal/proc":    {"client", "internal/procstat"},
+		"fusefs/internal/wire":         {"internal/dfs", "internal/namespace", "internal/race"},
+		"fusefs/internal/kcache":       {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/statefile"},
+		"fusefs/internal/blocking":     {"internal/async", "fusefs/internal/wire", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/procstat"},
+		"fusefs/internal/historycheck": {},
+		"fusefs/internal/proc":         {"client", "internal/procstat"},
 
 		"fusefs":                 {"internal/kernel", "internal/platform", "fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/lru", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording", "internal/fdpass"},
 		"testcluster":            {"…"},
@@ -241,25 +241,25 @@ func mayImport() map[string][]string {
 			"cmd/dfs/internal/volume", "cmd/dfs/internal/config", "cmd/dfs/internal/cli",
 			"master", "chunkserver", "chunkserver/store", "client", "gateway", "internal/…",
 		},
-		"cmd/dfs/internal/admin": {"cmd/dfs/internal/shell", "cmd/dfs/internal/guard", "cmd/dfs/internal/cli", "master/backup", "client", "fusefs", "internal/…"},
+		"cmd/dfs/internal/admin": {"cmd/dfs/internal/shell", "cmd/dfs/internal/deletecheck", "cmd/dfs/internal/cli", "master/backup", "client", "fusefs", "internal/…"},
 		"cmd/dfs/internal/fscmd": {
-			"cmd/dfs/internal/transfer", "cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli",
+			"cmd/dfs/internal/transfer", "cmd/dfs/internal/deletecheck", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli",
 			"client", "cmd/dfs/internal/synccmd", "internal/…",
 		},
-		"cmd/dfs/internal/guard":     {"cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "fusefs", "internal/…"},
-		"cmd/dfs/internal/kube":      {"cmd/dfs/internal/mount", "cmd/dfs/internal/cli", "client", "internal/…"},
-		"cmd/dfs/internal/exclude":   {"cmd/dfs/internal/shell", "internal/conf"},
-		"cmd/dfs/internal/manual":    {"cmd/dfs/internal/setup", "cmd/dfs/internal/mount", "cmd/dfs/internal/shell", "cmd/dfs/internal/config", "cmd/dfs/internal/cli", "master/settings", "internal/…"},
-		"cmd/dfs/internal/expire":    {"cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "internal/…"},
-		"cmd/dfs/internal/mirrorcmd": {"cmd/dfs/internal/reconcile", "cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "internal/…"},
-		"cmd/dfs/internal/reconcile": {"cmd/dfs/internal/guard", "cmd/dfs/internal/cli", "client", "internal/…"},
-		"cmd/dfs/internal/policycmd": {"cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "internal/…"},
-		"cmd/dfs/internal/synccmd":   {"cmd/dfs/internal/transfer", "cmd/dfs/internal/guard", "cmd/dfs/internal/exclude", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "fusefs", "internal/…"},
-		"cmd/dfs/internal/snapcmd":   {"cmd/dfs/internal/transfer", "cmd/dfs/internal/guard", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "cmd/dfs/internal/synccmd", "internal/…"},
-		"cmd/dfs/internal/transfer":  {"cmd/dfs/internal/guard", "cmd/dfs/internal/exclude", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "fusefs", "internal/…"},
-		"cmd/dfs/internal/shell":     {"cmd/dfs/internal/config", "cmd/dfs/internal/cli", "master", "client", "fusefs", "internal/…"},
-		"cmd/dfs/internal/config":    {"cmd/dfs/internal/cli", "master/settings", "chunkserver", "internal/…"},
-		"cmd/dfs/internal/cli":       {"client", "internal/…"},
+		"cmd/dfs/internal/deletecheck": {"cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "fusefs", "internal/…"},
+		"cmd/dfs/internal/kube":        {"cmd/dfs/internal/mount", "cmd/dfs/internal/cli", "client", "internal/…"},
+		"cmd/dfs/internal/exclude":     {"cmd/dfs/internal/shell", "internal/conf"},
+		"cmd/dfs/internal/manual":      {"cmd/dfs/internal/setup", "cmd/dfs/internal/mount", "cmd/dfs/internal/shell", "cmd/dfs/internal/config", "cmd/dfs/internal/cli", "master/settings", "internal/…"},
+		"cmd/dfs/internal/expire":      {"cmd/dfs/internal/deletecheck", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "internal/…"},
+		"cmd/dfs/internal/mirrorcmd":   {"cmd/dfs/internal/reconcile", "cmd/dfs/internal/deletecheck", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "internal/…"},
+		"cmd/dfs/internal/reconcile":   {"cmd/dfs/internal/deletecheck", "cmd/dfs/internal/cli", "client", "internal/…"},
+		"cmd/dfs/internal/policycmd":   {"cmd/dfs/internal/deletecheck", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "internal/…"},
+		"cmd/dfs/internal/synccmd":     {"cmd/dfs/internal/transfer", "cmd/dfs/internal/deletecheck", "cmd/dfs/internal/exclude", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "fusefs", "internal/…"},
+		"cmd/dfs/internal/snapcmd":     {"cmd/dfs/internal/transfer", "cmd/dfs/internal/deletecheck", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "cmd/dfs/internal/synccmd", "internal/…"},
+		"cmd/dfs/internal/transfer":    {"cmd/dfs/internal/deletecheck", "cmd/dfs/internal/exclude", "cmd/dfs/internal/shell", "cmd/dfs/internal/cli", "client", "fusefs", "internal/…"},
+		"cmd/dfs/internal/shell":       {"cmd/dfs/internal/config", "cmd/dfs/internal/cli", "master", "client", "fusefs", "internal/…"},
+		"cmd/dfs/internal/config":      {"cmd/dfs/internal/cli", "master/settings", "chunkserver", "internal/…"},
+		"cmd/dfs/internal/cli":         {"client", "internal/…"},
 
 		"bench": {"bench/internal/stats", "client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
 
@@ -273,8 +273,8 @@ func mayImport() map[string][]string {
 // replicaPart returns the imports that all parts of replica management may have, and more.
 func replicaPart(more ...string) []string {
 	return append(more,
-		"master/internal/replicaenv", "master/internal/chunkcalls", "master/internal/records", "master/internal/fleet",
-		"master/internal/flaw", "master/chunks", "master/cluster", "master/fsm", "proto/…",
+		"master/internal/replica/replicaenv", "master/internal/replica/chunkcalls", "master/internal/replica/records", "master/internal/replica/fleet",
+		"master/internal/replica/flaw", "master/chunks", "master/internal/replica/cluster", "master/fsm", "proto/…",
 		"internal/async", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/rpc")
 }
 
@@ -321,6 +321,51 @@ func checkApart(s *source) (found []finding) {
 	return found
 }
 
+// masterGroups lists the groups in master/internal from the bottom up.
+var masterGroups = []string{"state", "clientstate", "releases", "term", "access", "replica", "service"}
+
+// checkGroups lets a group import only those below it.
+func checkGroups(s *source) (found []finding) {
+	rank := func(pkg string) (_ int, grouped bool) {
+		rest, grouped := strings.CutPrefix(pkg, "master/internal/")
+		group, _, _ := strings.Cut(rest, "/")
+		return slices.Index(masterGroups, group), grouped
+	}
+	own, grouped := rank(s.dir)
+	if s.test || !grouped {
+		return nil
+	}
+	if own < 0 {
+		return []finding{{s.path, "package " + s.dir + " is in none of masterGroups"}}
+	}
+	for _, imp := range s.file.Imports {
+		pkg := strings.TrimPrefix(strings.Trim(imp.Path.Value, `"`), module)
+		if other, grouped := rank(pkg); grouped && other > own {
+			found = append(found, finding{s.at(imp), s.dir + " imports " + pkg})
+		}
+	}
+	return found
+}
+
+func TestGroupRuleFires(t *testing.T) {
+	for _, c := range []struct {
+		file, imports string
+		found         int
+	}{
+		{"master/internal/access/authz/a.go", "master/internal/service/meta", 1},
+		{"master/internal/new/a.go", "master/fsm", 1},
+		{"master/internal/service/meta/a.go", "master/internal/access/authz", 0},
+	} {
+		s, err := parse(c.file, []byte(`package a; import "`+module+c.imports+`"`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := checkGroups(s); len(got) != c.found {
+			t.Errorf("%s imports %s: found %v, want %d", c.file, c.imports, got, c.found)
+		}
+	}
+}
+
 // checkOnClient keeps the two halves of internal apart. Only internal/onclient is built on the SDK,
 // and neither the rest of internal nor the servers nor the SDK may reach the SDK through it.
 func checkOnClient(s *source) (found []finding) {
@@ -345,7 +390,7 @@ func TestOnClientRuleFires(t *testing.T) {
 	}{
 		{"internal/trash/a.go", "client", 1},
 		{"internal/trash/a.go", "internal/onclient/health", 1},
-		{"master/admin/a.go", "internal/onclient/health", 1},
+		{"master/internal/service/admin/a.go", "internal/onclient/health", 1},
 		{"internal/onclient/health/a.go", "client", 0},
 		{"gateway/a.go", "internal/onclient/health", 0},
 	} {
@@ -360,13 +405,15 @@ func TestOnClientRuleFires(t *testing.T) {
 }
 
 func TestImports(t *testing.T) {
-	var table, apart, onClient []finding
+	var table, apart, groups, onClient []finding
 	for _, s := range load(t).sources {
 		table = append(table, checkImports(s)...)
 		apart = append(apart, checkApart(s)...)
+		groups = append(groups, checkGroups(s)...)
 		onClient = append(onClient, checkOnClient(s)...)
 	}
 	report(t, "shared packages that use the SDK belong in internal/onclient, which only the SDK's users import:", onClient)
+	report(t, "imports between the groups of master/internal go one way:", groups)
 	report(t, "the import table keeps each package at one job, and the deterministic ones away from disk, network and wire types:", table)
 	report(t, "master, chunkserver and client meet only in proto, so that each can be understood and replaced alone; "+
 		"tests that need several belong in testcluster:", apart)

@@ -39,7 +39,7 @@ func rules() []rule {
 		{
 			"DiskSeam", "files are reached through internal/vfs, so that tests can fail and crash every operation:",
 			banned("os", osFileCalls(), func(s *source) bool {
-				return notTest(s) && (s.dir == "chunkserver/store" || s.dir == "chunkserver/scrub" || s.dir == "master/raftlog")
+				return notTest(s) && (s.dir == "chunkserver/store" || s.dir == "chunkserver/internal/scrub" || s.dir == "master/raftlog")
 			}),
 		},
 		{
@@ -338,7 +338,7 @@ func checkContextFirst(s *source) (found []finding) {
 
 // checkDeterministic keeps clocks and randomness out of the packages that must not depend on them.
 func checkDeterministic(s *source) (found []finding) {
-	pure := strings.Fields("internal/namespace master/chunks master/locks master/placement master/repair master/cluster master/lease master/coherence master/fsm")
+	pure := strings.Fields("internal/namespace master/chunks master/internal/state/locks master/internal/replica/placement master/internal/replica/repairplan master/internal/replica/cluster master/internal/replica/lease master/internal/clientstate/coherence master/fsm")
 	if s.test || !slices.Contains(pure, s.dir) {
 		return nil
 	}
@@ -387,10 +387,10 @@ func TestRulesFire(t *testing.T) {
 		rule, path, text string
 		found            int
 	}{
-		{"Imports", "master/repair/x.go", `package repair; import ("dfs/internal/dfs"; "dfs/master/placement"; "fmt")`, 0},
-		{"Imports", "master/repair/x.go", `package repair; import "dfs/internal/vfs"`, 1},
+		{"Imports", "master/internal/replica/repairplan/x.go", `package repair; import ("dfs/internal/dfs"; "dfs/master/internal/replica/placement"; "fmt")`, 0},
+		{"Imports", "master/internal/replica/repairplan/x.go", `package repair; import "dfs/internal/vfs"`, 1},
 		{"Imports", "master/new/x.go", `package new`, 1},
-		{"Apart", "client/x_test.go", `package client; import ("dfs/master/kv"; "dfs/chunkserver"; "dfs/client/chunkio")`, 2},
+		{"Apart", "client/x_test.go", `package client; import ("dfs/master/kv"; "dfs/chunkserver"; "dfs/client/internal/chunkio")`, 2},
 		{"Documented", "a/a.go", "package a\n// A is.\ntype A int\n// B is.\nfunc B() {}\n// C is.\nconst C, D = 1, 2\nfunc (A) Error() string\nfunc (b) E()", 0},
 		{"Documented", "a/a.go", "package a\ntype A int\nfunc B() {}\nfunc (*A) C() {}\nvar D int\nconst (\nE = 1 // is\nF = 2\n)", 5},
 		{"OneErrorTable", "a/a.go", `package a; import "syscall"; var x = []any{syscall.O_RDWR, syscall.Errno(0), syscall.EpollEvent{}, syscall.EPOLLIN}`, 0},
@@ -403,8 +403,8 @@ func TestRulesFire(t *testing.T) {
 		{"NoErrorText", "a/a.go", `package a; import "strings"; func f(err error) bool { return strings.Contains(strings.ToLower(err.Error()), "x") || err.Error() == "y" || re.MatchString(err.Error()) }`, 3},
 		{"ContextFirst", "a/a.go", `package a; import ("context"; "testing"); func f(ctx context.Context, a int); func g(t *testing.T, ctx context.Context); func h(a int)`, 0},
 		{"ContextFirst", "a/a.go", `package a; import "context"; func f(a int, ctx context.Context); type I interface { M(a, b int, c context.Context) }; var _ = func(a any, c context.Context) {}`, 2},
-		{"Deterministic", "master/lease/a.go", `package lease; import "time"; func f(time time.Time) { time.Now() }; var d = time.Second`, 0},
-		{"Deterministic", "master/lease/a.go", `package lease; import ("time"; "math/rand"); func f() { time.Now(); time.Since(x) }`, 3},
+		{"Deterministic", "master/internal/replica/lease/a.go", `package lease; import "time"; func f(time time.Time) { time.Now() }; var d = time.Second`, 0},
+		{"Deterministic", "master/internal/replica/lease/a.go", `package lease; import ("time"; "math/rand"); func f() { time.Now(); time.Since(x) }`, 3},
 		{"DiskSeam", "master/kv/a.go", `package kv; import "os"; func f() { os.Open("") }`, 0},
 		{"DiskSeam", "chunkserver/store/a.go", `package store; import "os"; func f() { os.Open(""); g(os.O_RDWR, os.Rename) }`, 2},
 		{"NoMessagesInLogs", "a/a.go", `package a; import v1 "dfs/proto/dfs/v1"; func f(r *v1.R, id ID) { log.Info("x", "id", id.String(), "n", r.GetN()) }`, 0},

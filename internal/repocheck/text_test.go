@@ -143,15 +143,15 @@ func TestAnchors(t *testing.T) {
 // formatPages says where each package's on-disk format is described.
 func formatPages() map[string]string {
 	return map[string]string{
-		"chunkserver/store":  "docs/format/replica-log.md",
-		"master/kv":          "docs/format/metadata.md",
-		"master/raftlog":     "docs/format/raft-log.md",
-		"master/datadir":     "docs/format/master-directory.md",
-		"master/group":       "docs/format/master-directory.md",
-		"master/backup":      "docs/format/backup.md",
-		"client":             "docs/format/records.md",
-		"internal/statefile": "docs/format/mount-state.md",
-		"internal/fdpass":    "docs/format/log-passing.md",
+		"chunkserver/store":             "docs/format/replica-log.md",
+		"master/kv":                     "docs/format/metadata.md",
+		"master/raftlog":                "docs/format/raft-log.md",
+		"master/datadir":                "docs/format/master-directory.md",
+		"master/internal/service/group": "docs/format/master-directory.md",
+		"master/backup":                 "docs/format/backup.md",
+		"client":                        "docs/format/records.md",
+		"internal/statefile":            "docs/format/mount-state.md",
+		"internal/fdpass":               "docs/format/log-passing.md",
 
 		"chunkserver/internal/fragments": "docs/format/stripes.md",
 	}

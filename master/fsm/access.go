@@ -1,11 +1,11 @@
 package fsm
 
 import (
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// This file has what package access needs to keep its record up to date.
+// This file has what package accessrecord needs to keep its record up to date.
 
 // changesAccess returns Change.Access for the running command. A new key does not count, because
 // every backup that has it is newer than the record.

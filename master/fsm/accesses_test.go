@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/master/locks"
+	"dfs/master/internal/state/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

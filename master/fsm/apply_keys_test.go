@@ -9,7 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

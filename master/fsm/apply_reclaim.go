@@ -5,7 +5,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
-	"dfs/master/locks"
+	"dfs/master/internal/state/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -12,7 +12,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
-	"dfs/master/internal/listing"
+	"dfs/master/internal/state/listing"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 )
 
 // The state machine checks a rename or a link against the sums. Those lack the unrecorded bytes of

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"dfs/internal/dfs"
-	"dfs/master/internal/listing"
+	"dfs/master/internal/state/listing"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -8,8 +8,8 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
-	"dfs/master/internal/schema"
-	"dfs/master/locks"
+	"dfs/master/internal/state/locks"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -2,7 +2,7 @@ package fsm
 
 import (
 	"dfs/internal/dfs"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -13,7 +13,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
-	"dfs/master/internal/snapdiff"
+	"dfs/master/internal/state/snapdiff"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfs"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -136,7 +136,7 @@ type Change struct {
 	Marks       []Mark        // the marks of unsynced files that it changed
 	PowerFailed bool          // it recorded that a chunkserver is back from a power failure
 	Losses      []dfs.InodeID // files whose records of lost writes it changed
-	Access      bool          // it may have outdated the access record (package access)
+	Access      bool          // it may have outdated the access record (package accessrecord)
 }
 
 // Watch registers fn to be called for each command, on Raft's goroutine, after the outcome is known

@@ -7,7 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 )
 
 // This file reads many records at once. Each method takes its keys in any order, with repeats, and

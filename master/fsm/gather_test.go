@@ -9,8 +9,8 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
-	"dfs/master/internal/listing"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/listing"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

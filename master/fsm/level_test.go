@@ -20,8 +20,8 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
-	"dfs/master/internal/schema"
-	"dfs/master/locks"
+	"dfs/master/internal/state/locks"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

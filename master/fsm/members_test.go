@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"dfs/internal/dfserr"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

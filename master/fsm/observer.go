@@ -6,7 +6,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 )
 
 // ChunkChange is what one command does to the record of a chunk or a stripe. The records are shared

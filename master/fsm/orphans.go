@@ -7,7 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 )
 
 // orphanList collects new orphans for the leader's collector. Finding them by a scan would be slow,

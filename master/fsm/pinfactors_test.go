@@ -6,8 +6,8 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/suite"
-	"dfs/master/internal/invariant"
-	"dfs/master/internal/rebuild"
+	"dfs/master/internal/state/invariant"
+	"dfs/master/internal/state/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

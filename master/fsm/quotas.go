@@ -15,7 +15,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/trash"
 	"dfs/internal/wording"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

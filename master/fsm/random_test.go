@@ -12,8 +12,8 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
 	"dfs/master/chunks"
-	"dfs/master/internal/schema"
-	"dfs/master/locks"
+	"dfs/master/internal/state/locks"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/schema"
 )
 
 // ReadAhead prefetches what the commands that delete the next n names of a directory will read: the

@@ -5,8 +5,8 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
-	"dfs/master/internal/invariant"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/invariant"
+	"dfs/master/internal/state/schema"
 )
 
 // Records opens the view to the packages in master/internal, which list, compare and check its

@@ -11,7 +11,7 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
 	"dfs/master/chunks"
-	"dfs/master/internal/rebuild"
+	"dfs/master/internal/state/rebuild"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
 )

@@ -8,7 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
-	"dfs/master/internal/rebuild"
+	"dfs/master/internal/state/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/suite"
 	"dfs/master/chunks"
-	"dfs/master/internal/invariant"
+	"dfs/master/internal/state/invariant"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

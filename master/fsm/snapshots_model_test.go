@@ -13,9 +13,9 @@ import (
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
 	"dfs/master/chunks"
-	"dfs/master/internal/invariant"
-	"dfs/master/internal/rebuild"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/invariant"
+	"dfs/master/internal/state/rebuild"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

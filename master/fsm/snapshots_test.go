@@ -11,11 +11,11 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
-	"dfs/master/internal/invariant"
-	"dfs/master/internal/listing"
-	"dfs/master/internal/rebuild"
-	"dfs/master/internal/retained"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/invariant"
+	"dfs/master/internal/state/listing"
+	"dfs/master/internal/state/rebuild"
+	"dfs/master/internal/state/retained"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -13,8 +13,8 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/internal/suite"
-	"dfs/master/internal/invariant"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/invariant"
+	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -9,9 +9,9 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/state/locks"
+	"dfs/master/internal/state/schema"
 	"dfs/master/kv"
-	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/master/pki"
+	"dfs/master/internal/access/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

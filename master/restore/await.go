@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/master/internal/rebuild"
+	"dfs/master/internal/state/rebuild"
 )
 
 // An answer that may be incomplete decides nothing. The inventory therefore waits for every

@@ -11,7 +11,7 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
-	"dfs/master/internal/rebuild"
+	"dfs/master/internal/state/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

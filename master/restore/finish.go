@@ -24,12 +24,12 @@ import (
 	"dfs/master/backup"
 	"dfs/master/datadir"
 	"dfs/master/fsm"
-	"dfs/master/group"
-	"dfs/master/internal/access"
-	"dfs/master/internal/rebuild"
-	"dfs/master/internal/schema"
+	"dfs/master/internal/access/pki"
+	"dfs/master/internal/service/accessrecord"
+	"dfs/master/internal/service/group"
+	"dfs/master/internal/state/rebuild"
+	"dfs/master/internal/state/schema"
 	"dfs/master/kv"
-	"dfs/master/pki"
 	"dfs/master/raftlog"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -159,7 +159,7 @@ func Finish(ctx context.Context, cfg *Host, dir *datadir.Dir, authority *pki.Aut
 	inventory, err := New(Config{
 		OtherMasters: func(ctx context.Context) []string { return otherMasters(ctx, pool, cfg.Listen, former) },
 		Cluster:      b.Cluster, Pool: pool, Log: log.Named("restore"), Backup: b.pairs(ctx), Index: b.Index, Without: dir.Identity.Without,
-		CheckIdentity: pki.CheckServerIdentity, Scratch: scratch, Access: granted, Sealer: access.NewSealer(authority, b.Cluster), Guard: guard,
+		CheckIdentity: pki.CheckServerIdentity, Scratch: scratch, Access: granted, Sealer: accessrecord.NewSealer(authority, b.Cluster), Guard: guard,
 	})
 	if err != nil {
 		return err

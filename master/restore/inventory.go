@@ -17,10 +17,10 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/fsm"
-	"dfs/master/internal/access"
-	"dfs/master/internal/rebuild"
+	"dfs/master/internal/access/pki"
 	"dfs/master/internal/releases"
-	"dfs/master/pki"
+	"dfs/master/internal/service/accessrecord"
+	"dfs/master/internal/state/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -49,7 +49,7 @@ type Config struct {
 	CheckIdentity func(ctx context.Context, id dfs.ServerID) error
 	// Access gets the chunkservers' access records, which Sealer opens. Inventory.mu guards it.
 	Access *rebuild.Access
-	Sealer access.Sealer
+	Sealer accessrecord.Sealer
 	// Guard learns which certificates are still valid. It is nil in a cluster without any.
 	Guard *auth.Guard
 	// OtherMasters returns the addresses at which other masters of the cluster answer. It may be

@@ -12,7 +12,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/datadir"
-	"dfs/master/pki"
+	"dfs/master/internal/access/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
-	"dfs/master/internal/rebuild"
+	"dfs/master/internal/state/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

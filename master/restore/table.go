@@ -5,7 +5,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
-	"dfs/master/internal/rebuild"
+	"dfs/master/internal/state/rebuild"
 )
 
 // rowsPerBlock is the number of chunks in one block of a table.

@@ -8,8 +8,8 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
-	"dfs/master/internal/flaw"
-	"dfs/master/internal/rebuild"
+	"dfs/master/internal/replica/flaw"
+	"dfs/master/internal/state/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -19,7 +19,7 @@ import (
 	"dfs/internal/rpc"
 	"dfs/internal/rpc/memnet"
 	"dfs/master/chunks"
-	"dfs/master/internal/rebuild"
+	"dfs/master/internal/state/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -30,8 +30,8 @@ func TestOldKernel(t *testing.T) {
 	suite.Long(t)
 	suite.Later(t)
 	suite.Need(t, suite.Downloads, "apt-get", "cpio", "qemu-system-x86_64", "/usr/lib/x86_64-linux-gnu")
-	suite.Run(t, "go", "test", "-c", "-vet=off", "-o", "out/oldkernel/", "./fusefs", "./fusefs/internal/guard")
-	suite.Run(t, "tools/oldkernel/run", `out/oldkernel/guard.test
+	suite.Run(t, "go", "test", "-c", "-vet=off", "-o", "out/oldkernel/", "./fusefs", "./fusefs/internal/blocking")
+	suite.Run(t, "tools/oldkernel/run", `out/oldkernel/blocking.test
 		out/oldkernel/fusefs.test -test.v -test.run 'TestPosix$/mount|TestWholeAppends|TestConcurrentPrograms$|TestKernel|TestOpenDescriptors'`)
 }
 

@@ -27,7 +27,7 @@ func isTest(t test) bool      { return !isBenchmark(t) }
 // have most of the concurrent code, and few of the slow tests.
 func racedInCI(p *pkg) bool {
 	return slices.Contains([]string{
-		"master", "master/raftlog", "chunkserver", "client", "client/chunkio", "client/files",
+		"master", "master/raftlog", "chunkserver", "client", "client/internal/chunkio", "client/internal/files",
 		"internal/rpc", "internal/mountguard", "fusefs", "gateway",
 	}, p.dir)
 }

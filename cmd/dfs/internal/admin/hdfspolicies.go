@@ -10,7 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/onclient/hdfspolicy"
 	"dfs/internal/wording"
@@ -110,7 +110,7 @@ func pathOption(ctx context.Context, sh *shell.Shell) (shell.Operand, error) {
 	if err != nil {
 		return shell.Operand{}, err
 	}
-	switch items, err := guard.Expand(ctx, sh, arg, true); {
+	switch items, err := deletecheck.Expand(ctx, sh, arg, true); {
 	case err != nil:
 		return shell.Operand{}, err
 	case len(items) > 1:
@@ -134,7 +134,7 @@ func changePart(ctx context.Context, sh *shell.Shell, done string, change func(d
 	case !o.IsDir():
 		return cli.Failuref(o.Shown, "Not a directory: only directories have policies")
 	}
-	if err := guard.CheckLiveDir(o); err != nil {
+	if err := deletecheck.CheckLiveDir(o); err != nil {
 		return err
 	}
 	err = change(o)

@@ -12,7 +12,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/conf"
 	"dfs/internal/trash"
@@ -34,7 +34,7 @@ func runExpire(ctx context.Context, sh *shell.Shell, args []string) error {
 	var rules []client.ExpiryRule
 	none := ""
 	for _, arg := range args {
-		dir, err := guard.LiveDir(ctx, sh, arg)
+		dir, err := deletecheck.LiveDir(ctx, sh, arg)
 		var rule client.ExpiryRule
 		if err == nil {
 			rule, err = expireDir(ctx, sh, dir, age)

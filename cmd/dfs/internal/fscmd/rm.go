@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
 	"dfs/internal/onclient/trashcan"
@@ -37,7 +37,7 @@ func runRm(ctx context.Context, sh *shell.Shell, args []string) error {
 		return err
 	}
 	return sh.EachItem(ctx, expandSparingTrash(ctx, sh, args), missing, func(o shell.Operand) error {
-		if err := guard.CheckRemoval(o); err != nil {
+		if err := deletecheck.CheckRemoval(o); err != nil {
 			return err
 		}
 		if o.IsDir() && !recursive {
@@ -97,7 +97,7 @@ func trashFor(ctx context.Context, sh *shell.Shell) (*shell.Trash, error) {
 func expandSparingTrash(ctx context.Context, sh *shell.Shell, args []string) (all []shell.Operand) {
 	resolved := map[string]string{}
 	for _, arg := range args {
-		matches, err := guard.Removals(ctx, sh, arg)
+		matches, err := deletecheck.Removals(ctx, sh, arg)
 		sh.Fail(err)
 		if !shell.HasMeta(arg) || slices.Contains(strings.Split(arg, "/"), trash.Dir) {
 			all = append(all, matches...)
@@ -124,7 +124,7 @@ func dropUnmatched(ctx context.Context, sh *shell.Shell, args []string) []string
 	var kept []string
 	for _, arg := range args {
 		if shell.HasMeta(arg) {
-			if _, err := guard.Removals(ctx, sh, arg); errors.Is(err, fs.ErrNotExist) {
+			if _, err := deletecheck.Removals(ctx, sh, arg); errors.Is(err, fs.ErrNotExist) {
 				continue
 			}
 		}

@@ -8,7 +8,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/conf"
 	"dfs/internal/wording"
@@ -38,7 +38,7 @@ func runAdd(ctx context.Context, sh *shell.Shell, args []string) (err error) {
 	if err := checkNoCopy(source); err != nil {
 		return err
 	}
-	dir, err := guard.Destination(ctx, sh, args[1])
+	dir, err := deletecheck.Destination(ctx, sh, args[1])
 	if err == nil && !dir.Exists() {
 		_, err = sh.FS.As(client.Caller{}).NewDir(ctx, dir.Path, 0o700)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/reconcile"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
@@ -32,7 +32,7 @@ func operandSite(ctx context.Context, sh *shell.Shell, arg string) (*site, error
 	if err := connect(ctx, sh, arg); err != nil {
 		return nil, err
 	}
-	o, err := guard.LiveDir(ctx, sh, arg)
+	o, err := deletecheck.LiveDir(ctx, sh, arg)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func openSite(ctx context.Context, c *client.Client, path, shown string) (*site,
 	if err != nil {
 		return nil, cli.WithPath(shown, err)
 	}
-	if err := guard.CheckLiveDir(shell.Operand{Shown: shown, Info: &shell.FileInfo{Attr: info.Attr}}); err != nil {
+	if err := deletecheck.CheckLiveDir(shell.Operand{Shown: shown, Info: &shell.FileInfo{Attr: info.Attr}}); err != nil {
 		return nil, err
 	}
 	s := &site{Dir: reconcile.Dir{Client: c, Path: path, Shown: shown, Attr: &info.Attr}}

@@ -13,7 +13,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
@@ -78,7 +78,7 @@ func parsePolicy(opts cli.Options) (p client.Policy, err error) {
 
 // livePath returns the one file or directory outside of snapshots that an argument names.
 func livePath(ctx context.Context, sh *shell.Shell, arg string) (shell.Operand, error) {
-	items, err := guard.Expand(ctx, sh, arg, true)
+	items, err := deletecheck.Expand(ctx, sh, arg, true)
 	switch {
 	case err != nil:
 		return shell.Operand{}, err

@@ -11,7 +11,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/internal/dfserr"
 )
 
@@ -164,7 +164,7 @@ func (w *walk) remove(ctx context.Context, e *entry, inner func(context.Context,
 		if err := w.each(ctx, e, live, live, inner); err != nil {
 			return err
 		}
-		if setting, err = guard.SettingOf(rootedAt(ctx, e.live), w.Copy.Client, "/"); err != nil {
+		if setting, err = deletecheck.SettingOf(rootedAt(ctx, e.live), w.Copy.Client, "/"); err != nil {
 			return err
 		}
 	}

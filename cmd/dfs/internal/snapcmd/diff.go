@@ -10,7 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/hadoop"
 )
@@ -33,7 +33,7 @@ func compare(ctx context.Context, sh *shell.Shell, args []string) (c comparison,
 		}
 	}
 	c.from, c.to = names[0], names[1]
-	if c.dir, err = guard.LiveDir(ctx, sh, args[0]); err != nil {
+	if c.dir, err = deletecheck.LiveDir(ctx, sh, args[0]); err != nil {
 		return c, err
 	}
 	diff, err := sh.FS.DiffSnapshots(ctx, c.dir.Path, c.from, c.to)

@@ -10,7 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/hadoop"
 )
@@ -37,7 +37,7 @@ func runSnapshotDiff(ctx context.Context, sh *shell.Shell, args []string) error 
 }
 
 func runLsSnapshot(ctx context.Context, sh *shell.Shell, args []string) error {
-	dir, err := guard.LiveDir(ctx, sh, args[0])
+	dir, err := deletecheck.LiveDir(ctx, sh, args[0])
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/wording"
 )
@@ -44,7 +44,7 @@ func runHistory(ctx context.Context, sh *shell.Shell, args []string) error {
 }
 
 func startHistory(ctx context.Context, sh *shell.Shell, args []string) error {
-	dir, err := guard.LiveDir(ctx, sh, append(args, "/")[0])
+	dir, err := deletecheck.LiveDir(ctx, sh, append(args, "/")[0])
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func endHistory(ctx context.Context, sh *shell.Shell, args []string) error {
 		return cli.Explain("history", err)
 	}
 	if len(args) > 0 {
-		dir, err := guard.LiveDir(ctx, sh, args[0])
+		dir, err := deletecheck.LiveDir(ctx, sh, args[0])
 		if err != nil {
 			return err
 		}

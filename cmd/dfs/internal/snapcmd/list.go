@@ -10,7 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/wording"
 )
@@ -33,7 +33,7 @@ func runList(ctx context.Context, sh *shell.Shell, args []string) error {
 	add("TAKEN", "RETAINS", "FREES", "BY", "OF", "PATH")
 	var totals []string
 	err := sh.EachOperand(ctx, args, true, nil, func(dir shell.Operand) error {
-		if err := guard.CheckLiveDir(dir); err != nil {
+		if err := deletecheck.CheckLiveDir(dir); err != nil {
 			return err
 		}
 		all, about, err := sh.FS.AllSnapshots(ctx, dir.Path)

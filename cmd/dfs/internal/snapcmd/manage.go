@@ -9,7 +9,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/wording"
 )
@@ -20,7 +20,7 @@ func runCreate(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := checkNames(args[1:]...); err != nil {
 		return err
 	}
-	dir, err := guard.LiveDir(ctx, sh, args[0])
+	dir, err := deletecheck.LiveDir(ctx, sh, args[0])
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func runDeleteSnapshot(ctx context.Context, sh *shell.Shell, args []string) erro
 	if err := checkNames(args[1:]...); err != nil {
 		return err
 	}
-	dir, err := guard.LiveDir(ctx, sh, args[0])
+	dir, err := deletecheck.LiveDir(ctx, sh, args[0])
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func runRename(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := checkNames(args[1:]...); err != nil {
 		return err
 	}
-	dir, err := guard.LiveDir(ctx, sh, args[0])
+	dir, err := deletecheck.LiveDir(ctx, sh, args[0])
 	if err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func runAllow(allow bool) runner {
 		if err := sh.RequireSuperuser(); err != nil {
 			return err
 		}
-		dir, err := guard.LiveDir(ctx, sh, args[0])
+		dir, err := deletecheck.LiveDir(ctx, sh, args[0])
 		if err != nil {
 			return err
 		}

@@ -9,7 +9,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/trash"
@@ -17,13 +17,13 @@ import (
 )
 
 func runRestore(ctx context.Context, sh *shell.Shell, args []string) error {
-	sources, err := guard.Expand(ctx, sh, args[0], false)
+	sources, err := deletecheck.Expand(ctx, sh, args[0], false)
 	if err != nil {
 		return err
 	}
 	var dst shell.Operand
 	if len(args) > 1 {
-		if dst, err = guard.Destination(ctx, sh, args[1]); err == nil {
+		if dst, err = deletecheck.Destination(ctx, sh, args[1]); err == nil {
 			err = transfer.CheckDestination(ctx, sh, dst, len(sources), true)
 		}
 		if err != nil {
@@ -50,7 +50,7 @@ func putBack(ctx context.Context, sh *shell.Shell, r restoration, named string) 
 		return cli.WithPath(r.src, err)
 	}
 	if ok && sh.Opts.On("f") {
-		if err := guard.New(sh).CheckRestore(ctx, r.src, cmp.Or(named, in.Live())); err != nil {
+		if err := deletecheck.New(sh).CheckRestore(ctx, r.src, cmp.Or(named, in.Live())); err != nil {
 			return err
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/cmd/dfs/internal/synccmd"
 	"dfs/internal/trash"
@@ -20,14 +20,14 @@ func runRollback(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err := checkNames(args[1]); err != nil {
 		return err
 	}
-	dir, err := guard.Destination(ctx, sh, args[0])
+	dir, err := deletecheck.Destination(ctx, sh, args[0])
 	if err == nil {
-		err = guard.CheckLiveDir(dir)
+		err = deletecheck.CheckLiveDir(dir)
 	}
 	if err != nil {
 		return err
 	}
-	live, err := guard.New(sh).RealPath(ctx, dir.Path)
+	live, err := deletecheck.New(sh).RealPath(ctx, dir.Path)
 	if err != nil {
 		return cli.WithPath(dir.Shown, err)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/wording"
 )
@@ -19,7 +19,7 @@ func runSchedule(ctx context.Context, sh *shell.Shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	dir, err := guard.LiveDir(ctx, sh, args[0])
+	dir, err := deletecheck.LiveDir(ctx, sh, args[0])
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfserr"
 )
@@ -24,7 +24,7 @@ func (s *syncJob) checkDeletion(src transfer.Source, items []transfer.Source, th
 			names = append(names, item.Base())
 		}
 	}
-	if err := guard.CheckContents(src.Shown(), names); err != nil {
+	if err := deletecheck.CheckContents(src.Shown(), names); err != nil {
 		return err
 	}
 	// Without a trailing slash, rsync and put would copy SRC to DST/NAME.
@@ -136,7 +136,7 @@ func (s *syncJob) deleteOne(ctx context.Context, dir *syncedDir, e transfer.Dest
 		return mountedError(dir.mountPoint)
 	}
 	// The run has counted its deletions before, but the trees may have changed since.
-	if err := guard.CheckCount(s.to.Shown, s.deletions.Add(1), s.maxDelete); err != nil && !s.plan {
+	if err := deletecheck.CheckCount(s.to.Shown, s.deletions.Add(1), s.maxDelete); err != nil && !s.plan {
 		s.totals.failed.Add(1)
 		s.abort(err)
 		return err

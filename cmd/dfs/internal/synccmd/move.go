@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/transfer"
 )
 
@@ -21,16 +21,16 @@ import (
 type move struct {
 	from, to string
 	kind     fs.FileMode
-	change   *change  // of the new name
-	shown    string   // the old name in the destination
-	parent   guard.ID // of that name; zero until the run tries to park it
-	parked   string   // its name in the temporary directory
-	arrived  bool     // it has its new name
+	change   *change        // of the new name
+	shown    string         // the old name in the destination
+	parent   deletecheck.ID // of that name; zero until the run tries to park it
+	parked   string         // its name in the temporary directory
+	arrived  bool           // it has its new name
 }
 
 // entryID identifies a name in the destination.
 type entryID struct {
-	dir  guard.ID
+	dir  deletecheck.ID
 	name string
 }
 
@@ -187,7 +187,7 @@ func (s *syncJob) putBackAll(ctx context.Context) (empty bool) {
 	var unreachable error
 	empty = true
 	for _, m := range slices.Backward(s.renames) {
-		if m.arrived || m.parent == (guard.ID{}) {
+		if m.arrived || m.parent == (deletecheck.ID{}) {
 			continue
 		}
 		err := unreachable

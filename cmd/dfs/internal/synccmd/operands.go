@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfserr"
@@ -45,12 +45,12 @@ func (s *syncJob) operands(ctx context.Context, from, to string) (src transfer.S
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	s.from.Shown, s.to.Shown, s.to.ID = src.Shown(), dst.Shown(), guard.ID{}
+	s.from.Shown, s.to.Shown, s.to.ID = src.Shown(), dst.Shown(), deletecheck.ID{}
 	if dst.Exists() {
 		s.to.ID = dst.ID()
 	}
-	intent := guard.Intent{Deletes: (s.deletes || s.incremental) && src.Info().Mode.IsDir(), Forced: s.forced}
-	if err := guard.CheckCopy(s.from, s.to, intent); err != nil {
+	intent := deletecheck.Intent{Deletes: (s.deletes || s.incremental) && src.Info().Mode.IsDir(), Forced: s.forced}
+	if err := deletecheck.CheckCopy(s.from, s.to, intent); err != nil {
 		closeDst()
 		return nil, nil, nil, err
 	}
@@ -58,7 +58,7 @@ func (s *syncJob) operands(ctx context.Context, from, to string) (src transfer.S
 }
 
 // findSource returns SRC, and the directories at and above it.
-func (s *syncJob) findSource(ctx context.Context, arg string) (transfer.Source, guard.Place, error) {
+func (s *syncJob) findSource(ctx context.Context, arg string) (transfer.Source, deletecheck.Place, error) {
 	if strings.HasPrefix(arg, localScheme) {
 		path := cli.LocalPath(arg)
 		if strings.Contains(path, "..") { // listing joins paths lexically, which is wrong for link/..
@@ -68,21 +68,21 @@ func (s *syncJob) findSource(ctx context.Context, arg string) (transfer.Source, 
 		}
 		src, err := transfer.LocalTree(path)
 		if err != nil {
-			return nil, guard.Place{}, err
+			return nil, deletecheck.Place{}, err
 		}
 		return src, s.Guard.Local(ctx, path), nil
 	}
-	items, err := guard.Expand(ctx, s.source, arg, true)
+	items, err := deletecheck.Expand(ctx, s.source, arg, true)
 	switch {
 	case err != nil:
-		return nil, guard.Place{}, err
+		return nil, deletecheck.Place{}, err
 	case len(items) > 1:
-		return nil, guard.Place{}, cli.Failuref(arg, "Too many matches")
+		return nil, deletecheck.Place{}, cli.Failuref(arg, "Too many matches")
 	case !items[0].Exists():
-		return nil, guard.Place{}, missingInCluster(items[0].Shown, arg)
+		return nil, deletecheck.Place{}, missingInCluster(items[0].Shown, arg)
 	case items[0].IsDir() && s.deletes:
-		if err := guard.CheckMirrored(arg, items[0]); err != nil {
-			return nil, guard.Place{}, err
+		if err := deletecheck.CheckMirrored(arg, items[0]); err != nil {
+			return nil, deletecheck.Place{}, err
 		}
 	}
 	place, err := s.SourceGuard.InCluster(ctx, items[0])
@@ -90,22 +90,22 @@ func (s *syncJob) findSource(ctx context.Context, arg string) (transfer.Source, 
 }
 
 // findDest returns DST, and the directories at and above it. Only its last name may be missing.
-func (s *syncJob) findDest(ctx context.Context, arg string) (transfer.DestEntry, guard.Place, error) {
+func (s *syncJob) findDest(ctx context.Context, arg string) (transfer.DestEntry, deletecheck.Place, error) {
 	if strings.HasPrefix(arg, localScheme) {
-		path, err := guard.LocalDestination(arg)
+		path, err := deletecheck.LocalDestination(arg)
 		if err != nil {
-			return nil, guard.Place{}, err
+			return nil, deletecheck.Place{}, err
 		}
 		dst, err := s.LocalDest(path)
 		return dst, s.Guard.Local(ctx, path), cli.WithPath(path, err)
 	}
-	o, err := guard.Destination(ctx, s.sh, arg)
+	o, err := deletecheck.Destination(ctx, s.sh, arg)
 	if err == nil && !o.IsDir() { // a symbolic link is followed only to a directory
 		o.Info = nil
 		err = s.sh.Fill(ctx, &o, false)
 	}
 	if err != nil {
-		return nil, guard.Place{}, err
+		return nil, deletecheck.Place{}, err
 	}
 	place, err := s.Guard.InCluster(ctx, o)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -147,6 +147,6 @@ func (s *syncJob) operandOf(ctx context.Context, dir *syncedDir, e transfer.Dest
 		return o, true
 	}
 	o.Path = s.Guard.PathInOwnCluster(ctx, s.to, dir.pathOf(e.Base()))
-	ok = o.Path != "" && s.sh.Fill(ctx, &o, false) == nil && o.Exists() && guard.ClusterInode(o.Info.Inode) == e.ID()
+	ok = o.Path != "" && s.sh.Fill(ctx, &o, false) == nil && o.Exists() && deletecheck.ClusterInode(o.Info.Inode) == e.ID()
 	return o, ok
 }

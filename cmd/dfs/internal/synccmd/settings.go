@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/transfer"
 )
 
@@ -34,5 +34,5 @@ func (s *syncJob) settingOf(ctx context.Context, parent *syncedDir, e transfer.D
 	if !ok {
 		return "", nil
 	}
-	return guard.SettingOf(s.sh.PinnedContext(ctx, o), s.sh.FS.Client, o.Path)
+	return deletecheck.SettingOf(s.sh.PinnedContext(ctx, o), s.sh.FS.Client, o.Path)
 }

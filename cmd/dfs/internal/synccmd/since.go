@@ -9,7 +9,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -84,7 +84,7 @@ func (s *syncJob) prepare(ctx context.Context, src transfer.Source, dst transfer
 	s.recheck = s.recorded.LacksAttributes
 	if last, ok := s.recorded.last(); ok && at >= 0 && s.recorded.Source == s.targetRecord.Source && !s.forced {
 		exists := slices.ContainsFunc(snapshots, func(one client.Snapshot) bool { return snapshotKey(one) == s.recorded.Last })
-		history := guard.History{Source: snapshots[at], Last: last, LastExists: exists, Unattended: s.incremental && s.since == ""}
+		history := deletecheck.History{Source: snapshots[at], Last: last, LastExists: exists, Unattended: s.incremental && s.since == ""}
 		if err := s.SourceGuard.CheckHistory(dst.Shown(), history); err != nil {
 			return err
 		}

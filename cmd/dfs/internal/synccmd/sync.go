@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/cmd/dfs/internal/transfer"
 	"dfs/internal/async"
@@ -36,8 +36,8 @@ type syncJob struct {
 	stagingDir   transfer.DestDir // holds the parked entries; nil if there are none
 	hidden       map[entryID]bool // the names that listings of the destination omit
 
-	from, to  guard.Place // the roots. A mount can lead the walk of one side into the other's lineage.
-	rootMount guard.MountID
+	from, to  deletecheck.Place // the roots. A mount can lead the walk of one side into the other's lineage.
+	rootMount deletecheck.MountID
 	trash     *shell.Trash // nil without --trash
 	deletions atomic.Int64 // those that have begun
 
@@ -88,7 +88,7 @@ func (o syncOptions) run(ctx context.Context, in clusters) (*syncJob, error) {
 		return nil, err
 	}
 	if o.plan {
-		return s, guard.CheckCount(s.to.Shown, s.totals.deleted.Load(), o.maxDelete)
+		return s, deletecheck.CheckCount(s.to.Shown, s.totals.deleted.Load(), o.maxDelete)
 	}
 	return s, nil
 }

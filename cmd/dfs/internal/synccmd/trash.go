@@ -6,7 +6,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/cmd/dfs/internal/transfer"
 )
@@ -24,7 +24,7 @@ func (s *syncJob) trashWhole(ctx context.Context, parent *syncedDir, e transfer.
 		return false
 	}
 	n := int64(len(all))
-	if guard.CheckCount(s.to.Shown, s.deletions.Add(n), s.maxDelete) != nil || !s.moveDirToTrash(ctx, parent, e, o) {
+	if deletecheck.CheckCount(s.to.Shown, s.deletions.Add(n), s.maxDelete) != nil || !s.moveDirToTrash(ctx, parent, e, o) {
 		s.deletions.Add(-n)
 		return false
 	}

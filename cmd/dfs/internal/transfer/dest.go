@@ -6,7 +6,7 @@ import (
 	"io/fs"
 
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
 )
@@ -15,7 +15,7 @@ import (
 // sources need an existing directory. A single source needs an existing directory, an unused name
 // in one, or overwrite.
 func Destination(ctx context.Context, sh *shell.Shell, arg string, sources int, overwrite bool) (shell.Operand, error) {
-	items, err := guard.Expand(ctx, sh, arg, true)
+	items, err := deletecheck.Expand(ctx, sh, arg, true)
 	if err != nil {
 		return shell.Operand{}, err
 	}
@@ -71,9 +71,9 @@ func IntoItselfError(src, target string) error {
 	return &cli.OperandError{Path: src, To: target, Text: "is a subdirectory of itself", Err: dfserr.ErrInvalid}
 }
 
-// Ancestors is guard.Ancestors for a copy that only adds files.
+// Ancestors is deletecheck.Ancestors for a copy that only adds files.
 func Ancestors(ctx context.Context, sh *shell.Shell, p string) (map[uint64]bool, error) {
-	inodes, err := guard.Ancestors(ctx, sh, p)
+	inodes, err := deletecheck.Ancestors(ctx, sh, p)
 	if errors.Is(err, dfserr.ErrNameTooLong) {
 		err = nil // the tree is too deep for anything more to be created in it
 	}

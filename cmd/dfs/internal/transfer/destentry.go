@@ -14,7 +14,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/copymode"
 	"dfs/internal/dfs"
@@ -29,7 +29,7 @@ type DestEntry interface {
 	Inspected // only if it exists
 	Base() string
 	Exists() bool
-	ID() guard.ID
+	ID() deletecheck.ID
 	// StoredTime returns what the entry's file system makes of a modification time.
 	StoredTime(t time.Time) time.Time
 
@@ -66,7 +66,7 @@ type DestEntry interface {
 type DestDir interface {
 	// Self returns the directory as an entry, which cannot be removed.
 	Self() DestEntry
-	Mount() guard.MountID
+	Mount() deletecheck.MountID
 	// Entries returns the entries in byte order. Those that skip selects may be unexamined. It
 	// passes an entry that it cannot examine to failed, and omits it.
 	Entries(ctx context.Context, skip skipFunc, failed func(name string, err error)) ([]DestEntry, error)
@@ -85,8 +85,8 @@ func (d remoteDest) with(o shell.Operand) remoteDest {
 	return remoteDest{remoteSource{sh: d.sh, o: o}, d.job}
 }
 
-func (d remoteDest) Exists() bool { return d.o.Exists() }
-func (d remoteDest) ID() guard.ID { return guard.ClusterInode(d.o.Info.Inode) }
+func (d remoteDest) Exists() bool       { return d.o.Exists() }
+func (d remoteDest) ID() deletecheck.ID { return deletecheck.ClusterInode(d.o.Info.Inode) }
 
 func (d remoteDest) access() copymode.Access { return d.Info().access() }
 
@@ -157,7 +157,7 @@ func (d remoteDest) Self() DestEntry              { return d }
 func (d remoteDest) Within(name string) DestEntry { return d.with(d.o.Within(name)) }
 func (d remoteDest) Close()                       {}
 
-func (d remoteDest) Mount() guard.MountID { return guard.ClusterMount }
+func (d remoteDest) Mount() deletecheck.MountID { return deletecheck.ClusterMount }
 
 func (d remoteDest) Entries(ctx context.Context, _ skipFunc, _ func(string, error)) ([]DestEntry, error) {
 	items, err := d.sh.List(ctx, d.o)
@@ -180,7 +180,7 @@ func (d localDest) Base() string            { return d.at.name }
 func (d localDest) Info() SourceInfo        { return localSource{info: d.info}.Info() }
 func (d localDest) Target() (string, error) { return d.at.readlink() }
 func (d localDest) Exists() bool            { return d.info != nil }
-func (d localDest) ID() guard.ID            { return d.job.Guard.LocalID(d.info) }
+func (d localDest) ID() deletecheck.ID      { return d.job.Guard.LocalID(d.info) }
 
 func (d localDest) access() copymode.Access { return d.at.access() }
 
@@ -297,7 +297,7 @@ func (d localDestDir) Within(name string) DestEntry {
 }
 func (d localDestDir) Close() { d.job.sh.Fail(d.dir.done()) }
 
-func (d localDestDir) Mount() guard.MountID { return guard.MountOf(d.dir.file) }
+func (d localDestDir) Mount() deletecheck.MountID { return deletecheck.MountOf(d.dir.file) }
 
 func (d localDestDir) Entries(ctx context.Context, skip skipFunc, failed func(string, error)) ([]DestEntry, error) {
 	f, err := d.dir.within(".").open(os.O_RDONLY|unix.O_DIRECTORY, 0)

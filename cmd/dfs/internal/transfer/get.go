@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
 )
@@ -24,7 +24,7 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 		return RunCat(ctx, sh, from)
 	}
 	asDir := len(dst) > 1 && dst[len(dst)-1] == '/'
-	dst, err := guard.LocalDestination(dst)
+	dst, err := deletecheck.LocalDestination(dst)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func runGet(ctx context.Context, sh *shell.Shell, args []string) error {
 		if err := taken.Take(sh, src.Shown, base); err != nil {
 			return err
 		}
-		if src.IsDir() && j.Guard.Local(work, to.shown).Lineage[guard.ClusterInode(src.Info.Inode)] { // the target is on a mount
+		if src.IsDir() && j.Guard.Local(work, to.shown).Lineage[deletecheck.ClusterInode(src.Info.Inode)] { // the target is on a mount
 			return IntoItselfError(src.Shown, to.shown)
 		}
 		return j.download(work, remoteSource{sh: sh, o: src}, to)

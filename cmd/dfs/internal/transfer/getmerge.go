@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/copymode"
 )
@@ -70,7 +70,7 @@ func RunGetmerge(ctx context.Context, sh *shell.Shell, args []string) error {
 		}
 		return temp.setMode(perm, f.Chmod)
 	}
-	dst, err := guard.LocalDestination(args[last])
+	dst, err := deletecheck.LocalDestination(args[last])
 	if err == nil {
 		err = storeLocal(ctx, newLocalDisks(sh, false).entry(dst), localTarget{replace: true, finish: finish}, merge)
 	}

@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 )
 
@@ -69,7 +69,7 @@ func InCluster(entry interface{ Shown() string }) (shell.Operand, bool) {
 }
 
 // IDOf returns the identity of a source other than standard input.
-func (j *Job) IDOf(src Source) guard.ID {
+func (j *Job) IDOf(src Source) deletecheck.ID {
 	if local, ok := src.(localSource); ok {
 		return j.Guard.LocalID(local.info)
 	}

@@ -18,7 +18,7 @@ import (
 
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
-	"dfs/cmd/dfs/internal/guard"
+	"dfs/cmd/dfs/internal/deletecheck"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -52,10 +52,10 @@ type Job struct {
 	lockedOut     sync.Once     // the warning of filePerm
 	large         chan struct{} // semaphore that limits concurrent uploads of large files
 	smallFiles    *commitGroups
-	Guard         *guard.Guard
-	SourceGuard   *guard.Guard // for source
-	claim         *claim       // nil unless Claim has succeeded
-	lastAncestors struct {     // caches the last lookup of isInside
+	Guard         *deletecheck.Guard
+	SourceGuard   *deletecheck.Guard // for source
+	claim         *claim             // nil unless Claim has succeeded
+	lastAncestors struct {           // caches the last lookup of isInside
 		path   string
 		inodes map[uint64]bool
 	}
@@ -94,7 +94,7 @@ func Start(ctx context.Context, sh *shell.Shell, keep Preserved, upload bool) (*
 	}
 	j := &Job{
 		sh: sh, group: g, Force: sh.Opts.On("f"), Keep: keep, large: make(chan struct{}, workers), smallFiles: newCommitGroups(sh.FS.Commit),
-		targetDirs: map[uint64]bool{}, Guard: guard.New(sh), disks: newLocalDisks(sh, keep.Owner),
+		targetDirs: map[uint64]bool{}, Guard: deletecheck.New(sh), disks: newLocalDisks(sh, keep.Owner),
 	}
 	j.source, j.SourceGuard = sh, j.Guard
 	sh.Stored = j.Progress.Stored
