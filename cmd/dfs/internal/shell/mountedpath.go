@@ -2,6 +2,7 @@ package shell
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/fusefs"
+	"dfs/internal/dfserr"
 )
 
 // MountedPath is what a local path on a mount is called in the mount's cluster.
@@ -99,8 +101,8 @@ func (sh *Shell) ShownAt(ctx context.Context, dir, local string) (info FileInfo,
 // cluster when it was mounted.
 func OriginOf(m cli.Mount) (masters, top string, known bool) {
 	origin, err := fusefs.OriginOf(m.Dir)
-	if err != nil {
-		return "", "", false
+	if errors.Is(err, dfserr.ErrUnsupported) { // A mount from before 0.8.0 gives paths two meanings too.
+		origin = m.Source
 	}
 	masters, subdir, known := strings.Cut(origin, ":/")
 	return masters, path.Join("/", subdir, m.Root), known
