@@ -94,7 +94,7 @@ type fakeRegistration struct {
 func newFakeMaster(t testing.TB, network rpc.Network, addr string) *fakeMaster {
 	m := &fakeMaster{
 		t: t, cluster: testCluster, version: 100, chunks: map[uint64]*dfsv1.ChunkConfig{}, servers: map[uint64]*fakeRegistration{}, minimum: 2,
-		reported: map[uint64][]uint64{}, fences: map[uint64]time.Time{}, leased: map[uint64]bool{},
+		reported: map[uint64][]uint64{}, fences: map[uint64]time.Time{}, leased: map[uint64]bool{}, level: dfs.LevelFloor,
 	}
 	l, err := network.Listen(context.Background(), addr)
 	if err != nil {

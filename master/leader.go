@@ -8,12 +8,12 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/vfs"
 	"dfs/master/fsm"
-	"dfs/master/internal/access/authz"
+	"dfs/master/internal/access/callauth"
 	"dfs/master/internal/access/keys"
 	"dfs/master/internal/access/pki"
 	"dfs/master/internal/clientstate/coherence"
 	"dfs/master/internal/clientstate/session"
-	"dfs/master/internal/releases"
+	"dfs/master/internal/minrelease"
 	"dfs/master/internal/replica/chunkcalls"
 	"dfs/master/internal/replica/cluster"
 	"dfs/master/internal/replica/replicaenv"
@@ -44,7 +44,7 @@ type leader struct {
 	access    *accessrecord.Publisher
 	members   *members.Service
 	keys      *keys.Service
-	authz     *authz.Authorizer
+	authz     *callauth.Authorizer
 	meta      *meta.Service
 	snapshots *snapshots.Service
 	admin     *admin.Service
@@ -53,7 +53,7 @@ type leader struct {
 	policies  *policy.Service
 	losses    *losses.Service
 	clients   *clients.Service
-	releases  *releases.Clients
+	releases  *minrelease.Clients
 }
 
 // These functions select the service whose handler forward calls.
@@ -128,8 +128,8 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	})
 	l.members = members.New(l.Term, m.authority, l.replicas, m.cfg.Deployment)
 	l.keys = keys.New(l.Term, m.authority, m.dir.KeySeed, m.cfg.Insecure)
-	l.authz = authz.New(l.Term, permits, l.sessions, l.keys)
-	if l.releases, err = releases.NewClients(v, l.Log); err != nil {
+	l.authz = callauth.New(l.Term, permits, l.sessions, l.keys)
+	if l.releases, err = minrelease.NewClients(v, l.Log); err != nil {
 		return nil, err
 	}
 	l.meta, err = meta.New(l.Term, meta.Config{

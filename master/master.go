@@ -58,8 +58,8 @@ import (
 	"dfs/master/datadir"
 	"dfs/master/fsm"
 	"dfs/master/intents"
-	"dfs/master/internal/access/admission"
 	"dfs/master/internal/access/audit"
+	"dfs/master/internal/access/calllimit"
 	"dfs/master/internal/access/pki"
 	"dfs/master/internal/service/group"
 	"dfs/master/internal/state/invariant"
@@ -90,7 +90,7 @@ type Master struct {
 	meter    *meter.Meter
 	counters counters
 
-	limiter *admission.Limiter
+	limiter *calllimit.Limiter
 	group   *group.Node
 
 	ctx    context.Context // ends with Close; the process's own, not a caller's
@@ -118,7 +118,7 @@ func New(cfg Config) (*Master, error) {
 	}
 	cfg = cfg.withDefaults()
 	return &Master{
-		cfg: cfg, log: cfg.Logger, limiter: admission.NewLimiter(), meter: meter.New(time.Now()),
+		cfg: cfg, log: cfg.Logger, limiter: calllimit.NewLimiter(), meter: meter.New(time.Now()),
 		opened: make(chan struct{}), led: make(chan struct{}), failed: make(chan struct{}),
 	}, nil
 }

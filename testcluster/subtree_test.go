@@ -154,7 +154,7 @@ func testEveryMethodWithin(g *guarded) {
 		},
 		"ChangeNames": func() {
 			outside(m.ChangeNames(ctx, &dfsv1.ChangeNamesRequest{Header: h(), Reserve: true}))
-			outside(m.ChangeNames(ctx, &dfsv1.ChangeNamesRequest{Header: h(), Intents: true}))
+			is(second(m.ChangeNames(ctx, &dfsv1.ChangeNamesRequest{Header: h(), Intents: true})), dfserr.ErrInvalid)
 		},
 		"Accessed": func() {
 			for path, ref := range map[string]*dfsv1.Ref{"/home/secret": secret, "/home": home, "/home/own": own} {

@@ -13,14 +13,22 @@ import (
 
 // The types that a bucket's methods take and return.
 type (
-	Bucket     = objects.Bucket
-	Body       = objects.Body
+	// Bucket is objects.Bucket.
+	Bucket = objects.Bucket
+	// Body is objects.Body.
+	Body = objects.Body
+	// Completion is objects.Completion.
 	Completion = objects.Completion
+	// Conditions is objects.Conditions.
 	Conditions = objects.Conditions
-	Metadata   = objects.Metadata
-	Object     = objects.Object
-	Part       = objects.Part
-	Query      = objects.Query
+	// Metadata is objects.Metadata.
+	Metadata = objects.Metadata
+	// Object is objects.Object.
+	Object = objects.Object
+	// Part is objects.Part.
+	Part = objects.Part
+	// Query is objects.Query.
+	Query = objects.Query
 )
 
 // BucketIn returns a bucket in the directory root, as a gateway with the client's user sees it.

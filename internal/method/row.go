@@ -21,7 +21,8 @@ const (
 	Newcomers = "newcomers"
 	// Anybody also matches unencrypted connections.
 	Anybody = "anybody"
-	// Provisioners matches the clients that manage a subtree. Package authz limits their requests.
+	// Provisioners matches the clients that manage a subtree. Package callauth limits their
+	// requests.
 	Provisioners = "provisioners"
 )
 

@@ -72,8 +72,8 @@ func mayImport() map[string][]string {
 		"master/internal/state/retained":        {"master/internal/state/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/state/snapdiff":        {"master/internal/state/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/state/invariant":       {"master/internal/state/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/internal/replica/flaw":          {"proto/…", "internal/dfs"},
-		"master/internal/state/rebuild":         {"master/internal/replica/flaw", "master/internal/state/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/internal/state/flaw":            {"proto/…", "internal/dfs"},
+		"master/internal/state/rebuild":         {"master/internal/state/flaw", "master/internal/state/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/fsm":                            {"master/internal/state/schema", "master/internal/state/invariant", "internal/namespace", "master/chunks", "master/internal/state/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/trash", "internal/wording"},
 		"master/internal/replica/cluster":       {"internal/dfs", "internal/dfserr", "internal/wording"},
 		"master/settings":                       {"proto/…", "internal/agekey", "internal/conf", "internal/dfs", "internal/dfserr"},
@@ -85,7 +85,7 @@ func mayImport() map[string][]string {
 		"master/internal/access/audit":          {"master/fsm", "master/internal/access/pki", "proto/…", "internal/…"},
 		"master/datadir":                        {"master/backup", "proto/…", "internal/dfs", "internal/dfserr", "internal/vfs"},
 		"master/internal/access/pki":            {"master/datadir", "master/fsm", "master/raftlog", "proto/…", "internal/…"},
-		"master/internal/access/admission":      {"master/internal/access/pki", "proto/…", "internal/…"},
+		"master/internal/access/calllimit":      {"master/internal/access/pki", "proto/…", "internal/…"},
 		"master/internal/clientstate/session":   {"proto/…", "internal/async", "internal/auth", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/smallset"},
 		"master/internal/clientstate/lockwait":  {"master/internal/state/locks", "proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/smallset"},
 		// Replica management, from the bottom up. It sees files only as owners of chunks, and
@@ -96,7 +96,7 @@ func mayImport() map[string][]string {
 			"proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/meter",
 		},
 		"master/internal/replica/records":    {"master/internal/replica/fleet", "master/chunks", "master/fsm", "proto/…", "internal/async", "internal/dfs", "internal/dfserr"},
-		"master/internal/replica/chunkcalls": {"master/internal/replica/flaw", "master/internal/replica/records", "master/internal/replica/fleet", "master/chunks", "master/settings", "proto/…", "internal/…"},
+		"master/internal/replica/chunkcalls": {"master/internal/state/flaw", "master/internal/replica/records", "master/internal/replica/fleet", "master/chunks", "master/settings", "proto/…", "internal/…"},
 		"master/internal/replica/replicaenv": {
 			"master/internal/replica/chunkcalls", "master/internal/replica/records", "master/internal/replica/fleet", "master/internal/replica/cluster", "master/settings",
 			"proto/…", "internal/…",
@@ -105,8 +105,8 @@ func mayImport() map[string][]string {
 		"master/internal/replica/garbage":  replicaPart("master/internal/replica/repairplan"),
 		"master/internal/replica/repairer": replicaPart("master/internal/state/snapdiff", "master/internal/replica/garbage", "master/internal/replica/placement", "master/internal/replica/repairplan", "master/settings"),
 		"master/internal/replica/coder":    replicaPart("master/internal/replica/garbage", "master/internal/state/schema", "master/internal/replica/placement", "master/internal/replica/repairplan"),
-		"master/internal/replica/reports":  replicaPart("master/internal/replica/repairer", "master/internal/replica/garbage", "master/internal/releases", "internal/dirreport"),
-		"master/internal/releases":         {"master/fsm", "proto/…", "internal/dfs", "internal/dfserr", "internal/rpc"},
+		"master/internal/replica/reports":  replicaPart("master/internal/replica/repairer", "master/internal/replica/garbage", "master/internal/minrelease", "internal/dirreport"),
+		"master/internal/minrelease":       {"master/fsm", "proto/…", "internal/dfs", "internal/dfserr", "internal/rpc"},
 		"master/internal/replica/unsynced": replicaPart("master/internal/replica/repairer", "master/internal/replica/configs"),
 		"master/internal/service/clients":  {"master/fsm", "master/internal/state/locks", "master/internal/clientstate/lockwait", "master/internal/access/pki", "master/internal/clientstate/session", "master/internal/term", "master/internal/state/schema", "proto/…", "internal/…"},
 		"master/internal/service/losses":   {"master/fsm", "proto/…", "internal/…"},
@@ -123,16 +123,16 @@ func mayImport() map[string][]string {
 		"master/internal/service/gc":      {"master/internal/term", "master/fsm", "master/internal/clientstate/session", "proto/…", "internal/…"},
 		"master/internal/service/emptier": {"master/fsm", "proto/…", "internal/…"},
 		"master/internal/service/group":   {"master/internal/term", "master/internal/replica/cluster", "master/datadir", "master/fsm", "master/kv", "master/internal/access/pki", "master/raftlog", "proto/…", "internal/…"},
-		"master/internal/service/members": {"master/internal/term", "master/internal/access/authz", "master/internal/service/group", "master/fsm", "master/internal/access/pki", "master/internal/replica/replicas", "proto/…", "internal/…"},
+		"master/internal/service/members": {"master/internal/term", "master/internal/access/callauth", "master/internal/service/group", "master/fsm", "master/internal/access/pki", "master/internal/replica/replicas", "proto/…", "internal/…"},
 		"master/internal/access/keys":     {"master/internal/term", "master/fsm", "master/internal/access/pki", "proto/…", "internal/…"},
 
 		"master/internal/service/accessrecord": {"master/internal/term", "master/internal/replica/cluster", "master/fsm", "master/internal/access/pki", "master/internal/state/schema", "proto/…", "internal/…"},
 
-		"master/internal/access/authz": {"master/internal/term", "master/internal/access/keys", "master/fsm", "master/internal/access/pki", "master/internal/clientstate/session", "proto/…", "internal/…"},
+		"master/internal/access/callauth": {"master/internal/term", "master/internal/access/keys", "master/fsm", "master/internal/access/pki", "master/internal/clientstate/session", "proto/…", "internal/…"},
 		"master/internal/service/meta": {
-			"master/internal/term", "master/internal/access/authz", "master/internal/service/gc", "master/internal/access/audit", "master/chunks", "master/internal/clientstate/coherence", "master/fsm", "master/intents",
+			"master/internal/term", "master/internal/access/callauth", "master/internal/service/gc", "master/internal/access/audit", "master/chunks", "master/internal/clientstate/coherence", "master/fsm", "master/intents",
 			"master/internal/state/locks", "master/internal/clientstate/lockwait", "master/internal/access/pki", "master/internal/replica/replicas", "master/internal/clientstate/session", "proto/…", "master/internal/state/schema", "master/internal/state/listing", "internal/…",
-			"master/internal/replica/configs", "master/internal/releases",
+			"master/internal/replica/configs", "master/internal/minrelease",
 		},
 		"master/internal/service/expiry": {"master/internal/term", "master/internal/service/meta", "master/internal/access/keys", "master/fsm", "master/internal/access/pki", "master/internal/clientstate/session", "proto/…", "internal/…"},
 		"master/internal/service/policy": {
@@ -141,14 +141,14 @@ func mayImport() map[string][]string {
 		},
 		"master/internal/service/snapdir": {"master/fsm", "proto/…", "internal/…"},
 		"master/internal/service/snapshots": {
-			"master/internal/term", "master/internal/access/authz", "master/internal/service/meta", "master/internal/service/gc", "master/fsm", "master/internal/access/pki", "master/internal/replica/replicas", "master/internal/replica/configs", "master/internal/service/snapdir",
+			"master/internal/term", "master/internal/access/callauth", "master/internal/service/meta", "master/internal/service/gc", "master/fsm", "master/internal/access/pki", "master/internal/replica/replicas", "master/internal/replica/configs", "master/internal/service/snapdir",
 			"proto/…", "master/internal/state/snapdiff", "master/internal/state/retained", "master/internal/state/listing", "master/internal/clientstate/session", "master/chunks", "internal/…",
 		},
 		"master/internal/service/admin": {
-			"master/internal/service/snapdir", "master/internal/term", "master/internal/access/authz", "master/backup", "master/chunks", "master/internal/replica/cluster", "master/datadir", "master/fsm", "master/internal/access/pki",
+			"master/internal/service/snapdir", "master/internal/term", "master/internal/access/callauth", "master/backup", "master/chunks", "master/internal/replica/cluster", "master/datadir", "master/fsm", "master/internal/access/pki",
 			"master/internal/replica/repairplan", "master/internal/replica/replicas", "master/internal/replica/repairer", "master/internal/replica/records", "master/settings", "proto/…", "master/internal/state/snapdiff", "master/internal/state/retained", "master/internal/state/listing", "internal/…",
 		},
-		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/internal/service/group", "master/kv", "master/internal/access/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/service/accessrecord", "master/internal/state/rebuild", "master/internal/releases", "master/internal/state/schema", "master/internal/replica/flaw", "internal/…"},
+		"master/restore": {"master/backup", "master/chunks", "master/datadir", "master/fsm", "master/internal/service/group", "master/kv", "master/internal/access/pki", "master/raftlog", "master/settings", "proto/…", "master/internal/service/accessrecord", "master/internal/state/rebuild", "master/internal/minrelease", "master/internal/state/schema", "master/internal/state/flaw", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
 		"gateway/gatewaytest": {"gateway/internal/frontend", "gateway/internal/s3/objects", "client"},
@@ -274,7 +274,7 @@ func mayImport() map[string][]string {
 func replicaPart(more ...string) []string {
 	return append(more,
 		"master/internal/replica/replicaenv", "master/internal/replica/chunkcalls", "master/internal/replica/records", "master/internal/replica/fleet",
-		"master/internal/replica/flaw", "master/chunks", "master/internal/replica/cluster", "master/fsm", "proto/…",
+		"master/internal/state/flaw", "master/chunks", "master/internal/replica/cluster", "master/fsm", "proto/…",
 		"internal/async", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/rpc")
 }
 
@@ -322,7 +322,7 @@ func checkApart(s *source) (found []finding) {
 }
 
 // masterGroups lists the groups in master/internal from the bottom up.
-var masterGroups = []string{"state", "clientstate", "releases", "term", "access", "replica", "service"}
+var masterGroups = []string{"state", "clientstate", "minrelease", "term", "access", "replica", "service"}
 
 // checkGroups lets a group import only those below it.
 func checkGroups(s *source) (found []finding) {
@@ -352,9 +352,9 @@ func TestGroupRuleFires(t *testing.T) {
 		file, imports string
 		found         int
 	}{
-		{"master/internal/access/authz/a.go", "master/internal/service/meta", 1},
+		{"master/internal/access/callauth/a.go", "master/internal/service/meta", 1},
 		{"master/internal/new/a.go", "master/fsm", 1},
-		{"master/internal/service/meta/a.go", "master/internal/access/authz", 0},
+		{"master/internal/service/meta/a.go", "master/internal/access/callauth", 0},
 	} {
 		s, err := parse(c.file, []byte(`package a; import "`+module+c.imports+`"`))
 		if err != nil {

@@ -127,7 +127,7 @@ func (v *View) Open(r *dfsv1.OpenRequest) (dfs.InodeID, namespace.Inode, error) 
 	if err := namespace.CheckNotReclaiming(v, id, &n); err != nil {
 		return 0, namespace.Inode{}, err
 	}
-	if r.GetInherited() { // the handle keeps its access; package authz has checked the member's
+	if r.GetInherited() { // the handle keeps its access; package callauth has checked the member's
 		return id, n, nil
 	}
 	if r.GetWrite() && n.IsRegular() {

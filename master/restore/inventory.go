@@ -18,7 +18,7 @@ import (
 	"dfs/internal/rpc"
 	"dfs/master/fsm"
 	"dfs/master/internal/access/pki"
-	"dfs/master/internal/releases"
+	"dfs/master/internal/minrelease"
 	"dfs/master/internal/service/accessrecord"
 	"dfs/master/internal/state/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -119,7 +119,7 @@ func (inv *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatR
 	if err := inv.cfg.CheckIdentity(stream.Context(), dfs.ServerID(req.GetServer())); err != nil {
 		return err
 	}
-	if err := releases.CheckChunkserver(stream.Context(), req); err != nil {
+	if err := minrelease.CheckChunkserver(stream.Context(), req); err != nil {
 		return err
 	}
 	sv, err := inv.register(req, pki.PeerOf(stream.Context()))

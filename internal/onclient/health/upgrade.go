@@ -23,7 +23,7 @@ func (v *Verdict) refusedPrograms(r *client.ClusterReport) {
 	}
 	text := fmt.Sprintf("the masters refuse %s from before release 0.8.0 (%s)", wording.Count(len(names), "program"), abbreviate(names))
 	v.add(oldPrograms, int64(len(names)), text, ": upgrade dfs on those machines, and restart the programs",
-		Step{Text: "Upgrade dfs on those machines, and restart the programs. A client stays on this list for ten minutes after its last attempt."})
+		Step{Text: "Upgrade dfs on those machines, and restart the programs. For a mount, run 'dfs umount -f DIR', and mount again. A client stays on this list for ten minutes after its last attempt."})
 }
 
 // upgrade notes the next step of an unfinished upgrade (docs/admin/upgrading.md). Servers of

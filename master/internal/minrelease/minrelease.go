@@ -1,4 +1,4 @@
-// Package releases refuses the chunkservers and clients from before release 0.8.0
+// Package minrelease refuses the chunkservers and clients from before release 0.8.0
 // (docs/design/metadata.md#old-programs). The rest of the master relies on what later ones do: an
 // older one could overwrite a snapshot's data, or ignore an ACL.
 //
@@ -11,7 +11,7 @@
 // # Locks and goroutines
 //
 // Clients.mu is a leaf. The package starts no goroutines.
-package releases
+package minrelease
 
 import (
 	"context"
@@ -44,5 +44,5 @@ func isSupported(software string) bool {
 
 func refusal(program string) error {
 	return dfserr.Errorf(dfserr.ErrUnsupported,
-		"the masters refuse this %s, because its release is older than 0.8.0: upgrade dfs on its machine, and restart it", program)
+		"the masters refuse this %s, because its release is older than 0.8.0: upgrade dfs on its machine, and restart it; for a mount, run 'dfs umount -f' and mount again", program)
 }

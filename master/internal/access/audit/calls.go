@@ -167,5 +167,5 @@ func describeOther(e *event.Event, a rpc.Answered) {
 }
 
 // userOf returns the effective user of a request, which may differ from the one that the client
-// named (package authz).
+// named (package callauth).
 func userOf(c *dfsv1.Caller) string { return strconv.FormatUint(uint64(fsm.CallerOf(c).UID), 10) }

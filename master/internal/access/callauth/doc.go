@@ -1,4 +1,4 @@
-// Package authz decides what a member may ask of the master (docs/design/security.md):
+// Package callauth decides what a member may ask of the master (docs/design/security.md):
 // for which sessions, users and inodes, and in which subtree. It is implementation.
 //
 // Authorize checks a request before its handler runs, and AddPermits adds permits to the reply
@@ -7,4 +7,4 @@
 // right to a directory is checked later, by the handler that has resolved it (Provisions).
 //
 // The package has no locks and starts no goroutines.
-package authz
+package callauth

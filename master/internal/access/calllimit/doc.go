@@ -1,4 +1,4 @@
-// Package admission bounds the concurrent calls of each member. It is implementation.
+// Package calllimit bounds the concurrent calls of each member. It is implementation.
 //
 // Each member has a number of slots, and a call occupies one until it is answered. The excess calls
 // of a busy member wait on its own connection, so it cannot starve the others. A call gives up
@@ -6,4 +6,4 @@
 // it takes very long.
 //
 // Limiter.mu is a leaf. Apart from one timer per call, the package starts no goroutines.
-package admission
+package calllimit

@@ -42,7 +42,7 @@ func keyUserOf(ctx context.Context, c *dfsv1.Caller) (keyUser, error) {
 		return keyUser{}, dfserr.Errorf(dfserr.ErrNoAccess,
 			"only a user can create, list and remove keys; a request that is authenticated by a key cannot")
 	}
-	u := keyUser{uid: c.GetUid(), gid: c.GetGid(), admin: true} // package authz has already mapped the caller
+	u := keyUser{uid: c.GetUid(), gid: c.GetGid(), admin: true} // package callauth has already mapped the caller
 	if v := pki.PeerOf(ctx); v != nil && !v.Plain {
 		if u.may = v.Users; v.HasCertificate() {
 			u.member, u.admission = dfs.MemberName(string(v.Admitted.Role), v.Admitted.Name), v.Identity.Admission

@@ -21,9 +21,9 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/chunks"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/fleet"
 	"dfs/master/internal/replica/records"
+	"dfs/master/internal/state/flaw"
 	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
 )

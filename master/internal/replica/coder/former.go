@@ -8,7 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
-	"dfs/master/internal/replica/flaw"
+	"dfs/master/internal/state/flaw"
 )
 
 // This file keeps a former stripe from passing for current data after a restore

@@ -9,8 +9,8 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/internal/replica/cluster"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/records"
+	"dfs/master/internal/state/flaw"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

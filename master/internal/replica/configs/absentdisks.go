@@ -6,8 +6,8 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/records"
+	"dfs/master/internal/state/flaw"
 )
 
 // An activation makes all logs equal to the longest that it finds, and creates an empty one for a

@@ -7,10 +7,10 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/fleet"
 	"dfs/master/internal/replica/records"
 	"dfs/master/internal/replica/repairplan"
+	"dfs/master/internal/state/flaw"
 )
 
 // This file handles chunks with corrupt replicas. A corrupt replica still serves its intact blocks,

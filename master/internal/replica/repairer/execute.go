@@ -11,9 +11,9 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/internal/replica/chunkcalls"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/garbage"
 	"dfs/master/internal/replica/repairplan"
+	"dfs/master/internal/state/flaw"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -8,8 +8,8 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/internal/replica/chunkcalls"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/records"
+	"dfs/master/internal/state/flaw"
 )
 
 // A new copy normally gets the last writes from its primary during an activation. A replica on a

@@ -10,9 +10,9 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/records"
 	"dfs/master/internal/replica/repairplan"
+	"dfs/master/internal/state/flaw"
 )
 
 // This file keeps the rest of a chunk safe when some of its blocks have no intact copy.

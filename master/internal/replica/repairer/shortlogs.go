@@ -8,8 +8,8 @@ import (
 	"dfs/internal/rpc"
 	"dfs/master/chunks"
 	"dfs/master/internal/replica/chunkcalls"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/records"
+	"dfs/master/internal/state/flaw"
 )
 
 // A log that has lost its unsynced end looks whole in a chunk report. This file finds such logs by

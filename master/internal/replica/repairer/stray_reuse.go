@@ -7,9 +7,9 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/fleet"
 	"dfs/master/internal/replica/repairplan"
+	"dfs/master/internal/state/flaw"
 )
 
 // A chunkserver that was away for a long time returns with strays, because repair has replaced its

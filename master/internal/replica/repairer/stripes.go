@@ -10,11 +10,11 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/internal/replica/chunkcalls"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/fleet"
 	"dfs/master/internal/replica/placement"
 	"dfs/master/internal/replica/records"
 	"dfs/master/internal/replica/repairplan"
+	"dfs/master/internal/state/flaw"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -5,8 +5,8 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/master/chunks"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/records"
+	"dfs/master/internal/state/flaw"
 )
 
 // A replica counts only when the leader knows its defects, which it normally learns from the

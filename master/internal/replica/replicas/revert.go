@@ -15,10 +15,10 @@ import (
 	"dfs/master/internal/replica/chunkcalls"
 	"dfs/master/internal/replica/cluster"
 	"dfs/master/internal/replica/configs"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/records"
 	"dfs/master/internal/replica/repairer"
 	"dfs/master/internal/replica/unsynced"
+	"dfs/master/internal/state/flaw"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -15,7 +15,7 @@ import (
 	"dfs/internal/dirreport"
 	"dfs/internal/rpc"
 	"dfs/master/fsm"
-	"dfs/master/internal/releases"
+	"dfs/master/internal/minrelease"
 	"dfs/master/internal/replica/cluster"
 	"dfs/master/internal/replica/fleet"
 	"dfs/master/internal/replica/replicaenv"
@@ -98,7 +98,7 @@ func (rc *Receiver) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 
 // checkRelease refuses a server whose release is too old. It then counts as down.
 func (rc *Receiver) checkRelease(ctx context.Context, h cluster.Hello, beat *dfsv1.HeartbeatRequest) error {
-	err := releases.CheckChunkserver(ctx, beat)
+	err := minrelease.CheckChunkserver(ctx, beat)
 	if err == nil {
 		return nil
 	}
@@ -371,7 +371,7 @@ func (rc *Receiver) heartbeats(
 			if err := checkBeat(r.req); err != nil {
 				return err
 			}
-			if err := releases.CheckChunkserver(ctx, r.req); err != nil {
+			if err := minrelease.CheckChunkserver(ctx, r.req); err != nil {
 				return err // The report shows the refusal after the server's next attempt.
 			}
 			if err := rc.Fleet.Beat(id, reg, beatOf(r.req)); err != nil {

@@ -10,8 +10,8 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/fsm"
 	"dfs/master/internal/replica/chunkcalls"
-	"dfs/master/internal/replica/flaw"
 	"dfs/master/internal/replica/records"
+	"dfs/master/internal/state/flaw"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
-	"dfs/master/internal/access/authz"
+	"dfs/master/internal/access/callauth"
 	"dfs/master/internal/access/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -28,7 +28,7 @@ func (a *Service) SetQuota(ctx context.Context, r *dfsv1.SetQuotaRequest) (*dfsv
 		return nil, err
 	}
 	dir, _, err := v.ResolveDir(caller, fsm.RefOf(r.GetRef()))
-	if err == nil && provisioner && !authz.Provisions(ctx, v, r.GetCaller(), dir) {
+	if err == nil && provisioner && !callauth.Provisions(ctx, v, r.GetCaller(), dir) {
 		err = dfserr.Errorf(dfserr.ErrOutside, "a provisioner can set quotas only as root, and only below %q", pki.PeerOf(ctx).Path())
 	}
 	if v.Close(); err != nil {

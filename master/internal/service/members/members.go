@@ -16,7 +16,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/fsm"
-	"dfs/master/internal/access/authz"
+	"dfs/master/internal/access/callauth"
 	"dfs/master/internal/access/pki"
 	"dfs/master/internal/replica/replicas"
 	"dfs/master/internal/service/group"
@@ -324,7 +324,7 @@ func (s *Service) ListTokens(ctx context.Context, _ *dfsv1.ListTokensRequest) (*
 	defer v.Close()
 	reply, now := &dfsv1.ListTokensReply{}, s.Now().UnixNano()
 	err = v.Tokens(func(hash []byte, t *dfsv1.TokenRecord) bool {
-		if info := tokenInfo(hash, t); info.GetLeft() > 0 && !fsm.TokenEnded(t, now) && authz.MaySeeToken(ctx, t) {
+		if info := tokenInfo(hash, t); info.GetLeft() > 0 && !fsm.TokenEnded(t, now) && callauth.MaySeeToken(ctx, t) {
 			reply.Tokens = append(reply.Tokens, info)
 		}
 		return true

@@ -1,8 +1,8 @@
 // Package meta answers the calls of the file system: sessions, names, attributes, the locations and
 // lengths of files, and locks. Service has one method for each. It is implementation.
 //
-// A handler gets a request that package authz has accepted. It checks limits (limits.go), and then
-// proposes a command or reads the state. It recalls the write delegation on a file before it
+// A handler gets a request that package callauth has accepted. It checks limits (limits.go), and
+// then proposes a command or reads the state. It recalls the write delegation on a file before it
 // reveals the file's length or chunks (delegation.go). Its caller recalls the directory delegations
 // that it ran into (dir_delegation.go), and holds the reply until no client's cache can contradict
 // it (replies.go).

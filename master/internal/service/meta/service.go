@@ -9,11 +9,11 @@ import (
 	"dfs/master/fsm"
 	"dfs/master/intents"
 	"dfs/master/internal/access/audit"
-	"dfs/master/internal/access/authz"
+	"dfs/master/internal/access/callauth"
 	"dfs/master/internal/clientstate/coherence"
 	"dfs/master/internal/clientstate/lockwait"
 	"dfs/master/internal/clientstate/session"
-	"dfs/master/internal/releases"
+	"dfs/master/internal/minrelease"
 	"dfs/master/internal/replica/replicas"
 	"dfs/master/internal/service/gc"
 	"dfs/master/internal/term"
@@ -25,8 +25,8 @@ type Config struct {
 	// ReplicationChanged is told of each file with chunks whose replication a client has set.
 	ReplicationChanged func(dfs.InodeID)
 	Sessions           *session.Table // its callback must call HandlesGone
-	Authorizer         *authz.Authorizer
-	Releases           *releases.Clients
+	Authorizer         *callauth.Authorizer
+	Releases           *minrelease.Clients
 	Intents            *intents.Log
 	Audit              *audit.Log
 	SessionTTL         time.Duration
@@ -39,8 +39,8 @@ type Service struct {
 	replicas           *replicas.Replicas
 	replicationChanged func(dfs.InodeID)
 	sessions           *session.Table
-	authz              *authz.Authorizer
-	releases           *releases.Clients
+	authz              *callauth.Authorizer
+	releases           *minrelease.Clients
 	intents            *intents.Log
 	audit              *audit.Log // nil if none is configured
 	gc                 *gc.Collector

@@ -10,7 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/fsm"
-	"dfs/master/internal/access/authz"
+	"dfs/master/internal/access/callauth"
 	"dfs/master/internal/access/pki"
 	"dfs/master/internal/service/snapdir"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -99,7 +99,7 @@ func toChange(ctx context.Context, v *fsm.View, c *dfsv1.Caller, ref *dfsv1.Ref,
 	if err != nil {
 		return 0, err
 	}
-	login, err := authz.MirrorLogin(ctx, v, c, dir)
+	login, err := callauth.MirrorLogin(ctx, v, c, dir)
 	if err != nil {
 		return 0, err
 	}
@@ -112,7 +112,7 @@ func toChange(ctx context.Context, v *fsm.View, c *dfsv1.Caller, ref *dfsv1.Ref,
 	case login != "" && found.GetMirror() != login:
 		return 0, dfserr.Errorf(dfserr.ErrNotPermitted, "a mirror login can delete only its own snapshots, and %q is not one", name)
 	case login != "", pki.IsAdmin(ctx, c):
-	case found.GetEveryNs() == 0 && authz.Provisions(ctx, v, c, dir):
+	case found.GetEveryNs() == 0 && callauth.Provisions(ctx, v, c, dir):
 	case found.GetProtected():
 		return 0, dfserr.Errorf(dfserr.ErrNotPermitted, "only an administrator can delete or rename snapshot %q, because an administrator, a provisioner or a schedule took it", name)
 	case !owns(c, &n):

@@ -10,7 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
-	"dfs/master/internal/access/authz"
+	"dfs/master/internal/access/callauth"
 	"dfs/master/internal/access/pki"
 	"dfs/master/internal/replica/configs"
 	"dfs/master/internal/service/snapdir"
@@ -86,12 +86,12 @@ func (s *Service) newSnapshot(ctx context.Context, r *dfsv1.CreateSnapshotReques
 	if err != nil {
 		return nil, err
 	}
-	login, err := authz.MirrorLogin(ctx, v, caller, dir)
+	login, err := callauth.MirrorLogin(ctx, v, caller, dir)
 	if err != nil {
 		return nil, err
 	}
 	d, err := v.DirSnapshots(dir)
-	manages := login != "" || pki.IsAdmin(ctx, caller) || authz.Provisions(ctx, v, caller, dir)
+	manages := login != "" || pki.IsAdmin(ctx, caller) || callauth.Provisions(ctx, v, caller, dir)
 	switch {
 	case err != nil:
 		return nil, err
