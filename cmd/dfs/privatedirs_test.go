@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -12,7 +13,11 @@ import (
 // TLS protects the ports, but not the servers' files.
 func TestEncryptedClusterHidesItsFiles(t *testing.T) {
 	suite.Need(t, suite.FUSE)
-	w := newSharedWorld(t)
+	w, run := newSharedWorld(t), suite.SocketDir(t) // The mount's socket needs a short path.
+	if err := os.Chmod(run, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	w.env = append(w.env, "DFS_RUN_DIR="+run)
 	dir, mnt := filepath.Join(w.dir, "cluster"), w.mountPoint()
 	t.Cleanup(func() { w.dfs("local", "down", "--dir", dir) })
 	w.ok("local", "up", "--dir", dir, "--encrypted", "--chunkservers", "3", "--mount", mnt)
