@@ -25,6 +25,13 @@ func readTree(ctx context.Context, c *client.Client, dir string, without ...stri
 		if slices.Contains(without, name) {
 			return nil
 		}
+		if i.Attr.SizeIsBound { // A listing does not wait for slow chunkservers.
+			exact, err := c.Lstat(ctx, name)
+			if err != nil {
+				return err
+			}
+			i = exact
+		}
 		line, err := describe(ctx, c, name, &i.Attr)
 		if err != nil {
 			return fmt.Errorf("%q: %w", name, err)
