@@ -258,10 +258,10 @@ func (s *installedSite) cutOff() {
 	s.ws.await("cmp /data /mnt/dfs/data && echo same", "same")
 }
 
-// TestPackageUpgrade starts with the last package that had no scripts, and with its manual's line
-// for fstab.
+// TestPackageUpgrade starts with the last release's package, and with the line for fstab that
+// earlier manuals gave.
 func TestPackageUpgrade(t *testing.T) {
-	s := newInstalledSite(t, "cc4ff24f", "_netdev,nofail,bg")
+	s := newInstalledSite(t, "9e4f47af", "_netdev,nofail,bg")
 	const pids = "systemctl show -p MainPID dfs-master dfs-chunkserver"
 	for _, n := range s.nodes {
 		before := n.sh(pids)

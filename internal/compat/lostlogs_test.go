@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/dfs"
 	"dfs/internal/suite"
 	"dfs/testcluster"
 )
@@ -36,16 +38,14 @@ func TestRevertOfAnEarlierReleasesLosses(t *testing.T) {
 	k.must(os.Mkdir(mnt, 0o755))
 	expect(&old, 0, "mount", "-d", cl.Masters()[0], mnt)
 	t.Cleanup(func() { old.run("umount", mnt) })
-	c, err := cl.Client(k.ctx, "test")
-	k.must(err)
 	logs := map[string]client.ChunkID{"/absent": 0, "/short": 0, "/read": 0, "/unnoticed": 0}
 	for name := range logs {
 		k.must(os.WriteFile(mnt+name, pattern(1, 0, 20_000), 0o644))
-		chunks, err := c.Admin().Chunks(k.ctx, name)
+		var file struct{ Chunks []struct{ ID string } } // Today's SDK refuses that cluster.
+		k.must(json.Unmarshal([]byte(expect(&old, 0, "fileinfo", "--json", "--masters", cl.Masters()[0], name)), &file))
+		logs[name], err = dfs.ParseChunkID(file.Chunks[0].ID)
 		k.must(err)
-		logs[name] = chunks[0].Chunk
 	}
-	k.must(c.Close())
 	expect(&old, 0, "umount", mnt)
 	k.must(cl.KillMaster(k.ctx))
 	for i, node := range cl.Nodes("chunkserver") {

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/statefile"
 	"dfs/internal/statefile/saved"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -44,6 +45,7 @@ func TestShortNumbersStayDistinct(t *testing.T) {
 
 // The kernel still has the numbers of a mount of release 0.8.0, whose slots may be any.
 func TestShortNumbersAfterATakeover(t *testing.T) {
+	suite.Need(t, suite.Native)
 	state, err := statefile.Create()
 	if err != nil {
 		t.Fatal(err)
