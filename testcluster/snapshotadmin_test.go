@@ -410,6 +410,37 @@ func TestFsckCountsAChunkOnce(t *testing.T) {
 	})
 }
 
+// The chunks of a deleted snapshot pass to an older one, whichever page fsck has reached.
+func TestFsckWhileASnapshotIsDeleted(t *testing.T) {
+	withDirD(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, _ *Cluster, c *client.Client) {
+		const files = 3
+		for page, deleted := 1, true; deleted; page++ {
+			dir := fmt.Sprint("/d/", page)
+			check(t, c.Mkdir(ctx, dir, 0o755))
+			for i := range files {
+				write(ctx, t, c, fmt.Sprint(dir, "/", i), before, true)
+			}
+			check(t, errors.Join(second(c.CreateSnapshot(ctx, dir, "old")), second(c.CreateSnapshot(ctx, dir, "new"))))
+			for i := range files {
+				check(t, c.Remove(ctx, fmt.Sprint(dir, "/", i)))
+			}
+			time.Sleep(10 * time.Second)
+			deleted = false
+			pages := 0
+			options := client.FsckOptions{IncludeSnapshots: true, PageSize: 1, Progress: func(*client.FsckTotals, string) {
+				if pages++; pages == page {
+					check(t, c.DeleteSnapshot(ctx, dir, "new"))
+					time.Sleep(10 * time.Second) // for the purge
+					deleted = true
+				}
+			}}
+			if totals, err := c.Admin().Fsck(ctx, dir, options, nil); err != nil || totals.Chunks < files {
+				t.Errorf("with a deletion after page %d: %+v, %v, want at least %d chunks", page, totals, err, files)
+			}
+		}
+	})
+}
+
 // Every condition that leads into a snapshot gets the same error. None is tested in the live tree,
 // where the snapshot's files are absent.
 func TestConditionInASnapshot(t *testing.T) {

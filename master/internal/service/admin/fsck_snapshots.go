@@ -23,8 +23,10 @@ import (
 // Most chunks of a snapshot also belong to a live file, and are checked with it. With
 // include_snapshots, fsck therefore walks no snapshot. It reads each one's list of the chunks that
 // have changed since, checks those that the walk has not met, and reports the states that are lost.
-// Several lists may have a chunk. Only the last of them checks and counts it, which needs no memory
-// of the earlier pages.
+// Several lists may have a chunk. Only the newest of them checks and counts it, which needs no
+// memory of the earlier pages. The check begins with the newest list, because the chunks of a
+// snapshot that is deleted meanwhile pass to an older one. They may then count twice, but none is
+// left out.
 
 // A page of those lists is short, because the leader may ask a chunkserver about each chunk.
 const (
@@ -50,21 +52,22 @@ func (p *fsckPage) checkSnapshots(ctx context.Context, r *dfsv1.FsckRequest) err
 	if start != dfs.InodeID(p.at.GetStart()) {
 		return errOtherCursor()
 	}
-	lists, err := retained.Lists(p.view.Records(), dfs.Index(p.at.GetSnapshot()))
+	lists, err := retained.Lists(p.view.Records())
 	if err != nil {
 		return err
 	}
 	page := snapshotPage{fsckPage: p, start: start, covered: map[dfs.InodeID]bool{}, missing: dfs.InodeID(p.at.GetInode())}
 	left := min(p.size, maxKeptPage)
-	for i, s := range lists {
-		if !page.covers(s.Dir()) {
+	at := dfs.Index(p.at.GetList())
+	for i, s := range slices.Backward(lists) {
+		if done := at != 0 && s.Index > at; done || !page.covers(s.Dir()) {
 			continue
 		}
 		var cursor []byte
-		if uint64(s.Index) == p.at.GetSnapshot() {
+		if s.Index == at {
 			cursor = p.at.GetPath()
 		}
-		kept, err := retained.KeptChunks(p.view.Records(), s, cursor, left)
+		kept, err := retained.KeptBy(p.view.Records(), s, cursor, left)
 		if err == nil {
 			err = page.checkKept(ctx, kept, lists[i+1:])
 		}
@@ -73,7 +76,8 @@ func (p *fsckPage) checkSnapshots(ctx context.Context, r *dfsv1.FsckRequest) err
 		}
 		if left -= len(kept); left == 0 {
 			p.next = &dfsv1.FsckCursor{
-				Start: uint64(start), Snapshot: uint64(s.Index), Path: kept[len(kept)-1].Cursor, Inode: uint64(page.missing), Totals: p.totals,
+				Start: uint64(start), Snapshot: 1, List: uint64(s.Index), Path: kept[len(kept)-1].Cursor,
+				Inode: uint64(page.missing), Totals: p.totals,
 			}
 			break
 		}
@@ -93,7 +97,7 @@ func (p *snapshotPage) covers(dir dfs.InodeID) bool {
 	return is
 }
 
-// checkKept checks some chunks of one list. later are the lists after it.
+// checkKept checks some chunks of one list. later are the newer lists.
 func (p *snapshotPage) checkKept(ctx context.Context, kept []retained.KeptChunk, later []fsm.Snapshot) error {
 	kept = slices.DeleteFunc(slices.Clone(kept), func(k retained.KeptChunk) bool { return k.Last == 0 })
 	records, err := p.recordsOf(ctx, kept)

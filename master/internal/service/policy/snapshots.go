@@ -21,9 +21,11 @@ type keptChunk struct {
 	file *namespace.Inode // as in the snapshot
 }
 
-// snapshotsAround returns the snapshots that may have files of a directory's tree.
+// snapshotsAround returns the snapshots that may have files of a directory's tree. The newest comes
+// first, because the chunks of one that is deleted during the pass go to an older one.
 func snapshotsAround(v *fsm.View, dir dfs.InodeID) []fsm.Snapshot {
-	all, _ := retained.Lists(v.Records(), 0) // the view keeps all errors
+	all, _ := retained.Lists(v.Records()) // the view keeps all errors
+	slices.Reverse(all)
 	return slices.DeleteFunc(all, func(s fsm.Snapshot) bool {
 		above, _ := v.IsBelow(dir, s.Dir())
 		below, _ := v.IsBelow(s.Dir(), dir)

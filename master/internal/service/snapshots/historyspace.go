@@ -81,7 +81,7 @@ func (s *Service) keptOn(servers map[dfs.ServerID]bool) (changed map[dfs.ChunkID
 // eachKeptByHistory visits the chunks that have changed since some history, until visit returns
 // false. It may visit a chunk several times.
 func eachKeptByHistory(v *fsm.View, visit func(dfs.ChunkID, chunks.Record) bool) error {
-	lists, err := retained.Lists(v.Records(), 0)
+	lists, err := retained.Lists(v.Records())
 	if err != nil {
 		return err
 	}

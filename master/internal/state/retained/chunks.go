@@ -1,6 +1,7 @@
 package retained
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"slices"
@@ -22,11 +23,11 @@ type KeptChunk struct {
 	Cursor      []byte // where KeptChunks continues after this one
 }
 
-// Lists returns the snapshots from an index on that have a list of old values, ascending.
-// These include deleted ones, whose values the older snapshots have not inherited yet.
-func Lists(v schema.Records, from dfs.Index) (all []schema.Snapshot, err error) {
+// Lists returns the snapshots that have a list of old values, ascending. These include deleted
+// ones, whose values the older snapshots have not inherited yet.
+func Lists(v schema.Records) (all []schema.Snapshot, err error) {
 	for _, kind := range []byte{schema.KindSnapshot, schema.KindDeleted} {
-		_ = v.ScanSnapshots(kind, max(from, 1)-1, func(s schema.Snapshot) bool { all = append(all, s); return true })
+		_ = v.ScanSnapshots(kind, 0, func(s schema.Snapshot) bool { all = append(all, s); return true })
 	}
 	slices.SortFunc(all, func(a, b schema.Snapshot) int { return cmp.Compare(a.Index, b.Index) })
 	return all, v.Err()
@@ -53,7 +54,36 @@ func KeptChunks(v schema.Records, s schema.Snapshot, cursor []byte, limit int) (
 	return list, cmp.Or(err, v.Err())
 }
 
-// KeptLater reports whether one of some later lists has a chunk too, for a snapshot that exists.
+// KeptBy is KeptChunks for the list that a snapshot will have once the deleted ones are purged, so
+// a purge between two calls changes nothing. A deleted snapshot has no such list.
+func KeptBy(v schema.Records, s schema.Snapshot, cursor []byte, limit int) ([]KeptChunk, error) {
+	if v.Previous(s.Dir(), s.Index, s.Index+1) == 0 {
+		return nil, v.Err()
+	}
+	lists := []schema.Snapshot{s}
+	_ = v.ScanSnapshots(schema.KindDeleted, s.Index, func(deleted schema.Snapshot) bool { // v keeps the error
+		if deleted.Dir() != s.Dir() {
+			return true
+		}
+		inherits := v.Previous(s.Dir(), s.Index, deleted.Index) == s.Index
+		if inherits {
+			lists = append(lists, deleted)
+		}
+		return inherits
+	})
+	var all []KeptChunk
+	for _, list := range lists {
+		kept, err := KeptChunks(v, list, cursor, limit)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, kept...)
+	}
+	slices.SortFunc(all, func(a, b KeptChunk) int { return bytes.Compare(a.Cursor, b.Cursor) })
+	return all[:min(len(all), limit)], nil
+}
+
+// KeptLater reports whether some later lists have a chunk too, for a snapshot after k.Last.
 // later is ascending, pins are the chunk's, and only the directories that covers accepts count. The
 // answer is wrongly false only if another file has adopted the chunk, and the newest snapshot that
 // had it in that file has been deleted.
@@ -80,7 +110,7 @@ func KeptLater(v schema.Records, k *KeptChunk, pins []dfs.Index, later []schema.
 		for ; !found && i < len(later) && uint64(later[i].Index) <= old.GetPin(); i++ {
 			s := later[i]
 			ref := schema.Record[*dfsv1.OldValueReference](v.Load, schema.AppendReferenceKey(nil, s.Index, slices.Concat(prefix, until)))
-			found = ref != nil && v.Previous(s.Dir(), dfs.Index(ref.GetFirst()), s.Index+1) != 0 && covers(s.Dir())
+			found = ref != nil && v.Previous(s.Dir(), dfs.Index(ref.GetFirst()), s.Index+1) > k.Last && covers(s.Dir())
 		}
 		return !found
 	})
