@@ -6,21 +6,22 @@ import (
 	"slices"
 
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // ACL is a POSIX access control list, as described in acl(5). The zero value means no ACL. Its
 // Entries method returns the entries.
-type ACL = namespace.ACL
+type ACL = permission.ACL
 
 // ACLEntry grants permissions to a user, a group or a class. It has a Tag, an ID and a Perm.
-type ACLEntry = namespace.ACLEntry
+type ACLEntry = permission.ACLEntry
 
 // ACLPerm is a sum of permission bits: 4 to read, 2 to write, and 1 to execute or search.
-type ACLPerm = namespace.Access
+type ACLPerm = permission.Access
 
 // ACLTag says to whom an ACLEntry applies.
-type ACLTag = namespace.ACLTag
+type ACLTag = permission.ACLTag
 
 // The tags, with the values of linux/posix_acl.h.
 const (
@@ -51,13 +52,13 @@ func (a *Attr) ACLEntries() []ACLEntry {
 // nothing. An empty list removes the ACL and keeps the permission bits. More than MaxACLEntries
 // entries give ErrTooBig.
 func (c *Client) SetACL(ctx context.Context, path string, entries []ACLEntry) error {
-	return c.setACL(ctx, path, namespace.AccessACLName, entries)
+	return c.setACL(ctx, path, permission.AccessACLName, entries)
 }
 
 // SetDefaultACL is SetACL for a directory's default ACL, which new entries inherit. In such a
 // directory it replaces the umask.
 func (c *Client) SetDefaultACL(ctx context.Context, path string, entries []ACLEntry) error {
-	return c.setACL(ctx, path, namespace.DefaultACLName, entries)
+	return c.setACL(ctx, path, permission.DefaultACLName, entries)
 }
 
 // SetACL is Client.SetACL for an open file, which need not have a name.
@@ -67,7 +68,7 @@ func (f *File) SetACL(ctx context.Context, entries []ACLEntry) error {
 	}
 	acl, err := newACL(entries)
 	if err == nil {
-		req := &dfsv1.SetXattrRequest{Ref: f.ref(), Name: []byte(namespace.AccessACLName), Value: []byte(acl)}
+		req := &dfsv1.SetXattrRequest{Ref: f.ref(), Name: []byte(permission.AccessACLName), Value: []byte(acl)}
 		err = mutate(ctx, f.c, dfsv1.MasterClient.SetXattr, req, &req.Header)
 	}
 	return pathErr("setacl", f.name, err)
@@ -102,7 +103,7 @@ func newACL(entries []ACLEntry) (ACL, error) {
 	if needsMask && !slices.ContainsFunc(entries, func(e ACLEntry) bool { return e.Tag == ACLMask }) {
 		entries = append(slices.Clip(entries), mask)
 	}
-	return namespace.NewACL(entries)
+	return permission.NewACL(entries)
 }
 
 // Flags are the chattr(1) flags of a regular file or directory.
@@ -125,7 +126,7 @@ func (c *Client) SetFlags(ctx context.Context, path string, flags Flags) error {
 // CheckAccess returns ErrPermission unless the mode and the ACL grant a user the wanted access. It
 // asks no master and ignores capabilities. Pass the identity that Client.CountsAs returns.
 func (a *Attr) CheckAccess(who Caller, want ACLPerm) error {
-	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, permissionsOf(a), want)
+	return namespace.Check(permission.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, permissionsOf(a), want)
 }
 
 // permissionsOf returns the fields of an inode on which access depends.

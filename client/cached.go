@@ -8,6 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // This file holds the cached answers of Inodes. See metacache.Tree for when they are valid.
@@ -26,7 +27,7 @@ func (c *Client) lease() (session uint64, m metacache.Mark) {
 // cachedLookup answers a lookup from the cache, if possible. err is then nil or ErrNotExist.
 func (c *Client) cachedLookup(who Caller, parent dfs.InodeID, name []byte) (_ Attr, ok bool, err error) {
 	key := metacache.Name{Dir: parent, Name: string(name)}
-	if dfs.CheckName(name) != nil || !c.may(who, parent, namespace.Exec) || !c.mayEnter(who, key) {
+	if dfs.CheckName(name) != nil || !c.may(who, parent, permission.Exec) || !c.mayEnter(who, key) {
 		return Attr{}, false, nil
 	}
 	a, absent, ok := c.cachedName(key)
@@ -42,7 +43,7 @@ func errAbsent(dir dfs.InodeID, name []byte) error {
 
 // cachedPage returns a page of a directory, if all of it is cached.
 func (c *Client) cachedPage(who Caller, dir dfs.InodeID, after string, limit int) (DirPage, bool) {
-	if limit <= 0 || !c.may(who, dir, namespace.Read) {
+	if limit <= 0 || !c.may(who, dir, permission.Read) {
 		return DirPage{}, false
 	}
 	known, ok := c.tree.List(dir, after, limit)
@@ -59,7 +60,7 @@ func (c *Client) cachedPage(who Caller, dir dfs.InodeID, after string, limit int
 func (c *Client) cachedNames(
 	who Caller, dir dfs.InodeID, after string, limit int, each func(string, dfs.InodeID, uint32),
 ) (parent dfs.InodeID, end, ok bool) {
-	if limit <= 0 || !c.may(who, dir, namespace.Read) {
+	if limit <= 0 || !c.may(who, dir, permission.Read) {
 		return 0, false, false
 	}
 	parent, entries, end, ok := c.tree.Names(dir, after, limit)
@@ -79,7 +80,7 @@ func (c *Client) cachedNames(
 }
 
 // may reports whether cached attributes show that a caller has the given access to a directory.
-func (c *Client) may(who Caller, dir dfs.InodeID, want namespace.Access) bool {
+func (c *Client) may(who Caller, dir dfs.InodeID, want permission.Access) bool {
 	if c.CountsAs(who).UID == 0 {
 		return true
 	}
@@ -89,9 +90,9 @@ func (c *Client) may(who Caller, dir dfs.InodeID, want namespace.Access) bool {
 
 // permits reports whether an inode's mode and ACL grant a caller the given access. It ignores
 // capabilities, which only the leader evaluates.
-func (c *Client) permits(who Caller, a *metacache.Attr, want namespace.Access) bool {
+func (c *Client) permits(who Caller, a *metacache.Attr, want permission.Access) bool {
 	who = c.CountsAs(who)
-	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.ID, &a.Inode, want) == nil
+	return namespace.Check(permission.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.ID, &a.Inode, want) == nil
 }
 
 // searchesAlone reports whether cached attributes show that a user may search a directory, whatever

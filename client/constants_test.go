@@ -5,6 +5,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -12,13 +13,13 @@ import (
 // packages. They must equal the values that the servers use.
 func TestConstantsMatchTheServers(t *testing.T) {
 	for name, pair := range map[string][2]any{
-		"ACLOwner":         {ACLOwner, namespace.ACLOwner},
-		"ACLUser":          {ACLUser, namespace.ACLUser},
-		"ACLOwnerGroup":    {ACLOwnerGroup, namespace.ACLOwnerGroup},
-		"ACLGroup":         {ACLGroup, namespace.ACLGroup},
-		"ACLMask":          {ACLMask, namespace.ACLMask},
-		"ACLOther":         {ACLOther, namespace.ACLOther},
-		"MaxACLEntries":    {MaxACLEntries, namespace.MaxACLEntries},
+		"ACLOwner":         {ACLOwner, permission.ACLOwner},
+		"ACLUser":          {ACLUser, permission.ACLUser},
+		"ACLOwnerGroup":    {ACLOwnerGroup, permission.ACLOwnerGroup},
+		"ACLGroup":         {ACLGroup, permission.ACLGroup},
+		"ACLMask":          {ACLMask, permission.ACLMask},
+		"ACLOther":         {ACLOther, permission.ACLOther},
+		"MaxACLEntries":    {MaxACLEntries, permission.MaxACLEntries},
 		"Immutable":        {Immutable, namespace.Immutable},
 		"AppendOnly":       {AppendOnly, namespace.AppendOnly},
 		"NoDump":           {NoDump, namespace.NoDump},

@@ -6,7 +6,7 @@ import (
 	"dfs/client/internal/files"
 	"dfs/client/internal/metacache"
 	"dfs/internal/dfs"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // fetcher adapts the client for package ahead. It implements ahead.Dirs and ahead.Files.
@@ -15,7 +15,7 @@ type fetcher struct{ c *Client }
 func (f fetcher) Go(do func()) { f.c.tasks.Go(do) }
 
 func (f fetcher) Unlisted(who Caller, dir dfs.InodeID) bool {
-	return !f.c.tree.Listed(dir) && !f.c.masters.Snapshots.IsList(dir) && f.c.may(who, dir, namespace.Read|namespace.Exec)
+	return !f.c.tree.Listed(dir) && !f.c.masters.Snapshots.IsList(dir) && f.c.may(who, dir, permission.Read|permission.Exec)
 }
 
 func (f fetcher) List(who Caller, dir dfs.InodeID) (below []dfs.InodeID, ok bool) {
@@ -44,7 +44,7 @@ func (f fetcher) Size(inode dfs.InodeID) int64 {
 // the leader. A program gets the prefetched bytes only after an open of its own.
 func (f fetcher) open(inode dfs.InodeID) *files.File {
 	file, _ := f.c.files.OpenLeased(inode, func(a *metacache.Attr) bool {
-		return f.c.permits(Caller{}, a, namespace.Read) || f.c.permits(Caller{UID: a.UID, GID: a.GID}, a, namespace.Read)
+		return f.c.permits(Caller{}, a, permission.Read) || f.c.permits(Caller{UID: a.UID, GID: a.GID}, a, permission.Read)
 	})
 	return file
 }

@@ -6,7 +6,7 @@ import (
 
 	"dfs/client/internal/ahead"
 	"dfs/client/internal/masters"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -19,7 +19,7 @@ func (i Inodes) listAhead(ctx context.Context, who Caller, dir InodeID) bool {
 	if _, trusted := i.c.tree.Trusted(); !trusted {
 		return false
 	}
-	if InSnapshot(dir) || !i.c.may(who, dir, namespace.Read|namespace.Exec) {
+	if InSnapshot(dir) || !i.c.may(who, dir, permission.Read|permission.Exec) {
 		return false
 	}
 	after, due := i.c.misses.Missed(dir, time.Now())

@@ -7,6 +7,7 @@ import (
 	"dfs/client/internal/ahead"
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -72,7 +73,7 @@ func (i Inodes) skim(
 // has.
 func (i Inodes) fillSkimmed(ctx context.Context, who Caller, dir InodeID, name []byte) bool {
 	p, ok := i.c.skims.Take(dir, string(name))
-	if !ok || !i.c.may(who, dir, namespace.Read|namespace.Exec) {
+	if !ok || !i.c.may(who, dir, permission.Read|permission.Exec) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, fillTimeout)

@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -150,7 +151,7 @@ func (r removal) check(ctx context.Context, dir *FileInfo) error {
 	} else if err != nil {
 		return err
 	}
-	var who namespace.Caller
+	var who permission.Caller
 	who.UID, who.GID, who.Groups = r.c.masters.Users().As(r.c.caller.GetUid(), r.c.caller.GetGid(), r.c.caller.GetGroups())
 	parent := permissionsOf(&dir.Attr)
 	forbidden := func(e *FileInfo) bool {
@@ -161,7 +162,7 @@ func (r removal) check(ctx context.Context, dir *FileInfo) error {
 	}
 	return r.each(ctx, at, func(e *FileInfo) bool { return e.IsDir() || forbidden(e) }, func(ctx context.Context, e *FileInfo) error {
 		// The leader has the last word, and only it knows whether an unreadable directory is empty.
-		if forbidden(e) || namespace.Check(who, e.Attr.Inode, permissionsOf(&e.Attr), namespace.Read|namespace.Exec) != nil {
+		if forbidden(e) || namespace.Check(who, e.Attr.Inode, permissionsOf(&e.Attr), permission.Read|permission.Exec) != nil {
 			if err := r.dryRun(ctx, at, e.name); !errors.Is(err, dfserr.ErrNotEmpty) {
 				return err
 			}

@@ -23,6 +23,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/digest"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -332,7 +333,7 @@ func (r attrCopier) xattrs(ctx context.Context, from, live *Attr) (complete bool
 	// The ACLs come last, because they can take away the permission to set the others. An empty
 	// value removes an ACL that the inode has inherited.
 	for name, acl := range map[string][2]ACL{
-		namespace.AccessACLName: {from.ACL, live.ACL}, namespace.DefaultACLName: {from.DefaultACL, live.DefaultACL},
+		permission.AccessACLName: {from.ACL, live.ACL}, permission.DefaultACLName: {from.DefaultACL, live.DefaultACL},
 	} {
 		if acl[0] != acl[1] {
 			req := &dfsv1.SetXattrRequest{Ref: live.ref(), Name: []byte(name), Value: []byte(acl[0])}
@@ -353,7 +354,7 @@ func (c *Client) xattrsOf(ctx context.Context, a *Attr) (xattrValues, error) {
 	}
 	list, err := ask(ctx, c, dfsv1.MasterClient.ListXattr, &dfsv1.ListXattrRequest{Caller: c.caller, Ref: a.ref(), MinIndex: c.masters.Seen()})
 	for _, name := range list.GetNames() {
-		if namespace.IsACLName(string(name)) {
+		if permission.IsACLName(string(name)) {
 			continue
 		}
 		req := &dfsv1.GetXattrRequest{Caller: c.caller, Ref: a.ref(), Name: name, MinIndex: c.masters.Seen()}

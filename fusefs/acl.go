@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // The kernel passes POSIX ACLs as two extended attributes. It enforces them only if the mount has
@@ -35,7 +36,7 @@ func (s *Server) mayRun(h *fuse.Header, a *Attr) error {
 	}
 	who := s.caller(h)
 	n := namespace.Inode{Mode: a.Mode, UID: a.UID, GID: a.GID, ACL: a.ACL}
-	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, &n, namespace.Exec)
+	return namespace.Check(permission.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, &n, permission.Exec)
 }
 
 // getACL answers GETXATTR for an ACL.
@@ -57,7 +58,7 @@ func (s *Server) getACL(ctx context.Context, r *fuse.GetxattrRequest) error {
 	if err != nil {
 		return err
 	}
-	if r.Name == namespace.DefaultACLName {
+	if r.Name == permission.DefaultACLName {
 		a.ACL = a.DefaultACL
 	}
 	if a.ACL == "" {
@@ -70,7 +71,7 @@ func (s *Server) getACL(ctx context.Context, r *fuse.GetxattrRequest) error {
 // every file, usually with no more effect than a chmod. setACL then performs a chmod, which can use
 // write-back.
 func (s *Server) setACL(ctx context.Context, h *fuse.Header, name string, value []byte) error {
-	acl, err := namespace.ParseACL(value)
+	acl, err := permission.ParseACL(value)
 	if err != nil {
 		return err
 	}
@@ -84,7 +85,7 @@ func (s *Server) setACL(ctx context.Context, h *fuse.Header, name string, value 
 	a, err := s.backend.GetAttr(ctx, inode)
 	switch plain := a.ACL == "" && a.DefaultACL == "" && a.Flags == 0; {
 	case err != nil, plain && acl == "":
-	case plain && name == namespace.AccessACLName && !acl.Extended():
+	case plain && name == permission.AccessACLName && !acl.Extended():
 		_, err = s.backend.SetAttr(ctx, who, inode, client.AttrChange{Mode: new(a.Mode&0o7000 | acl.Mode())})
 	default:
 		err = s.backend.SetXattr(ctx, who, inode, name, []byte(acl), false, false)
@@ -96,6 +97,6 @@ func (s *Server) setACL(ctx context.Context, h *fuse.Header, name string, value 
 // list of names.
 func (s *Server) listable(names []string) []string {
 	return slices.DeleteFunc(names, func(name string) bool {
-		return !s.opts.acl && namespace.IsACLName(name) || strings.HasPrefix(name, namespace.HoldPrefix)
+		return !s.opts.acl && permission.IsACLName(name) || strings.HasPrefix(name, namespace.HoldPrefix)
 	})
 }

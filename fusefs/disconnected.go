@@ -12,7 +12,7 @@ import (
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/statefile"
 )
 
@@ -238,7 +238,7 @@ func (s *Server) answerDisconnected(r fuse.Request) bool {
 		if (r.Name == flushName || r.Name == lossesName) && !s.lastKnown.realRoot { // there is nothing to flush
 			return s.sendXattr(&r.Header, r.Size, nil) == nil
 		}
-		if s.opts.acl && namespace.IsACLName(r.Name) && !s.lastKnown.realRoot { // the placeholder has none
+		if s.opts.acl && permission.IsACLName(r.Name) && !s.lastKnown.realRoot { // the placeholder has none
 			s.sendError(r, errno(dfserr.ErrNoAttr))
 			return true
 		}

@@ -10,7 +10,7 @@ import (
 	"dfs/fusefs/internal/wire"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/statefile"
 )
 
@@ -68,7 +68,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 		}
 	case *fuse.GetxattrRequest:
 		kind, err = opGetxattr, dfserr.ErrNoAttr
-		if !s.opts.acl && namespace.IsACLName(r.Name) {
+		if !s.opts.acl && permission.IsACLName(r.Name) {
 			err = dfserr.ErrUnsupported
 		} else if !s.backend.NoXattr(s.inodeOf(r.Node), r.Name) {
 			return false

@@ -14,31 +14,31 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/suite"
 )
 
 // aclOf returns the attribute for entries such as "u::6 u:70001:4 g::4 m::4 o::0".
 func aclOf(t testing.TB, text string) []byte {
 	t.Helper()
-	var entries []namespace.ACLEntry
+	var entries []permission.ACLEntry
 	for field := range strings.FieldsSeq(text) {
-		e, parts := namespace.ACLEntry{}, strings.Split(field, ":")
-		e.Tag = map[byte]namespace.ACLTag{'u': namespace.ACLOwner, 'g': namespace.ACLOwnerGroup, 'm': namespace.ACLMask, 'o': namespace.ACLOther}[field[0]]
+		e, parts := permission.ACLEntry{}, strings.Split(field, ":")
+		e.Tag = map[byte]permission.ACLTag{'u': permission.ACLOwner, 'g': permission.ACLOwnerGroup, 'm': permission.ACLMask, 'o': permission.ACLOther}[field[0]]
 		if _, err := fmt.Sscan(parts[1], &e.ID); err == nil {
 			e.Tag <<= 1
 		}
-		e.Perm = namespace.Access(parts[2][0] - '0')
+		e.Perm = permission.Access(parts[2][0] - '0')
 		entries = append(entries, e)
 	}
-	acl, err := namespace.NewACL(entries)
+	acl, err := permission.NewACL(entries)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return []byte(acl)
 }
 
-const accessACL, defaultACL = namespace.AccessACLName, namespace.DefaultACLName
+const accessACL, defaultACL = permission.AccessACLName, permission.DefaultACLName
 
 func (p *posix) setACL(name, which, text string) error {
 	return unix.Setxattr(p.p(name), which, aclOf(p, text), 0)
@@ -53,7 +53,7 @@ func (p *posix) hasACL(name, which, text string) {
 		return
 	}
 	p.must(err)
-	p.equal(fmt.Sprint(namespace.ACL(buf[:n]).Entries()), fmt.Sprint(namespace.ACL(aclOf(p, text)).Entries()))
+	p.equal(fmt.Sprint(permission.ACL(buf[:n]).Entries()), fmt.Sprint(permission.ACL(aclOf(p, text)).Entries()))
 }
 
 // opens returns the modes in which a user can open a file: "r", "w", and "b" for both at once.

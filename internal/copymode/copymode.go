@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // Access is what decides who may use a file or directory.
@@ -15,11 +16,11 @@ type Access struct {
 	Mode fs.FileMode // with the type
 	UID  uint32      // only for ExposedByAppend
 	GID  uint32
-	ACL  namespace.ACL // empty if there is none; Mode has its mask
+	ACL  permission.ACL // empty if there is none; Mode has its mask
 }
 
 // NewIn returns the group and the ACL of a new entry of dir, whose creator has the group gid.
-func NewIn(dir Access, defaultACL namespace.ACL, gid uint32) Access {
+func NewIn(dir Access, defaultACL permission.ACL, gid uint32) Access {
 	made := Access{GID: gid}
 	if dir.Mode&fs.ModeSetgid != 0 {
 		made.GID = dir.GID
@@ -67,7 +68,7 @@ func (src Access) DependsOnGroup() bool {
 }
 
 // ACLWith returns the ACL as it is after a chmod to mode.
-func (src Access) ACLWith(mode fs.FileMode) namespace.ACL {
+func (src Access) ACLWith(mode fs.FileMode) permission.ACL {
 	return (&namespace.Inode{Mode: uint32(mode.Perm()), ACL: src.ACL}).AccessACL()
 }
 
@@ -89,11 +90,11 @@ func (src Access) grantedTo(copied Access) (group, others fs.FileMode) {
 	group = mask
 	for _, e := range src.ACL.Entries() {
 		switch granted := fs.FileMode(e.Perm) & mask; e.Tag {
-		case namespace.ACLOwnerGroup:
+		case permission.ACLOwnerGroup:
 			group &= granted
-		case namespace.ACLUser:
+		case permission.ACLUser:
 			group, others = group&granted, others&granted
-		case namespace.ACLGroup:
+		case permission.ACLGroup:
 			others &= granted
 		}
 	}
@@ -105,7 +106,7 @@ func (src Access) grantedTo(copied Access) (group, others fs.FileMode) {
 
 // namesOthers reports whether the ACL grants something to a user, or to another group than GID.
 func (src Access) namesOthers() bool {
-	return slices.ContainsFunc(src.ACL.Entries(), func(e namespace.ACLEntry) bool {
-		return e.Named() && e.Perm != 0 && (e.Tag == namespace.ACLUser || e.ID != src.GID)
+	return slices.ContainsFunc(src.ACL.Entries(), func(e permission.ACLEntry) bool {
+		return e.Named() && e.Perm != 0 && (e.Tag == permission.ACLUser || e.ID != src.GID)
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 func TestLimit(t *testing.T) {
@@ -34,12 +35,12 @@ func TestLimit(t *testing.T) {
 // A team's directory may name its own group in its default ACL.
 func TestLimitWithTheGroupNamed(t *testing.T) {
 	for named, want := range map[uint32]fs.FileMode{1: 0o660, 2: 0o600} {
-		acl, err := namespace.NewACL([]namespace.ACLEntry{
-			{Tag: namespace.ACLOwner},
-			{Tag: namespace.ACLMask},
-			{Tag: namespace.ACLOther},
-			{Tag: namespace.ACLOwnerGroup, Perm: 7},
-			{Tag: namespace.ACLGroup, ID: named, Perm: 7},
+		acl, err := permission.NewACL([]permission.ACLEntry{
+			{Tag: permission.ACLOwner},
+			{Tag: permission.ACLMask},
+			{Tag: permission.ACLOther},
+			{Tag: permission.ACLOwnerGroup, Perm: 7},
+			{Tag: permission.ACLGroup, ID: named, Perm: 7},
 		})
 		if got := (Access{Mode: 0o660, GID: 1}).Limit(Access{Mode: 0o660, GID: 1, ACL: acl}); got != want || err != nil {
 			t.Errorf("with group %d named, the copy gets %v (%v), want %v", named, got, err, want)
@@ -52,13 +53,13 @@ func drawAccess(t *rapid.T) Access {
 	a := Access{Mode: fs.FileMode(0o600 | perm.Draw(t, "group")<<3 | perm.Draw(t, "others")), GID: id.Draw(t, "gid")}
 	if rapid.Bool().Draw(t, "has an ACL") {
 		var err error
-		a.ACL, err = namespace.NewACL([]namespace.ACLEntry{
-			{Tag: namespace.ACLOwner},
-			{Tag: namespace.ACLMask},
-			{Tag: namespace.ACLOther},
-			{Tag: namespace.ACLOwnerGroup, Perm: namespace.Access(perm.Draw(t, "owning group"))},
-			{Tag: namespace.ACLUser, ID: id.Draw(t, "user"), Perm: namespace.Access(perm.Draw(t, "named user"))},
-			{Tag: namespace.ACLGroup, ID: id.Draw(t, "named"), Perm: namespace.Access(perm.Draw(t, "named group"))},
+		a.ACL, err = permission.NewACL([]permission.ACLEntry{
+			{Tag: permission.ACLOwner},
+			{Tag: permission.ACLMask},
+			{Tag: permission.ACLOther},
+			{Tag: permission.ACLOwnerGroup, Perm: permission.Access(perm.Draw(t, "owning group"))},
+			{Tag: permission.ACLUser, ID: id.Draw(t, "user"), Perm: permission.Access(perm.Draw(t, "named user"))},
+			{Tag: permission.ACLGroup, ID: id.Draw(t, "named"), Perm: permission.Access(perm.Draw(t, "named group"))},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -69,9 +70,9 @@ func drawAccess(t *rapid.T) Access {
 
 // The file system's own check of permissions is the judge.
 func TestNobodyGainsAccess(t *testing.T) {
-	reads := func(a Access, c namespace.Caller) bool {
+	reads := func(a Access, c permission.Caller) bool {
 		n := &namespace.Inode{Mode: namespace.TypeRegular | uint32(a.Mode), UID: 9, GID: a.GID, ACL: a.ACL}
-		return namespace.Check(c, 1, n, namespace.Read) == nil
+		return namespace.Check(c, 1, n, permission.Read) == nil
 	}
 	rapid.Check(t, func(t *rapid.T) {
 		src, copied := drawAccess(t), drawAccess(t)
@@ -84,7 +85,7 @@ func TestNobodyGainsAccess(t *testing.T) {
 		copied.Mode = src.Limit(copied)
 		for uid := uint32(1); uid <= 4; uid++ {
 			for _, groups := range [][]uint32{{}, {1}, {2}, {3}, {1, 2}, {1, 3}, {2, 3}, {1, 2, 3}} {
-				if c := (namespace.Caller{UID: uid, GID: 4, Groups: groups}); reads(copied, c) && !reads(src, c) {
+				if c := (permission.Caller{UID: uid, GID: 4, Groups: groups}); reads(copied, c) && !reads(src, c) {
 					t.Errorf("%+v can read the copy, whose mode is %v", c, copied.Mode)
 				}
 			}

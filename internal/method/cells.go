@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"dfs/internal/claim"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -25,8 +25,8 @@ func writesIf[Q any](writes func(*Q) bool) func(any) Needs {
 	return either(writes, NeedsWrite, NeedsRead)
 }
 
-func toWriteIf[Q any](writes func(*Q) bool) func(any) namespace.Access {
-	return either(writes, namespace.Write, AnyAccess)
+func toWriteIf[Q any](writes func(*Q) bool) func(any) permission.Access {
+	return either(writes, permission.Write, AnyAccess)
 }
 
 func either[Q, T any](test func(*Q) bool, yes, no T) func(any) T {
@@ -130,9 +130,9 @@ func writeBackWritten(r *dfsv1.ChangeNamesRequest) (n int) {
 }
 
 // inheritedAccess makes the open of an inherited handle count as a write to an open file.
-func inheritedAccess(r *dfsv1.OpenRequest) namespace.Access {
+func inheritedAccess(r *dfsv1.OpenRequest) permission.Access {
 	if r.GetInherited() {
-		return namespace.Write
+		return permission.Write
 	}
 	return 0
 }

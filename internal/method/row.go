@@ -11,7 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/event"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -48,7 +48,7 @@ const (
 
 // AnyAccess matches any way of opening a file. A machine must read a file that its user may write
 // or execute.
-const AnyAccess = namespace.Read | namespace.Write | namespace.Exec
+const AnyAccess = permission.Read | permission.Write | permission.Exec
 
 // row describes one RPC. Only roles is required. The exported function of a column's name says what
 // the column means, and what holds if it is empty.
@@ -63,7 +63,7 @@ type row struct {
 
 	inodes   func(req any, fn InodeFunc)
 	parts    func(req any) []any // nested requests, whose inodes count as its own
-	openFile func(req any) namespace.Access
+	openFile func(req any) permission.Access
 	locks    func(req any) bool
 
 	written func(req any) int
@@ -149,7 +149,7 @@ func Inodes(req any, fn InodeFunc) {
 
 // OpenFile returns the open file that a request concerns, and the access that it needs. It returns
 // inode 0 for a request that is checked against its caller instead.
-func OpenFile(req any) (dfs.InodeID, namespace.Access) {
+func OpenFile(req any) (dfs.InodeID, permission.Access) {
 	if want := cell(rowOf(req).openFile, req); want != 0 {
 		return fileOf(req), want
 	}

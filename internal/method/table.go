@@ -3,7 +3,7 @@ package method
 import (
 	"sync"
 
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -27,7 +27,7 @@ var table = sync.OnceValue(func() map[string]*row {
 		masters      = []string{master}
 
 		always, reads  = is(true), is(NeedsRead)
-		toWrite, toUse = is(namespace.Write), is(AnyAccess)
+		toWrite, toUse = is(permission.Write), is(AnyAccess)
 	)
 	return map[string]*row{
 		// Sessions.

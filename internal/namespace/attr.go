@@ -3,6 +3,7 @@ package namespace
 import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 )
 
 // AttrChange lists the attributes that SetAttr changes. Fields that are nil or false change
@@ -95,9 +96,9 @@ func SetAttr(tx Txn, env Env, ref Ref, a AttrChange) (dfs.InodeID, Inode, error)
 
 // chmod sets the permission bits. It drops setgid if the caller is not in the inode's group and
 // lacks the privilege to keep it.
-func (n *Inode) chmod(c *Caller, mode uint32) {
+func (n *Inode) chmod(c *permission.Caller, mode uint32) {
 	n.Mode = n.Type() | mode&PermMask
-	if !c.InGroup(n.GID) && !c.mayAssignGroup(capFsetid, n, n.GID) {
+	if !c.InGroup(n.GID) && !c.MayAssignGroup(permission.CapFsetid, n.permissions(), n.GID) {
 		n.Mode &^= SetGID
 	}
 }
@@ -117,7 +118,7 @@ func (a *AttrChange) forbiddenBy() Flags {
 	return 0
 }
 
-func maySetAttr(c Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
+func maySetAttr(c permission.Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
 	if err := CheckFlags(id, n, a.forbiddenBy()); err != nil {
 		return err
 	}
@@ -126,11 +127,11 @@ func maySetAttr(c Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
 			return err
 		}
 	}
-	owner := c.UID == n.UID || c.capable(capFowner, n)
-	if a.UID != nil && (c.UID != n.UID || *a.UID != n.UID) && !c.mayAssignOwner(n, *a.UID) {
+	owner := c.UID == n.UID || c.Capable(permission.CapFowner, n.permissions())
+	if a.UID != nil && (c.UID != n.UID || *a.UID != n.UID) && !c.MayAssignOwner(n.permissions(), *a.UID) {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "change owner of inode %d", id)
 	}
-	if a.GID != nil && (c.UID != n.UID || *a.GID != n.GID && !c.InGroup(*a.GID)) && !c.mayAssignGroup(capChown, n, *a.GID) {
+	if a.GID != nil && (c.UID != n.UID || *a.GID != n.GID && !c.InGroup(*a.GID)) && !c.MayAssignGroup(permission.CapChown, n.permissions(), *a.GID) {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "change group of inode %d", id)
 	}
 	if a.Mode != nil {
@@ -145,7 +146,7 @@ func maySetAttr(c Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "set times of inode %d", id)
 	}
 	if (a.AtimeNow || a.MtimeNow) && !owner {
-		if err := Check(c, id, n, Write); err != nil {
+		if err := Check(c, id, n, permission.Write); err != nil {
 			return err
 		}
 	}
@@ -154,7 +155,7 @@ func maySetAttr(c Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
 			return err
 		}
 		if !owner {
-			if err := Check(c, id, n, Write); err != nil {
+			if err := Check(c, id, n, permission.Write); err != nil {
 				return err
 			}
 		}
@@ -193,7 +194,7 @@ func forResize(tx Txn, env Env, ref Ref, handle dfs.InodeID, length int64, again
 		return 0, Inode{}, Inode{}, err
 	}
 	if handle == 0 {
-		err = CheckOpen(env.Caller, id, &old, Write, false)
+		err = CheckOpen(env.Caller, id, &old, permission.Write, false)
 	} else {
 		err = CheckFlags(id, &old, against)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 )
 
 // CreateArgs describes the inode that Create makes. Data, ChunkSize and Replication apply to
@@ -97,7 +98,7 @@ func Create(tx Txn, env Env, a CreateArgs) (Created, error) {
 	if err := mayAdd(tx, env, p.Dir, &p.Parent); err != nil {
 		return Created{}, err
 	}
-	if t := a.Mode & TypeMask; (t == TypeBlock || t == TypeChar) && !env.Caller.mayAsRoot(capMknod) {
+	if t := a.Mode & TypeMask; (t == TypeBlock || t == TypeChar) && !env.Caller.MayAsRoot(permission.CapMknod) {
 		return Created{}, dfserr.Errorf(dfserr.ErrNotPermitted, "make device %q", a.Name)
 	}
 	n := newInode(env, a.Mode, a.Masked, &p.Parent)
@@ -230,7 +231,7 @@ func existing(tx Txn, env Env, w *walker, a CreateArgs, p Place) (Created, error
 		return Created{}, dfserr.Errorf(dfserr.ErrIsDir, "%q", a.Name)
 	}
 	if a.Truncate || a.Writing {
-		if err := CheckOpen(env.Caller, p.Child, &p.Inode, Write, false); err != nil {
+		if err := CheckOpen(env.Caller, p.Child, &p.Inode, permission.Write, false); err != nil {
 			return Created{}, err
 		}
 	}
@@ -326,7 +327,7 @@ func newInode(env Env, mode, masked uint32, parent *Inode) Inode {
 		switch {
 		case mode&TypeMask == TypeDir:
 			n.Mode |= SetGID
-		case (mode|n.Mode)&(SetGID|0o010) == SetGID|0o010 && !env.Caller.InGroup(n.GID) && !env.Caller.mayAssignGroup(capFsetid, parent, n.GID):
+		case (mode|n.Mode)&(SetGID|0o010) == SetGID|0o010 && !env.Caller.InGroup(n.GID) && !env.Caller.MayAssignGroup(permission.CapFsetid, parent.permissions(), n.GID):
 			n.Mode &^= SetGID
 		}
 	}
@@ -474,10 +475,10 @@ func adopt(tx Txn, env Env, id dfs.InodeID) error {
 // MayLink reports whether Guards.Hardlinks lets the caller create a hard link to the inode.
 // Administrators rely on this rule when they change the owner of everything in a directory, or
 // remove a privileged program by removing its name.
-func MayLink(c Caller, n *Inode) bool {
-	if c.UID == n.UID || c.capable(capFowner, n) {
+func MayLink(c permission.Caller, n *Inode) bool {
+	if c.UID == n.UID || c.Capable(permission.CapFowner, n.permissions()) {
 		return true
 	}
 	const groupRuns = SetGID | 0o010
-	return n.IsRegular() && n.Mode&SetUID == 0 && n.Mode&groupRuns != groupRuns && allowed(c, n, Read|Write)
+	return n.IsRegular() && n.Mode&SetUID == 0 && n.Mode&groupRuns != groupRuns && allowed(c, n, permission.Read|permission.Write)
 }

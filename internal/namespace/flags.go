@@ -3,6 +3,7 @@ package namespace
 import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 )
 
 // Flags are the chattr(1) flags that dfs stores for regular files and directories.
@@ -37,8 +38,8 @@ func CheckFlags(id dfs.InodeID, n *Inode, against Flags) error {
 
 // CheckOpen returns an error unless the caller may open the inode for the wanted access. appends
 // means that the caller only writes at the end of the file.
-func CheckOpen(c Caller, id dfs.InodeID, n *Inode, want Access, appends bool) error {
-	if want&Write == 0 {
+func CheckOpen(c permission.Caller, id dfs.InodeID, n *Inode, want permission.Access, appends bool) error {
+	if want&permission.Write == 0 {
 		return Check(c, id, n, want)
 	}
 	if err := CheckFlags(id, n, Immutable); err != nil {
@@ -50,12 +51,12 @@ func CheckOpen(c Caller, id dfs.InodeID, n *Inode, want Access, appends bool) er
 	return CheckFlags(id, n, AppendOnly)
 }
 
-func maySetFlags(c Caller, id dfs.InodeID, n *Inode, flags Flags) error {
+func maySetFlags(c permission.Caller, id dfs.InodeID, n *Inode, flags Flags) error {
 	switch {
 	case flags&^(protectionFlags|inherited) != 0, !n.IsRegular() && !n.IsDir():
 		return dfserr.Errorf(dfserr.ErrUnsupported,
 			"flags %#x for inode %d: only i, a, d and A are supported, on regular files and directories", flags, id)
-	case c.UID != n.UID && !c.capable(capFowner, n), (flags^n.Flags)&protectionFlags != 0 && !c.mayAsRoot(capImmutable),
+	case c.UID != n.UID && !c.Capable(permission.CapFowner, n.permissions()), (flags^n.Flags)&protectionFlags != 0 && !c.MayAsRoot(permission.CapImmutable),
 		flags != n.Flags && flags&n.Flags&Immutable != 0:
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "change flags of inode %d", id)
 	}

@@ -21,6 +21,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 	"dfs/internal/suite"
 )
 
@@ -31,7 +32,7 @@ import (
 // kernel executes operations through system calls, as the user last passed to become.
 type kernel struct{}
 
-func (kernel) become(c Caller) error {
+func (kernel) become(c permission.Caller) error {
 	// As root first: only root may change to another user.
 	unix.RawSyscall(unix.SYS_SETFSUID, 0, 0, 0)
 	groups := slices.Clone(c.Groups)
@@ -229,7 +230,7 @@ func (w *world) do(s step) error {
 // netRaw is cap_net_raw+ep as the kernel stores it.
 var netRaw = []byte{1, 0, 0, 2, 0, 0x20, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}
 
-var users = []Caller{{}, {}, {UID: 101, GID: 201}, {UID: 102, GID: 202, Groups: []uint32{201, 203}}, {UID: 103, GID: 203}}
+var users = []permission.Caller{{}, {}, {UID: 101, GID: 201}, {UID: 102, GID: 202, Groups: []uint32{201, 203}}, {UID: 103, GID: 203}}
 
 // randomStep draws a step from a small set of names, so that steps collide.
 func randomStep(r *rand.Rand) step {
@@ -421,7 +422,7 @@ func compareWithKernel(t *testing.T, dir string, seed uint64, steps int) error {
 		if i%20 != 0 && err != nil {
 			continue
 		}
-		if err := k.become(Caller{}); err != nil {
+		if err := k.become(permission.Caller{}); err != nil {
 			return err
 		}
 		real, err := k.tree()

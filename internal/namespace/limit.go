@@ -5,6 +5,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 )
 
 // A caller can be confined to one directory (Caller.Within; docs/design/security.md).
@@ -24,7 +25,7 @@ type Limit struct {
 
 // LimitOf resolves the directory that the caller is confined to, which need not exist. Errors:
 // those of dfs.SplitPath.
-func LimitOf(r Reader, c Caller) (Limit, error) {
+func LimitOf(r Reader, c permission.Caller) (Limit, error) {
 	if c.Within == "" {
 		return Limit{}, nil
 	}

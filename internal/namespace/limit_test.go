@@ -13,6 +13,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 	"dfs/internal/suite"
 )
 
@@ -87,7 +88,7 @@ func act(tx Txn, env Env, words string) (revealed []dfs.InodeID, text string, er
 		return tell(RemoveXattr(tx, env, ref, []byte("user.x")))
 	case "setacl":
 		env.ACLs = true
-		return tell(SetXattr(tx, env, ref, []byte(DefaultACLName), nil, XattrFlags{}))
+		return tell(SetXattr(tx, env, ref, []byte(permission.DefaultACLName), nil, XattrFlags{}))
 	case "getxattr":
 		value, err := GetXattr(tx, env.Caller, ref, []byte("user.x"))
 		return nil, string(value), err
@@ -100,7 +101,7 @@ func act(tx Txn, env Env, words string) (revealed []dfs.InodeID, text string, er
 
 // as runs act for root within a directory.
 func (w *world) as(within, words string) (revealed []dfs.InodeID, text string, err error) {
-	w.env.Caller = Caller{Within: within}
+	w.env.Caller = permission.Caller{Within: within}
 	err = w.run(func(tx Txn, env Env) (err error) {
 		revealed, text, err = act(tx, env, words)
 		return err

@@ -9,6 +9,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 )
 
 func (w *world) must(err error) {
@@ -50,10 +51,10 @@ func TestDetachedTree(t *testing.T) {
 	w.must(err)
 	w.must(w.run(func(tx Txn, env Env) error { return Remove(tx, env, Ref{}, []byte("top"), Tree) }))
 	w.must(w.m.invariants())
-	if id, _, err := Resolve(w.m, Root(), Ref{Inode: inner, Path: []byte("f/")}); !errors.Is(err, dfserr.ErrNotDir) {
+	if id, _, err := Resolve(w.m, permission.Root(), Ref{Inode: inner, Path: []byte("f/")}); !errors.Is(err, dfserr.ErrNotDir) {
 		t.Error(id, err)
 	}
-	if id, _, err := Resolve(w.m, Root(), Ref{Inode: inner, Path: []byte("..")}); err != nil || id != top {
+	if id, _, err := Resolve(w.m, permission.Root(), Ref{Inode: inner, Path: []byte("..")}); err != nil || id != top {
 		t.Error(id, err)
 	}
 	for _, dir := range []dfs.InodeID{top, inner} {
@@ -92,7 +93,7 @@ func TestDetachedTree(t *testing.T) {
 	}))
 	w.must(w.m.invariants())
 	w.must(w.reclaimAll(10))
-	if id, _, err := Resolve(w.m, Root(), Ref{Path: []byte("/saved/f")}); err != nil {
+	if id, _, err := Resolve(w.m, permission.Root(), Ref{Path: []byte("/saved/f")}); err != nil {
 		t.Error(id, err)
 	}
 	// Names can be added again once no detached tree is left, and in a tree that was moved back.
@@ -122,7 +123,7 @@ func TestLimits(t *testing.T) {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
-	if _, _, err := Resolve(w.m, Root(), Ref{Path: bytes.Repeat([]byte("/x"), dfs.PathMax)}); !errors.Is(err, dfserr.ErrNameTooLong) {
+	if _, _, err := Resolve(w.m, permission.Root(), Ref{Path: bytes.Repeat([]byte("/x"), dfs.PathMax)}); !errors.Is(err, dfserr.ErrNameTooLong) {
 		t.Error(err)
 	}
 	for _, c := range []struct {
@@ -228,7 +229,7 @@ func TestTreeNames(t *testing.T) {
 		_, err := w.create(name, TypeDir|mode)
 		w.must(err)
 	}
-	w.env.Caller = Caller{UID: 0}
+	w.env.Caller = permission.Caller{UID: 0}
 	make("/flat", 0o777)
 	make("/deep", 0o777)
 	make("/deep/d", 0o777)
@@ -251,7 +252,7 @@ func TestTreeNames(t *testing.T) {
 	remove := func(name string) error {
 		return w.run(func(tx Txn, env Env) error { return Remove(tx, env, Ref{}, []byte(name), Tree) })
 	}
-	w.env.Caller = Caller{UID: 1000, GID: 1000}
+	w.env.Caller = permission.Caller{UID: 1000, GID: 1000}
 	if err := remove("deep"); !errors.Is(err, dfserr.ErrTooBig) {
 		t.Errorf("a directory with another one in it: %v", err)
 	}
@@ -259,6 +260,6 @@ func TestTreeNames(t *testing.T) {
 		t.Errorf("a sticky one with files of others: %v", err)
 	}
 	w.must(remove("flat"))
-	w.env.Caller = Root()
+	w.env.Caller = permission.Root()
 	w.must(remove("deep"))
 }

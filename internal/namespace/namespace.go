@@ -1,5 +1,5 @@
 // Package namespace implements the POSIX directory tree: inodes, dentries, symbolic and hard links,
-// extended attributes and permissions. It is implementation and may change.
+// extended attributes, and the checks of package permission. It is implementation and may change.
 //
 // Every operation is a function of a Txn (the state), an Env (the caller, the time and the Raft
 // index) and its arguments. Operations are deterministic: they use no clock, disk or randomness,
@@ -31,10 +31,9 @@
 package namespace
 
 import (
-	"slices"
-
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 )
 
 // Level is the latest apply level (docs/design/metadata.md) that changed a rule of this
@@ -60,43 +59,9 @@ const (
 	PermMask = 0o7777 // permission bits with setuid, setgid and sticky
 )
 
-// Access is a set of requested permissions.
-type Access uint32
-
-// The permissions, with the values of access(2).
-const (
-	Exec  Access = 1 // search, for a directory
-	Write Access = 2
-	Read  Access = 4
-)
-
-// Caller is the identity on whose behalf an operation runs.
-type Caller struct {
-	UID, GID     uint32
-	Groups       []uint32      // supplementary
-	Capabilities *Capabilities // nil if it has none
-	// Within is the path of the directory that the caller is confined to, even as root (see Limit),
-	// or "". If it is set, any function that takes a Ref can fail with ErrOutside.
-	Within string
-}
-
-// Root is the caller that passes permission checks.
-func Root() Caller { return Caller{} }
-
-// IsRoot reports whether the caller passes permission checks.
-func (c Caller) IsRoot() bool { return c.UID == 0 }
-
-// InGroup reports whether gid is the caller's group or one of its supplementary groups.
-func (c Caller) InGroup(gid uint32) bool {
-	if c.GID == gid {
-		return true
-	}
-	return slices.Contains(c.Groups, gid)
-}
-
 // Env is the context of an operation, besides the state and the arguments.
 type Env struct {
-	Caller Caller
+	Caller permission.Caller
 	Now    int64     // the command's time, nanoseconds since the Unix epoch
 	Index  dfs.Index // the command's index, which becomes the version of every inode that it changes
 	// MaxDepth is the maximum depth of a new name below the root. With 0, only maxParents bounds
@@ -148,8 +113,8 @@ type Inode struct {
 	Rdev  uint32 // for a device
 
 	Flags      Flags
-	ACL        ACL // empty or Extended; use AccessACL to read it
-	DefaultACL ACL // for a directory: the ACL that new entries inherit
+	ACL        permission.ACL // empty or Extended; use AccessACL to read it
+	DefaultACL permission.ACL // for a directory: the ACL that new entries inherit
 
 	Length int64 // committed bytes of a file (a lower bound while TailOpen), a symlink's target length, or 0 for a directory
 	Atime  int64 // all times are nanoseconds since the Unix epoch
@@ -391,9 +356,9 @@ func Modified(tx Txn, env Env, id dfs.InodeID, n *Inode) error {
 
 // dropPrivileges clears setuid, and setgid if the file is group-executable. Setgid without group
 // execute marks mandatory locking, and stays unless the caller is outside the file's group.
-func dropPrivileges(c Caller, n *Inode) {
+func dropPrivileges(c permission.Caller, n *Inode) {
 	n.Mode &^= SetUID
-	if n.Mode&0o010 != 0 || !c.InGroup(n.GID) && !c.mayAssignGroup(capFsetid, n, n.GID) {
+	if n.Mode&0o010 != 0 || !c.InGroup(n.GID) && !c.MayAssignGroup(permission.CapFsetid, n.permissions(), n.GID) {
 		n.Mode &^= SetGID
 	}
 }

@@ -3,6 +3,7 @@ package namespace
 import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 )
 
 // What selects the kinds of inode that Remove accepts.
@@ -45,7 +46,7 @@ func Remove(tx Txn, env Env, parent Ref, name []byte, what What) error {
 			return dfserr.Errorf(dfserr.ErrIsDir, "%q", name)
 		case n.Entries > 0 && what != Tree:
 			return dfserr.Errorf(dfserr.ErrNotEmpty, "%q", name)
-		case n.Entries > 0 && !allowed(env.Caller, &n, Read|Write|Exec):
+		case n.Entries > 0 && !allowed(env.Caller, &n, permission.Read|permission.Write|permission.Exec):
 			return dfserr.Errorf(dfserr.ErrPermission, "remove the tree %q", name)
 		case n.Entries > 0 && env.Guards.Trees:
 			if err := mayEmpty(tx, env.Caller, p.Child, n); err != nil {
@@ -64,7 +65,7 @@ func Remove(tx Txn, env Env, parent Ref, name []byte, what What) error {
 }
 
 // CheckRemove returns the error with which Remove would refuse the caller a name of n in dir.
-func CheckRemove(c Caller, dir dfs.InodeID, parent, n *Inode) error {
+func CheckRemove(c permission.Caller, dir dfs.InodeID, parent, n *Inode) error {
 	return mayDelete(c, dir, parent, n)
 }
 
@@ -76,7 +77,7 @@ const MaxTreeNames = 1024
 // restrict the caller, because the directory's own permissions then decide. For root it examines
 // nothing. While any immutable or append-only inode exists, however, it examines every entry for
 // every caller.
-func mayEmpty(tx Txn, c Caller, dir dfs.InodeID, n Inode) error {
+func mayEmpty(tx Txn, c permission.Caller, dir dfs.InodeID, n Inode) error {
 	t, err := tx.Totals()
 	if err != nil || c.IsRoot() && t.Protected == 0 {
 		return err
@@ -89,7 +90,7 @@ func mayEmpty(tx Txn, c Caller, dir dfs.InodeID, n Inode) error {
 	for todo := []place{{dir, n}}; len(todo) > 0; {
 		at := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
-		if err := Check(c, at.id, &at.n, Read|Write|Exec); err != nil {
+		if err := Check(c, at.id, &at.n, permission.Read|permission.Write|permission.Exec); err != nil {
 			return err
 		}
 		each := t.Protected > 0 || at.n.Mode&Sticky != 0 && c.UID != at.n.UID

@@ -3,6 +3,7 @@ package namespace
 import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 )
 
 // RenameArgs gives the source and the destination of a rename. At most one of the flags may be set.
@@ -164,10 +165,10 @@ func mayRename(tx Txn, env Env, a RenameArgs, from, to *Place) error {
 	}
 	if from.Dir != to.Dir {
 		// Moving a directory to another parent rewrites its "..", which needs write permission.
-		if from.Inode.IsDir() && !allowed(c, &from.Inode, Write) {
+		if from.Inode.IsDir() && !allowed(c, &from.Inode, permission.Write) {
 			return dfserr.Errorf(dfserr.ErrPermission, "move directory %q", a.OldName)
 		}
-		if a.Exchange && to.Inode.IsDir() && !allowed(c, &to.Inode, Write) {
+		if a.Exchange && to.Inode.IsDir() && !allowed(c, &to.Inode, permission.Write) {
 			return dfserr.Errorf(dfserr.ErrPermission, "move directory %q", a.NewName)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the transcripts in testdata anew")
@@ -167,7 +168,7 @@ func (w *world) operation(tx Txn, env Env, f []string) (string, error) {
 	switch f[0] {
 	case "as":
 		ids := strings.Split(arg(1), ":")
-		w.env.Caller = Caller{UID: number(ids[0], 10), GID: number(ids[1], 10)}
+		w.env.Caller = permission.Caller{UID: number(ids[0], 10), GID: number(ids[1], 10)}
 		for _, g := range f[2:] {
 			w.env.Caller.Groups = append(w.env.Caller.Groups, number(g, 10))
 		}

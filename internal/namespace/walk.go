@@ -3,6 +3,7 @@ package namespace
 import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 )
 
 // Ref names the inode that Path leads to from Inode, where 0 means the root. Leading slashes in
@@ -17,35 +18,11 @@ type Ref struct {
 // maxParents bounds walks towards the root when Env.MaxDepth is 0.
 const maxParents = 1 << 20
 
-// Check returns ErrPermission unless the caller has all the wanted permissions on n.
-func Check(c Caller, id dfs.InodeID, n *Inode, want Access) error {
-	if allowed(c, n, want) {
-		return nil
-	}
-	return dfserr.Errorf(dfserr.ErrPermission, "inode %d", id)
-}
-
-func allowed(c Caller, n *Inode, want Access) bool {
-	if c.IsRoot() {
-		return want&Exec == 0 || n.IsDir() || n.Mode&0o111 != 0
-	}
-	bits := n.Mode
-	switch {
-	case c.UID == n.UID:
-		bits >>= 6
-	case n.ACL != "" && bits&0o070 != 0: // Linux ignores the ACL if the mask is empty
-		return n.grants(&c, want) || c.overrides(n, want)
-	case c.InGroup(n.GID):
-		bits >>= 3
-	}
-	return Access(bits)&want == want || c.overrides(n, want)
-}
-
 // Resolve walks a reference and returns the inode that it names, as the caller sees it
 // (Limit.Shown). Each directory on the path needs search permission. Errors: ErrNotExist;
 // ErrNotDir; ErrPermission; ErrLoop after dfs.SymlinkDepth links; ErrInvalid or ErrNameTooLong for
 // a malformed path; ErrStaleInode if ref.Inode is gone; ErrOutside.
-func Resolve(r Reader, c Caller, ref Ref) (dfs.InodeID, Inode, error) {
+func Resolve(r Reader, c permission.Caller, ref Ref) (dfs.InodeID, Inode, error) {
 	w := newWalker(r, Env{Caller: c, Guards: AllGuards()})
 	id, n, err := w.resolve(ref, true)
 	return id, *w.limit.Shown(id, &n), err
@@ -63,7 +40,7 @@ func IsPathError(err error) bool {
 
 // ResolveToUse is Resolve for operations that do more than look at the inode. It returns ErrOutside
 // for an ancestor of the directory that the caller is confined to.
-func ResolveToUse(r Reader, c Caller, ref Ref) (dfs.InodeID, Inode, error) {
+func ResolveToUse(r Reader, c permission.Caller, ref Ref) (dfs.InodeID, Inode, error) {
 	return resolve(r, Env{Caller: c, Guards: AllGuards()}, ref)
 }
 
@@ -88,7 +65,7 @@ type Place struct {
 
 // LookupPlace resolves dir and looks up a name in it that is about to change, without following a
 // link at that name. The name need not exist. Errors: those of ResolveToUse and dfs.CheckName.
-func LookupPlace(r Reader, c Caller, dir Ref, name []byte) (Place, error) {
+func LookupPlace(r Reader, c permission.Caller, dir Ref, name []byte) (Place, error) {
 	w := newWalker(r, Env{Caller: c}) // no guards are needed, because no final link is followed
 	p, err := w.place(dir, name)
 	if err == nil {
@@ -100,7 +77,7 @@ func LookupPlace(r Reader, c Caller, dir Ref, name []byte) (Place, error) {
 // walker holds the state of one path walk, including the count of all symbolic links followed.
 type walker struct {
 	r       Reader
-	caller  Caller
+	caller  permission.Caller
 	guarded bool // Guards.Symlinks
 	links   int
 	limit   Limit // set by resolve, which starts every walk
@@ -169,7 +146,7 @@ func (w *walker) lookup(dir dfs.InodeID, n *Inode, name []byte) (Dentry, bool, e
 	if err := w.limit.checkName(dir, name); err != nil {
 		return Dentry{}, false, err
 	}
-	if !allowed(w.caller, n, Exec) {
+	if !allowed(w.caller, n, permission.Exec) {
 		return Dentry{}, false, dfserr.Errorf(dfserr.ErrPermission, "search directory %d", dir)
 	}
 	return w.r.Dentry(dir, name)
@@ -211,7 +188,7 @@ func (w *walker) walkNames(at dfs.InodeID, n Inode, names [][]byte, last need) (
 			if !n.IsDir() {
 				return 0, Inode{}, dfserr.Errorf(dfserr.ErrNotDir, "%q", name)
 			}
-			if !allowed(w.caller, &n, Exec) {
+			if !allowed(w.caller, &n, permission.Exec) {
 				return 0, Inode{}, dfserr.Errorf(dfserr.ErrPermission, "search directory %d", at)
 			}
 			at = n.Parent
@@ -376,36 +353,4 @@ func depthOf(tx Txn, env Env, dir dfs.InodeID, n *Inode) (int, error) {
 		return 0, errTooDeep(env, dir)
 	}
 	return levels, nil
-}
-
-// mayAdd checks that the caller may add a name to a directory.
-func mayAdd(tx Txn, env Env, dir dfs.InodeID, n *Inode) error {
-	if err := CheckPlace(tx, env, dir, n); err != nil {
-		return err
-	}
-	return mayChange(env.Caller, dir, n)
-}
-
-func mayChange(c Caller, dir dfs.InodeID, n *Inode) error {
-	if err := CheckFlags(dir, n, Immutable); err != nil {
-		return err
-	}
-	if !allowed(c, n, Write|Exec) {
-		return dfserr.Errorf(dfserr.ErrPermission, "change directory %d", dir)
-	}
-	return nil
-}
-
-// mayDelete checks that the caller may remove the name of n from a directory.
-func mayDelete(c Caller, dir dfs.InodeID, parent, n *Inode) error {
-	if err := mayChange(c, dir, parent); err != nil {
-		return err
-	}
-	if parent.Mode&Sticky != 0 && c.UID != n.UID && c.UID != parent.UID && !c.capable(capFowner, n) {
-		return dfserr.Errorf(dfserr.ErrNotPermitted, "directory %d is sticky", dir)
-	}
-	if n.Flags&protectionFlags != 0 {
-		return dfserr.Errorf(dfserr.ErrNotPermitted, "the entry to remove or rename in directory %d is immutable or append-only", dir)
-	}
-	return CheckFlags(dir, parent, AppendOnly)
 }

@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/permission"
 )
 
 // XattrFlags are the flags of setxattr(2).
@@ -66,19 +67,19 @@ func dropXattr(tx Txn, id dfs.InodeID, n *Inode, name, value []byte) {
 // directories and follow the inode's permissions; on a sticky directory only the owner may write
 // them. Trusted attributes are for root only. Security attributes are readable by all and writable
 // by root, except that SetXattr and RemoveXattr check writes to security.capability themselves.
-func mayXattr(c Caller, id dfs.InodeID, n *Inode, space string, name []byte, want Access) error {
+func mayXattr(c permission.Caller, id dfs.InodeID, n *Inode, space string, name []byte, want permission.Access) error {
 	denied := dfserr.ErrNotPermitted
-	if want == Read {
+	if want == permission.Read {
 		denied = dfserr.ErrNoAttr
 	}
 	switch space {
 	case "trusted":
-		if !c.mayAsRoot(capSysAdmin) {
+		if !c.MayAsRoot(permission.CapSysAdmin) {
 			return dfserr.Errorf(denied, "trusted attribute of inode %d", id)
 		}
 		return nil
 	case "security":
-		if want == Write && string(name) != capability && !c.mayAsRoot(capSysAdmin) {
+		if want == permission.Write && string(name) != capability && !c.MayAsRoot(permission.CapSysAdmin) {
 			return errSecurity(id)
 		}
 		return nil
@@ -86,7 +87,7 @@ func mayXattr(c Caller, id dfs.InodeID, n *Inode, space string, name []byte, wan
 	if !n.IsRegular() && !n.IsDir() {
 		return dfserr.Errorf(denied, "inode %d is neither a regular file nor a directory", id)
 	}
-	if n.IsDir() && n.Mode&Sticky != 0 && want == Write && c.UID != n.UID && !c.capable(capFowner, n) {
+	if n.IsDir() && n.Mode&Sticky != 0 && want == permission.Write && c.UID != n.UID && !c.Capable(permission.CapFowner, n.permissions()) {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "attribute of sticky directory %d", id)
 	}
 	return Check(c, id, n, want)
@@ -101,14 +102,14 @@ func errSecurity(id dfs.InodeID) error {
 // ErrPermission; ErrTooBig if the value is too large; ErrNoSpace if all attributes together are;
 // ErrExist or ErrNoAttr according to the flags; ErrInvalid for both flags.
 func SetXattr(tx Txn, env Env, ref Ref, name, value []byte, flags XattrFlags) (dfs.InodeID, Inode, error) {
-	if env.ACLs && IsACLName(string(name)) {
+	if env.ACLs && permission.IsACLName(string(name)) {
 		return setACL(tx, env, ref, string(name), value)
 	}
 	id, n, err := forXattr(tx, env, ref, name)
 	if err != nil {
 		return 0, Inode{}, err
 	}
-	if string(name) == capability && !env.Caller.maySetCapabilities(&n, value) {
+	if string(name) == capability && !env.Caller.MaySetCapabilities(n.permissions(), value) {
 		return 0, Inode{}, errSecurity(id)
 	}
 	if flags.Create && flags.Replace {
@@ -147,14 +148,14 @@ func SetXattr(tx Txn, env Env, ref Ref, name, value []byte, flags XattrFlags) (d
 // capabilities by writing the file may also remove them, because the kernel does so on behalf of
 // the writer. Errors: those of SetXattr, and ErrNoAttr.
 func RemoveXattr(tx Txn, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, error) {
-	if env.ACLs && IsACLName(string(name)) {
+	if env.ACLs && permission.IsACLName(string(name)) {
 		return setACL(tx, env, ref, string(name), nil)
 	}
 	id, n, err := forXattr(tx, env, ref, name)
 	if err != nil {
 		return 0, Inode{}, err
 	}
-	if c := env.Caller; string(name) == capability && !c.capable(capSetfcap, &n) && !(env.Guards.Capabilities && (c.UID == n.UID || allowed(c, &n, Write))) {
+	if c := env.Caller; string(name) == capability && !c.Capable(permission.CapSetfcap, n.permissions()) && !(env.Guards.Capabilities && (c.UID == n.UID || allowed(c, &n, permission.Write))) {
 		return 0, Inode{}, errSecurity(id)
 	}
 	old, exists, err := tx.Xattr(id, name)
@@ -171,12 +172,12 @@ func RemoveXattr(tx Txn, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, err
 }
 
 // GetXattr reads one extended attribute. Errors: those of SetXattr, and ErrNoAttr.
-func GetXattr(r Reader, c Caller, ref Ref, name []byte) ([]byte, error) {
+func GetXattr(r Reader, c permission.Caller, ref Ref, name []byte) ([]byte, error) {
 	id, n, err := Resolve(r, c, ref)
 	if err != nil {
 		return nil, err
 	}
-	if IsACLName(string(name)) {
+	if permission.IsACLName(string(name)) {
 		if acl := n.ACLNamed(string(name)); acl != "" {
 			return []byte(acl), nil
 		}
@@ -184,7 +185,7 @@ func GetXattr(r Reader, c Caller, ref Ref, name []byte) ([]byte, error) {
 	}
 	space, err := checkXattrName(name)
 	if err == nil {
-		err = mayXattr(c, id, &n, space, name, Read)
+		err = mayXattr(c, id, &n, space, name, permission.Read)
 	}
 	if err != nil {
 		return nil, err
@@ -201,13 +202,13 @@ func GetXattr(r Reader, c Caller, ref Ref, name []byte) ([]byte, error) {
 
 // ListXattr returns the names of an inode's extended attributes, in byte order. Only root sees
 // trusted attributes.
-func ListXattr(r Reader, c Caller, ref Ref) ([][]byte, error) {
+func ListXattr(r Reader, c permission.Caller, ref Ref) ([][]byte, error) {
 	id, n, err := Resolve(r, c, ref)
 	if err != nil {
 		return nil, err
 	}
 	var names [][]byte
-	for _, name := range []string{AccessACLName, DefaultACLName} {
+	for _, name := range []string{permission.AccessACLName, permission.DefaultACLName} {
 		if n.ACLNamed(name) != "" {
 			names = append(names, []byte(name))
 		}
@@ -216,7 +217,7 @@ func ListXattr(r Reader, c Caller, ref Ref) ([][]byte, error) {
 		return names, nil
 	}
 	err = r.XattrNames(id, func(name []byte) bool {
-		if c.mayAsRoot(capSysAdmin) || !bytes.HasPrefix(name, []byte("trusted.")) {
+		if c.MayAsRoot(permission.CapSysAdmin) || !bytes.HasPrefix(name, []byte("trusted.")) {
 			names = append(names, append([]byte(nil), name...))
 		}
 		return true
@@ -238,7 +239,7 @@ func forXattr(r Reader, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, erro
 	if err != nil {
 		return 0, Inode{}, err
 	}
-	return id, n, mayXattr(env.Caller, id, &n, space, name, Write)
+	return id, n, mayXattr(env.Caller, id, &n, space, name, permission.Write)
 }
 
 // HoldPrefix begins the names of the extended attributes by which an upload keeps S3 from pruning

@@ -17,6 +17,7 @@ func mayImport() map[string][]string {
 		"proto/dfs/v1":         {},
 		"internal/dfserr":      {},
 		"internal/dfs":         {"internal/dfserr"}, // name validation returns sentinels
+		"internal/permission":  {"internal/dfserr"},
 		"internal/namespace":   {"internal/dfs", "internal/dfserr"},
 		"internal/vfs":         {"internal/kernel", "internal/dfs", "internal/dfserr"},
 		"internal/vfs/vfstest": {"internal/vfs"},
@@ -40,14 +41,14 @@ func mayImport() map[string][]string {
 		"internal/fdpass":      {"internal/platform", "internal/dfs", "internal/dfserr"},
 		"internal/auth":        {"internal/accounts", "internal/conf", "internal/dfs", "internal/dfserr", "internal/localuser", "internal/method"},
 		"internal/event":       {"internal/dfs", "internal/namespace"},
-		"internal/method":      {"proto/…", "internal/claim", "internal/dfs", "internal/dfserr", "internal/event", "internal/namespace"},
+		"internal/method":      {"proto/…", "internal/claim", "internal/dfs", "internal/dfserr", "internal/event", "internal/namespace", "internal/permission"},
 		"internal/claim":       {"proto/…"},
 		"internal/dirreport":   {"proto/…", "internal/dfs"},
 		"internal/agekey":      {},
 		"internal/conf":        {},
 		"internal/trash":       {"internal/dfs"},
 		"internal/digest":      {},
-		"internal/copymode":    {"internal/namespace"},
+		"internal/copymode":    {"internal/namespace", "internal/permission"},
 		"internal/erasure":     {"internal/dfs", "internal/dfserr"},
 		"internal/logfile":     {},
 		"internal/localuser":   {},
@@ -67,14 +68,14 @@ func mayImport() map[string][]string {
 		"master/raftlog":                        {"internal/async", "internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/chunks":                         {"internal/dfs", "internal/dfserr"},
 		"master/internal/state/locks":           {"internal/dfs", "internal/dfserr"},
-		"master/internal/state/schema":          {"master/chunks", "master/internal/state/locks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/internal/state/listing":         {"master/internal/state/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/internal/state/schema":          {"master/chunks", "master/internal/state/locks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/permission"},
+		"master/internal/state/listing":         {"master/internal/state/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/permission"},
 		"master/internal/state/retained":        {"master/internal/state/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/internal/state/snapdiff":        {"master/internal/state/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
+		"master/internal/state/snapdiff":        {"master/internal/state/schema", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/permission"},
 		"master/internal/state/invariant":       {"master/internal/state/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
 		"master/internal/state/flaw":            {"proto/…", "internal/dfs"},
 		"master/internal/state/rebuild":         {"master/internal/state/flaw", "master/internal/state/schema", "master/chunks", "proto/…", "internal/dfs", "internal/dfserr", "internal/namespace"},
-		"master/fsm":                            {"master/internal/state/schema", "master/internal/state/invariant", "internal/namespace", "master/chunks", "master/internal/state/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/trash", "internal/wording"},
+		"master/fsm":                            {"master/internal/state/schema", "master/internal/state/invariant", "internal/namespace", "internal/permission", "master/chunks", "master/internal/state/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/trash", "internal/wording"},
 		"master/internal/replica/cluster":       {"internal/dfs", "internal/dfserr", "internal/wording"},
 		"master/settings":                       {"proto/…", "internal/agekey", "internal/conf", "internal/dfs", "internal/dfserr"},
 		"master/internal/replica/lease":         {"internal/dfs", "internal/dfserr"},
@@ -86,7 +87,7 @@ func mayImport() map[string][]string {
 		"master/datadir":                        {"master/backup", "proto/…", "internal/dfs", "internal/dfserr", "internal/vfs"},
 		"master/internal/access/pki":            {"master/datadir", "master/fsm", "master/raftlog", "proto/…", "internal/…"},
 		"master/internal/access/calllimit":      {"master/internal/access/pki", "proto/…", "internal/…"},
-		"master/internal/clientstate/session":   {"proto/…", "internal/async", "internal/auth", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/smallset"},
+		"master/internal/clientstate/session":   {"proto/…", "internal/async", "internal/auth", "internal/dfs", "internal/dfserr", "internal/meter", "internal/permission", "internal/smallset"},
 		"master/internal/clientstate/lockwait":  {"master/internal/state/locks", "proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/smallset"},
 		// Replica management, from the bottom up. It sees files only as owners of chunks, and
 		// neither sessions nor locks. Where a lower part calls a higher one, it defines an
@@ -164,17 +165,17 @@ func mayImport() map[string][]string {
 
 		"client/internal/chunkio":   {"internal/platform", "proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
 		"client/internal/ahead":     {"internal/lru", "internal/dfs"},
-		"client/internal/metacache": {"proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/boottime", "internal/namespace"},
+		"client/internal/metacache": {"proto/…", "internal/async", "internal/lru", "internal/dfs", "internal/boottime", "internal/namespace", "internal/permission"},
 		"internal/statefile/saved":  {"internal/dfs", "internal/dfserr"},
 		"client/internal/locks":     {"internal/statefile", "client/internal/masters", "client/internal/chunkio", "internal/async", "proto/…", "internal/dfs", "internal/dfserr"},
 		"client/internal/pending": {
 			"internal/lru", "internal/statefile/saved", "internal/statefile",
-			"client/internal/masters", "client/internal/metacache", "client/internal/chunkio", "internal/async", "proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace",
+			"client/internal/masters", "client/internal/metacache", "client/internal/chunkio", "internal/async", "proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/permission",
 		},
 		"client/internal/files": {
 			"internal/statefile/saved", "internal/statefile",
 			"client/internal/pending", "client/internal/locks", "client/internal/ahead", "client/internal/masters", "client/internal/metacache", "client/internal/chunkio", "internal/async",
-			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/digest", "internal/namespace", "internal/rpc",
+			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/digest", "internal/namespace", "internal/permission", "internal/rpc",
 		},
 		"client/internal/masters": {"internal/statefile/saved", "internal/statefile", "proto/…", "internal/async", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/meter", "internal/method", "internal/resolver", "internal/rpc"},
 		"client":                  {"client/…", "proto/…", "internal/…"},
@@ -200,13 +201,13 @@ func mayImport() map[string][]string {
 		"gateway/internal/s3/objects":   {"gateway/internal/s3/payload", "gateway/internal/s3/s3err", "gateway/internal/frontend", "client", "internal/…"},
 		"gateway/internal/s3":           {"gateway/internal/s3/…", "gateway/internal/frontend", "client", "internal/…"},
 
-		"fusefs/internal/wire":         {"internal/dfs", "internal/namespace", "internal/race"},
+		"fusefs/internal/wire":         {"internal/dfs", "internal/namespace", "internal/permission", "internal/race"},
 		"fusefs/internal/kcache":       {"fusefs/internal/wire", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/statefile"},
 		"fusefs/internal/blocking":     {"internal/async", "fusefs/internal/wire", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/procstat"},
 		"fusefs/internal/historycheck": {},
 		"fusefs/internal/proc":         {"client", "internal/procstat"},
 
-		"fusefs":                 {"internal/kernel", "internal/platform", "fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/lru", "internal/meter", "internal/mountguard", "internal/namespace", "internal/statefile", "internal/wording", "internal/fdpass"},
+		"fusefs":                 {"internal/kernel", "internal/platform", "fusefs/…", "client", "internal/async", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/lru", "internal/meter", "internal/mountguard", "internal/namespace", "internal/permission", "internal/statefile", "internal/wording", "internal/fdpass"},
 		"testcluster":            {"…"},
 		"testcluster/failslow":   {},
 		"testcluster/patching":   {},
@@ -275,7 +276,7 @@ func replicaPart(more ...string) []string {
 	return append(more,
 		"master/internal/replica/replicaenv", "master/internal/replica/chunkcalls", "master/internal/replica/records", "master/internal/replica/fleet",
 		"master/internal/state/flaw", "master/chunks", "master/internal/replica/cluster", "master/fsm", "proto/…",
-		"internal/async", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/rpc")
+		"internal/async", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/permission", "internal/rpc")
 }
 
 // matches reports whether a pattern of the table covers a package.

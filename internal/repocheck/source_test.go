@@ -338,7 +338,7 @@ func checkContextFirst(s *source) (found []finding) {
 
 // checkDeterministic keeps clocks and randomness out of the packages that must not depend on them.
 func checkDeterministic(s *source) (found []finding) {
-	pure := strings.Fields("internal/namespace master/chunks master/internal/state/locks master/internal/replica/placement master/internal/replica/repairplan master/internal/replica/cluster master/internal/replica/lease master/internal/clientstate/coherence master/fsm")
+	pure := strings.Fields("internal/namespace internal/permission master/chunks master/internal/state/locks master/internal/replica/placement master/internal/replica/repairplan master/internal/replica/cluster master/internal/replica/lease master/internal/clientstate/coherence master/fsm")
 	if s.test || !slices.Contains(pure, s.dir) {
 		return nil
 	}

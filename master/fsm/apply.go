@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/chunks"
 	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -284,7 +285,7 @@ func ResultError(res *dfsv1.Result) error {
 
 // dispatch runs a command. An unknown command stops the replica.
 func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
-	env := namespace.Env{Caller: namespace.Root(), Now: cmd.GetTimeNs(), Index: t.index, MaxDepth: t.rules.maxDepth, Guards: t.rules.guards, ACLs: t.rules.acls}
+	env := namespace.Env{Caller: permission.Root(), Now: cmd.GetTimeNs(), Index: t.index, MaxDepth: t.rules.maxDepth, Guards: t.rules.guards, ACLs: t.rules.acls}
 	env.DatesMoves, env.Touches = t.rules.expiry, t.rules.touches
 	if h := cmd.GetHeader(); h != nil {
 		env.Caller, env.Session = CallerOf(h.GetCaller()), dfs.SessionID(h.GetSession())

@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -94,7 +95,7 @@ func (v *View) Check(r *dfsv1.BatchRequest) error {
 }
 
 // check returns the error for the first condition that does not hold. knowsAsRead is rules.asRead.
-func (r *reader) check(c namespace.Caller, session dfs.SessionID, conditions []*dfsv1.Condition, knowsAsRead bool) error {
+func (r *reader) check(c permission.Caller, session dfs.SessionID, conditions []*dfsv1.Condition, knowsAsRead bool) error {
 	for _, want := range conditions {
 		ref, kind := want.GetRef(), want.GetKind()
 		id, n, err := namespace.Resolve(r, c, RefOf(ref))

@@ -4,6 +4,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -37,7 +38,7 @@ func (o op) lock(c *dfsv1.LockCommand) (*dfsv1.Result, error) {
 func (o op) guard(id dfs.InodeID) error {
 	n, err := namespace.GetFile(o.t, id)
 	if err == nil {
-		err = namespace.Check(o.env.Caller, id, &n, namespace.Write)
+		err = namespace.Check(o.env.Caller, id, &n, permission.Write)
 	}
 	if err == nil {
 		err = o.t.mayChange(id)

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/suite"
 	"dfs/master/internal/state/listing"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -151,7 +152,7 @@ func TestDirectoryDelegationIsGranted(t *testing.T) {
 	remove.GetRemove().Parent = byInode(d)
 	right := func(path string) (by dfs.SessionID, at dfs.Index) {
 		m.inView(func(v *View) {
-			_, n, err := v.Resolve(namespace.Root(), namespace.Ref{Path: []byte(path)})
+			_, n, err := v.Resolve(permission.Root(), namespace.Ref{Path: []byte(path)})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -6,6 +6,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/schema"
 )
 
@@ -16,7 +17,7 @@ import (
 // OpenTailsEntering returns the files with open tails that a rename or a link of source into the
 // directory dir would bring under a limit on space. written returns the candidates below a
 // directory. A reference that does not resolve gives none, because the command will fail.
-func (v *View) OpenTailsEntering(c namespace.Caller, source, dir namespace.Ref, written func() []dfs.InodeID) (files []dfs.InodeID) {
+func (v *View) OpenTailsEntering(c permission.Caller, source, dir namespace.Ref, written func() []dfs.InodeID) (files []dfs.InodeID) {
 	to, _, err := v.Resolve(c, dir)
 	if err != nil || len(v.quotasEntered(0, to)) == 0 {
 		return nil
@@ -38,7 +39,7 @@ func (v *View) OpenTailsEntering(c namespace.Caller, source, dir namespace.Ref, 
 // CheckLinkedEntering returns ErrSpaceQuota if moving the tree source into dir would bring too much
 // under a limit on space, counting the files that are charged elsewhere. They would otherwise
 // arrive unchecked when their other names are removed.
-func (v *View) CheckLinkedEntering(ctx context.Context, c namespace.Caller, source, dir namespace.Ref) error {
+func (v *View) CheckLinkedEntering(ctx context.Context, c permission.Caller, source, dir namespace.Ref) error {
 	to, _, err := v.Resolve(c, dir)
 	if err != nil || len(v.quotasEntered(0, to)) == 0 || !v.count().GetComplete() {
 		return nil

@@ -11,7 +11,7 @@ import (
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/suite"
 	"dfs/master/internal/state/snapdiff"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -100,7 +100,7 @@ func checkDiffMemory(t *testing.T) {
 		m.restart() // with empty caches, so that what the diff adds to them counts
 		m.inView(func(v *View) {
 			probe, before, count := &heapProbe{Context: t.Context(), every: n/2 - 1}, liveHeap(), 0
-			diff, err := snapdiff.Diff(probe, v.Records(), snapdiff.Query{Caller: namespace.Root(), Dir: dfs.InodeID(top), From: c.from, To: c.to})
+			diff, err := snapdiff.Diff(probe, v.Records(), snapdiff.Query{Caller: permission.Root(), Dir: dfs.InodeID(top), From: c.from, To: c.to})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -121,7 +121,7 @@ func checkDiffMemory(t *testing.T) {
 }
 
 // diffOf returns the changes of a diff without a limit.
-func diffOf(ctx context.Context, v *View, c namespace.Caller, dir dfs.InodeID, from, to dfs.Index) ([]*dfsv1.SnapshotChange, error) {
+func diffOf(ctx context.Context, v *View, c permission.Caller, dir dfs.InodeID, from, to dfs.Index) ([]*dfsv1.SnapshotChange, error) {
 	changes, err := snapdiff.Diff(ctx, v.Records(), snapdiff.Query{Caller: c, Dir: dir, From: from, To: to})
 	if err != nil {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -58,7 +59,7 @@ func (v *View) DirsByPrefix(prefix string, after dfs.InodeID, limit int) (names 
 
 // ExpiryScope returns the nearest directory with a rule from dir upwards, or 0, and the time of the
 // latest move of dir or an ancestor. It fails unless the caller could reach dir from the root.
-func (r *reader) ExpiryScope(c namespace.Caller, dir dfs.InodeID) (ruled dfs.InodeID, movedNs int64, _ error) {
+func (r *reader) ExpiryScope(c permission.Caller, dir dfs.InodeID) (ruled dfs.InodeID, movedNs int64, _ error) {
 	if _, _, err := namespace.ResolveToUse(r, c, namespace.Ref{Inode: dir}); err != nil {
 		return 0, 0, err
 	}
@@ -69,7 +70,7 @@ func (r *reader) ExpiryScope(c namespace.Caller, dir dfs.InodeID) (ruled dfs.Ino
 			return 0, 0, err
 		case n.Nlink == 0 || !n.IsDir():
 			return 0, 0, dfserr.Errorf(dfserr.ErrNotExist, "directory %d has been removed", dir)
-		case namespace.Check(c, dir, &n, namespace.Exec) != nil:
+		case namespace.Check(c, dir, &n, permission.Exec) != nil:
 			return 0, 0, dfserr.Errorf(dfserr.ErrPermission, "user %d may not search the directory or one above it", c.UID)
 		case ruled == 0 && r.expiryRule(dir) != nil:
 			ruled = dir
@@ -175,7 +176,7 @@ func (o op) pauseExpiryAfterChown(dir dfs.InodeID, owner uint32) {
 // as a move, because the ancestor's rule would otherwise delete the old files at once.
 func (o op) removeExpiry(dir dfs.InodeID, n namespace.Inode) error {
 	o.t.dirty.set(schema.AppendExpiryKey(nil, dir), nil)
-	outer, _, err := o.t.ExpiryScope(namespace.Root(), dir)
+	outer, _, err := o.t.ExpiryScope(permission.Root(), dir)
 	if err == nil && outer != 0 && !o.t.mirrorAbove(dir).IsCopy() { // a promotion counts as a move anyway
 		n.MovedAt, n.Ctime, n.Version = o.env.Now, o.env.Now, o.env.Index
 		o.t.SetInode(dir, n)

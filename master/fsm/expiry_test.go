@@ -9,7 +9,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -105,7 +105,7 @@ func TestMovesAreDatedFromTheirLevel(t *testing.T) {
 		m.must(moveTop("d", "e", false))
 		m.must(moveTop("e", "d", false))
 		m.inView(func(v *View) {
-			if _, moved, err := v.ExpiryScope(namespace.Root(), dir); err != nil || (moved != 0) != (level == levelExpiry) {
+			if _, moved, err := v.ExpiryScope(permission.Root(), dir); err != nil || (moved != 0) != (level == levelExpiry) {
 				t.Errorf("level %d: moved at %d, %v", level, moved, err)
 			}
 		})

@@ -6,6 +6,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/chunks"
 )
 
@@ -30,15 +31,15 @@ func ownerOnly(n *namespace.Inode) *namespace.Inode {
 // Recorded returns an inode of the snapshot that v shows, with the permissions that it had then. It
 // returns ErrPermission for what the caller may not restore from history: another user's file, or a
 // directory that the caller would take from its owner by creating it.
-func (v *View) Recorded(c namespace.Caller, id dfs.InodeID) (namespace.Inode, error) {
+func (v *View) Recorded(c permission.Caller, id dfs.InodeID) (namespace.Inode, error) {
 	recorded := View{txn: v.txn, reader: v.reader}
 	recorded.past = &past{present: v.past.present, index: v.past.index}
 	n, err := recorded.GetInode(id)
 	switch {
 	case err != nil || !v.past.private || c.UID == n.UID:
-	case hasContent(&n) && namespace.Check(c, id, ownerOnly(&n), namespace.Read) != nil:
+	case hasContent(&n) && namespace.Check(c, id, ownerOnly(&n), permission.Read) != nil:
 		return namespace.Inode{}, dfserr.Errorf(dfserr.ErrPermission, "only a file's owner and root can read it in history")
-	case n.IsDir() && namespace.Check(c, id, &n, namespace.Write) != nil:
+	case n.IsDir() && namespace.Check(c, id, &n, permission.Write) != nil:
 		return namespace.Inode{}, dfserr.Errorf(dfserr.ErrPermission, "only those who could write in a directory can restore it from history")
 	}
 	return n, err

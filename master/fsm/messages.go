@@ -3,6 +3,7 @@ package fsm
 import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/chunks"
 	"dfs/master/internal/state/locks"
 	"dfs/master/internal/state/schema"
@@ -29,23 +30,23 @@ const nobody = 65534
 
 // CallerOf reads the caller of a request. A request without one runs as nobody (uid and gid 65534),
 // not as root.
-func CallerOf(c *dfsv1.Caller) namespace.Caller {
+func CallerOf(c *dfsv1.Caller) permission.Caller {
 	if c == nil {
-		return namespace.Caller{UID: nobody, GID: nobody}
+		return permission.Caller{UID: nobody, GID: nobody}
 	}
-	who := namespace.Caller{UID: c.GetUid(), GID: c.GetGid(), Groups: c.GetGroups(), Within: string(c.GetWithin())}
+	who := permission.Caller{UID: c.GetUid(), GID: c.GetGid(), Groups: c.GetGroups(), Within: string(c.GetWithin())}
 	if p := c.GetCapabilities(); p.GetSet() != 0 {
-		who.Capabilities = &namespace.Capabilities{
+		who.Capabilities = &permission.Capabilities{
 			Set: p.GetSet(), Users: rangesOf(p.GetUsers()), Groups: rangesOf(p.GetGroups()), Given: rangesOf(p.GetGiven()),
 		}
 	}
 	return who
 }
 
-func rangesOf(list []*dfsv1.IDRange) []namespace.Range {
-	out := make([]namespace.Range, len(list))
+func rangesOf(list []*dfsv1.IDRange) []permission.Range {
+	out := make([]permission.Range, len(list))
 	for i, r := range list {
-		out[i] = namespace.Range{First: r.GetFirst(), Last: r.GetLast()}
+		out[i] = permission.Range{First: r.GetFirst(), Last: r.GetLast()}
 	}
 	return out
 }

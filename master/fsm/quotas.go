@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/trash"
 	"dfs/internal/wording"
 	"dfs/master/internal/state/schema"
@@ -316,7 +317,7 @@ func (o op) setQuota(r *dfsv1.QuotaCommand) (*dfsv1.Result, error) {
 }
 
 // ResolveDir is Resolve for a directory. It returns ErrNotDir for anything else.
-func (v *View) ResolveDir(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error) {
+func (v *View) ResolveDir(c permission.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error) {
 	id, n, err := v.Resolve(c, ref)
 	if err == nil && !n.IsDir() {
 		err = dfserr.Errorf(dfserr.ErrNotDir, "inode %d", id)
@@ -349,7 +350,7 @@ func (v *View) Quotas(after dfs.InodeID, keep func(*dfsv1.Quota) bool, fn func(d
 // QuotasAbove returns the quotas at and above a file or directory, the nearest first. One above the
 // directory to which the caller is confined has the path of that directory, and shows what is left
 // as its limits.
-func (v *View) QuotasAbove(c namespace.Caller, ref namespace.Ref) (quotas []*dfsv1.Quota, _ error) {
+func (v *View) QuotasAbove(c permission.Caller, ref namespace.Ref) (quotas []*dfsv1.Quota, _ error) {
 	dir, n, err := v.Resolve(c, ref)
 	if err != nil {
 		return nil, err
@@ -381,7 +382,7 @@ func (v *View) QuotasAbove(c namespace.Caller, ref namespace.Ref) (quotas []*dfs
 // CheckRetained returns ErrSpaceQuota if the snapshots that a user has taken below a limit on space
 // at or above dir retain more than that limit. A snapshot's record lacks the replication of what it
 // retains, so the default counts.
-func (v *View) CheckRetained(c namespace.Caller, dir dfs.InodeID) error {
+func (v *View) CheckRetained(c permission.Caller, dir dfs.InodeID) error {
 	for at, s := range v.chain(dir) {
 		if !s.LimitsSpace() {
 			continue
@@ -411,7 +412,7 @@ func (v *View) CheckRetained(c namespace.Caller, dir dfs.InodeID) error {
 // TightestQuota returns, for each kind of limit, the one that leaves a file or directory the least.
 // It returns nil if none applies. Of a directory above the one to which the caller is confined, it
 // reveals only what is left.
-func (v *View) TightestQuota(c namespace.Caller, ref namespace.Ref) (*dfsv1.Quota, error) {
+func (v *View) TightestQuota(c permission.Caller, ref namespace.Ref) (*dfsv1.Quota, error) {
 	dir, n, err := v.Resolve(c, ref)
 	if err != nil || !v.count().GetComplete() {
 		return nil, err

@@ -7,7 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -218,7 +218,7 @@ func TestTightestQuota(t *testing.T) {
 		{"/team/sub", "/team/sub", [4]int64{10, 2, 1000, 0}},
 	} {
 		m.inView(func(v *View) {
-			q, err := v.TightestQuota(namespace.Caller{Within: c.within}, RefOf(pathRef(c.path)))
+			q, err := v.TightestQuota(permission.Caller{Within: c.within}, RefOf(pathRef(c.path)))
 			if got := [4]int64{q.GetLimits().GetNames(), q.GetNames(), q.GetLimits().GetSpace(), q.GetSpace()}; err != nil || got != c.want {
 				t.Errorf("%s within %q: got %v (%v), want %v", c.path, c.within, got, err, c.want)
 			}

@@ -8,6 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/rebuild"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -83,17 +84,17 @@ func TestRestoreChoosesUploads(t *testing.T) {
 func TestRestoredUploadIsPrivate(t *testing.T) {
 	m := newMachine(t)
 	id := m.mkunnamed("secret")
-	acl, err := namespace.NewACL([]namespace.ACLEntry{
-		{Tag: namespace.ACLOwner, Perm: 6},
-		{Tag: namespace.ACLUser, ID: 2000, Perm: 4},
-		{Tag: namespace.ACLOwnerGroup, Perm: 4},
-		{Tag: namespace.ACLMask, Perm: 4},
-		{Tag: namespace.ACLOther, Perm: 4},
+	acl, err := permission.NewACL([]permission.ACLEntry{
+		{Tag: permission.ACLOwner, Perm: 6},
+		{Tag: permission.ACLUser, ID: 2000, Perm: 4},
+		{Tag: permission.ACLOwnerGroup, Perm: 4},
+		{Tag: permission.ACLMask, Perm: 4},
+		{Tag: permission.ACLOther, Perm: 4},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, x := range [][2]string{{namespace.AccessACLName, string(acl)}, {"user.origin", "camera"}} {
+	for _, x := range [][2]string{{permission.AccessACLName, string(acl)}, {"user.origin", "camera"}} {
 		set := &dfsv1.SetXattrRequest{Ref: &dfsv1.Ref{Inode: id}, Name: []byte(x[0]), Value: []byte(x[1])}
 		m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetXattr{SetXattr: set}})
 	}

@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/suite"
 	"dfs/master/chunks"
 	"dfs/master/internal/state/invariant"
@@ -326,7 +327,7 @@ func (m *snapshotModel) compareDiffs() {
 		}
 		for other := range trees {
 			for _, pair := range [][2]dfs.Index{{s, other}, {other, s}} {
-				changes, err := diffOf(m.t.Context(), v, namespace.Root(), dir, pair[0], pair[1])
+				changes, err := diffOf(m.t.Context(), v, permission.Root(), dir, pair[0], pair[1])
 				m.check(err)
 				if err := checkDiff(changes, trees[pair[0]], trees[pair[1]]); err != nil {
 					m.t.Fatalf("diff of directory %d from %d to %d: %v\n%v\n%v\n%v", dir, pair[0], pair[1], err, changes, trees[pair[0]], trees[pair[1]])

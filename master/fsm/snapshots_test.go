@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/invariant"
 	"dfs/master/internal/state/listing"
 	"dfs/master/internal/state/rebuild"
@@ -397,7 +398,7 @@ func TestPathsStayInTheSnapshot(t *testing.T) {
 			t.Fatal(err)
 		}
 		for path, want := range map[string]error{"sub/..": nil, "..": dfserr.ErrNotExist, "link": dfserr.ErrNotExist} {
-			if _, _, err := past.Resolve(namespace.Root(), namespace.Ref{Inode: dfs.InodeID(dir), Path: []byte(path)}); !errors.Is(err, want) {
+			if _, _, err := past.Resolve(permission.Root(), namespace.Ref{Inode: dfs.InodeID(dir), Path: []byte(path)}); !errors.Is(err, want) {
 				t.Errorf("%s: got %v, want %v", path, err, want)
 			}
 		}
@@ -426,7 +427,7 @@ func TestDiff(t *testing.T) {
 	to := m.take(dir)
 	m.inView(func(v *View) {
 		before := m.db.RecordsRead()
-		changes, err := diffOf(t.Context(), v, namespace.Root(), dfs.InodeID(dir), from, to)
+		changes, err := diffOf(t.Context(), v, permission.Root(), dfs.InodeID(dir), from, to)
 		var got []string
 		for _, c := range changes {
 			got = append(got, fmt.Sprintf("%v %s>%s", c.GetKind(), c.GetOldPath(), c.GetNewPath()))
@@ -436,13 +437,13 @@ func TestDiff(t *testing.T) {
 			t.Errorf("got %q, %v, after reading %d records", got, err, read)
 		}
 		for index, want := range map[dfs.Index]error{public: nil, to: dfserr.ErrPermission} {
-			if _, err := diffOf(t.Context(), v, namespace.Caller{UID: 7, GID: 7}, dfs.InodeID(dir), from, index); !errors.Is(err, want) {
+			if _, err := diffOf(t.Context(), v, permission.Caller{UID: 7, GID: 7}, dfs.InodeID(dir), from, index); !errors.Is(err, want) {
 				t.Errorf("as a user up to %d: got %v, want %v", index, err, want)
 			}
 		}
 		ended, end := context.WithCancel(t.Context())
 		end()
-		if changes, err := diffOf(ended, v, namespace.Root(), dfs.InodeID(dir), from, to); !errors.Is(err, context.Canceled) {
+		if changes, err := diffOf(ended, v, permission.Root(), dfs.InodeID(dir), from, to); !errors.Is(err, context.Canceled) {
 			t.Errorf("for a caller that has gone: got %v, %v", changes, err)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -64,7 +65,7 @@ func (r *reader) pathOf(dir dfs.InodeID) ([]byte, bool) {
 
 // Summary returns the totals of a directory, by the lengths that the state records. The caller
 // needs the permission to list it. Errors: those of Resolve; ErrNotDir; ErrPermission.
-func (v *View) Summary(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, *dfsv1.SummaryReply, error) {
+func (v *View) Summary(c permission.Caller, ref namespace.Ref) (dfs.InodeID, *dfsv1.SummaryReply, error) {
 	id, n, err := v.ResolveDir(c, ref)
 	if err != nil {
 		return 0, nil, err
@@ -73,7 +74,7 @@ func (v *View) Summary(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, *dfs
 	if err != nil || limit.Above(id) { // a walk shows the caller its own part
 		return id, &dfsv1.SummaryReply{}, err
 	}
-	if err := namespace.Check(c, id, &n, namespace.Read|namespace.Exec); err != nil {
+	if err := namespace.Check(c, id, &n, permission.Read|permission.Exec); err != nil {
 		return 0, nil, err
 	}
 	if v.past != nil { // a snapshot has no sums, so the client walks

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/suite"
 	"dfs/master/internal/state/invariant"
 	"dfs/master/internal/state/schema"
@@ -96,7 +97,7 @@ func TestSumsFollowChanges(t *testing.T) {
 	m.expectSums("/", schema.Sums{Names: 5, Directories: 3, Files: 1, Length: 100, Space: 300})
 	m.inView(func(v *View) {
 		for path, exact := range map[string]bool{"/a": true, "/b": false, "/": false} {
-			if _, s, err := v.Summary(namespace.Root(), RefOf(pathRef(path))); err != nil || s.GetExact() != exact {
+			if _, s, err := v.Summary(permission.Root(), RefOf(pathRef(path))); err != nil || s.GetExact() != exact {
 				t.Errorf("summary of %s: {%v}, %v", path, s, err)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/chunks"
 	"dfs/master/internal/state/schema"
 	"dfs/master/kv"
@@ -88,7 +89,7 @@ func (v *View) Close() {
 }
 
 // Resolve resolves a reference. Errors are those of namespace.Resolve.
-func (v *View) Resolve(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error) {
+func (v *View) Resolve(c permission.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error) {
 	id, n, err := namespace.Resolve(v, c, ref)
 	return id, n, v.checkDelegations(err)
 }
@@ -117,12 +118,12 @@ func (v *View) Open(r *dfsv1.OpenRequest) (dfs.InodeID, namespace.Inode, error) 
 	if r.GetWrite() && n.IsDir() {
 		return 0, namespace.Inode{}, dfserr.Errorf(dfserr.ErrIsDir, "inode %d", id)
 	}
-	var want namespace.Access
+	var want permission.Access
 	if r.GetRead() {
-		want |= namespace.Read
+		want |= permission.Read
 	}
 	if r.GetWrite() {
-		want |= namespace.Write
+		want |= permission.Write
 	}
 	if err := namespace.CheckNotReclaiming(v, id, &n); err != nil {
 		return 0, namespace.Inode{}, err

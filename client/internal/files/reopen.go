@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -94,7 +95,7 @@ func (f *File) completeOpen(ctx context.Context) error {
 // names the user, for the audit log.
 func (d *deferredOpen) request(file *dfsv1.Ref) *dfsv1.OpenRequest {
 	all := []*dfsv1.IDRange{{Last: math.MaxUint32}}
-	who := &dfsv1.Caller{Uid: d.who.GetUid(), Gid: d.who.GetGid(), Capabilities: &dfsv1.Capabilities{Set: namespace.OverrideModes, Users: all, Groups: all}}
+	who := &dfsv1.Caller{Uid: d.who.GetUid(), Gid: d.who.GetGid(), Capabilities: &dfsv1.Capabilities{Set: permission.OverrideModes, Users: all, Groups: all}}
 	return &dfsv1.OpenRequest{Caller: who, Ref: file, Write: true, Append: true, Inherited: d.inherited}
 }
 

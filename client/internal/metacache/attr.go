@@ -7,6 +7,7 @@ import (
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -26,7 +27,7 @@ func AttrOf(a *dfsv1.Attr) Attr {
 		Atime: a.GetAtimeNs(), Mtime: a.GetMtimeNs(), Ctime: a.GetCtimeNs(), Btime: a.GetBtimeNs(), Target: bytes.Clone(a.GetSymlinkTarget()),
 		ChunkSizeLog2: uint32(bits.TrailingZeros64(uint64(a.GetChunkSize()))), Replication: a.GetReplication(), TailOpen: a.GetTailOpen(),
 		Chunks: a.GetChunks(), Holes: a.GetHoles(), Xattrs: a.GetXattrs(), Version: dfs.Index(a.GetVersion()),
-		ACL: namespace.ACL(a.GetAcl()), DefaultACL: namespace.ACL(a.GetDefaultAcl()), Flags: namespace.Flags(a.GetFlags()),
+		ACL: permission.ACL(a.GetAcl()), DefaultACL: permission.ACL(a.GetDefaultAcl()), Flags: namespace.Flags(a.GetFlags()),
 		WritesWatched: a.GetWritesWatched(),
 	}}
 }

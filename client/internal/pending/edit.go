@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -124,7 +125,7 @@ func (q *changeQueue) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e
 type edit struct {
 	q           *changeQueue
 	tree        metacache.Edit[metacache.Attr]
-	who         namespace.Caller
+	who         permission.Caller
 	at          time.Time
 	delegations []*delegation // on the directories, in their order
 	named       []dfs.InodeID // directories whose entries change; they keep the leader's version

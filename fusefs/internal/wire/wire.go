@@ -9,6 +9,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // Attr is what stat(2) reports. Times are nanoseconds since the epoch; Mode is st_mode with type
@@ -22,7 +23,7 @@ type Attr struct {
 	BtimeNS                   int64  // birth time; 0 if unknown
 	Allocated                 int64  // bytes that the content takes
 	Target                    []byte // of a symbolic link
-	ACL, DefaultACL           namespace.ACL
+	ACL, DefaultACL           permission.ACL
 	Flags                     namespace.Flags
 	Xattrs                    int    // number of extended attributes, not counting ACLs
 	Version                   uint64 // changes with every attribute change that the backend knows of

@@ -6,7 +6,7 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/internal/frontend"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // span returns the parameters offset and length.
@@ -27,7 +27,7 @@ func (q *request) readable(ctx context.Context) (*client.Attr, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a, q.may(a, namespace.Read)
+	return a, q.may(a, permission.Read)
 }
 
 // openFile opens the request's file for reading. It stays open until the response is sent.

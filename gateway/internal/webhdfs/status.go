@@ -10,7 +10,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/hadoop"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // fileStatus is the protocol's FileStatus.
@@ -124,7 +124,7 @@ func (q *request) linkTarget(ctx context.Context) error {
 
 func (q *request) checkAccess(ctx context.Context) error {
 	action := strings.ToLower(q.required("fsaction"))
-	var want namespace.Access
+	var want permission.Access
 	for i := range 3 {
 		switch {
 		case len(action) != 3 || action[i] != "rwx"[i] && action[i] != '-':
@@ -140,7 +140,7 @@ func (q *request) checkAccess(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case want&namespace.Write != 0 && q.aboveKey():
+	case want&permission.Write != 0 && q.aboveKey():
 		return client.ErrOutside
 	}
 	return q.done(q.may(a, want))
@@ -159,8 +159,8 @@ func (q *request) cannotChange(a *client.Attr) bool {
 
 // may returns ErrPermission unless the user has the wanted access. It applies the same check as the
 // master.
-func (q *request) may(a *client.Attr, want namespace.Access) error {
-	if want&namespace.Write != 0 && q.cannotChange(a) {
+func (q *request) may(a *client.Attr, want permission.Access) error {
+	if want&permission.Write != 0 && q.cannotChange(a) {
 		return client.ErrPermission
 	}
 	return a.CheckAccess(q.FS.CountsAs(q.User), want)

@@ -17,7 +17,7 @@ import (
 	"dfs/gateway/internal/frontend"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // creation holds the parameters of CREATE.
@@ -83,7 +83,7 @@ func (q *request) begin(ctx context.Context, c *creation) error {
 	if old != nil && old.Mode()&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 {
 		err = alreadyExists.errorf("%s already exists as a fifo, a socket or a device", q.path)
 	} else if old != nil {
-		err = q.may(&old.Attr, namespace.Write)
+		err = q.may(&old.Attr, permission.Write)
 	} else if err == nil {
 		err = q.checkNew(q.path, path.Base(q.path))
 	}
@@ -166,7 +166,7 @@ func (q *request) append(quick context.Context) error {
 	if q.firstStep() {
 		a, err := q.peekFile(quick)
 		if err == nil {
-			err = q.may(a, namespace.Write)
+			err = q.may(a, permission.Write)
 		}
 		if err != nil {
 			return err

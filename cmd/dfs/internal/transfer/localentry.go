@@ -15,7 +15,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/vfs"
 )
 
@@ -39,7 +39,7 @@ type localDir struct {
 	disks *localDisks
 	disk  *localDisk
 
-	defaultACL func() namespace.ACL // reads it once
+	defaultACL func() permission.ACL // reads it once
 
 	naming sync.Mutex      // held while a name is checked and then given
 	listed map[string]bool // guarded by naming: see checkSpelling
@@ -128,7 +128,7 @@ func (e localEntry) openDir() (*localDir, error) {
 		return nil, err
 	}
 	dir := &localDir{file: f, shown: e.shown, disks: e.disks}
-	dir.defaultACL = sync.OnceValue(func() namespace.ACL { return localACL(descriptorPath(f), namespace.DefaultACLName) })
+	dir.defaultACL = sync.OnceValue(func() permission.ACL { return localACL(descriptorPath(f), permission.DefaultACLName) })
 	if dir.disk, err = e.disks.enter(dir); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}

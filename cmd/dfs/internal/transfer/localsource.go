@@ -18,7 +18,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/exclude"
 	"dfs/cmd/dfs/internal/shell"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // localSource is a file of this machine.
@@ -26,7 +26,7 @@ type localSource struct {
 	path    string
 	info    fs.FileInfo
 	link    bool // path is a symbolic link, and info describes its target
-	acl     namespace.ACL
+	acl     permission.ACL
 	denied  fs.FileMode // see denying
 	foreign bool        // it is a symbolic link that is not followed because of its owner
 	// keepLinks means that symbolic links below the source are copied as links, not followed.
@@ -51,7 +51,7 @@ func openLocal(path string, follow bool) (localSource, error) {
 // withACL adds the source's ACL, unless its mode shows that only its owner has access.
 func (s localSource) withACL() localSource {
 	if mode := s.info.Mode(); mode&0o077 != 0 && (mode.IsRegular() || mode.IsDir()) {
-		s.acl = localACL(s.path, namespace.AccessACLName)
+		s.acl = localACL(s.path, permission.AccessACLName)
 	}
 	return s
 }

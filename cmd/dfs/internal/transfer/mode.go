@@ -12,7 +12,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/copymode"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // This file chooses the modes of copies. At no moment is a copy more readable than its source.
@@ -128,11 +128,11 @@ func (e localEntry) newPerm(all fs.FileMode) fs.FileMode {
 }
 
 // inheritedACL returns the default ACL of the entry's directory.
-func (e localEntry) inheritedACL() namespace.ACL {
+func (e localEntry) inheritedACL() permission.ACL {
 	if e.dir != nil {
 		return e.dir.defaultACL()
 	}
-	return localACL(e.parentPath(), namespace.DefaultACLName)
+	return localACL(e.parentPath(), permission.DefaultACLName)
 }
 
 func (e localEntry) parentPath() string { return filepath.Dir(e.pinnedPath()) + "/." }
@@ -143,18 +143,18 @@ func (e localEntry) access() copymode.Access {
 	if err != nil {
 		return copymode.Access{GID: unknownGroup}
 	}
-	return localSource{info: info, acl: localACL(e.pinnedPath(), namespace.AccessACLName)}.Info().access()
+	return localSource{info: info, acl: localACL(e.pinnedPath(), permission.AccessACLName)}.Info().access()
 }
 
 // localACL returns an ACL of a local file, or "" if it has none.
-func localACL(path, name string) namespace.ACL {
+func localACL(path, name string) permission.ACL {
 	n, err := unix.Getxattr(path, name, nil)
 	if err != nil {
 		return ""
 	}
 	value := make([]byte, n)
 	n, _ = unix.Getxattr(path, name, value) // it fails only if the ACL has just changed
-	return namespace.ACL(value[:max(n, 0)])
+	return permission.ACL(value[:max(n, 0)])
 }
 
 // Cover keeps the items of the directory src from users who can enter the existing dir, but not

@@ -10,7 +10,7 @@ import (
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // This file copies attributes. If the destination refuses one, the copy still gets its bytes and
@@ -71,7 +71,7 @@ func (j *Job) matchACL(ctx context.Context, src SourceInfo, dst DestEntry) error
 	if !j.Keep.Owner || !j.Keep.Mode || j.Keep.ACL || !src.hasReaders() || !from.DependsOnGroup() {
 		return nil
 	}
-	const name = namespace.AccessACLName
+	const name = permission.AccessACLName
 	to := dst.access()
 	if to.Mode = from.Mode; to.GID != from.GID || !from.Exposes(to) {
 		return nil

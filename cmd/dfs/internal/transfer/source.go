@@ -13,7 +13,7 @@ import (
 	"dfs/cmd/dfs/internal/shell"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // Source is something to copy from: a local file, standard input or a file in the cluster.
@@ -42,7 +42,7 @@ type SourceInfo struct {
 	sparse       bool // it is known to have holes
 	atime, Mtime time.Time
 	UID, GID     int
-	acl          namespace.ACL
+	acl          permission.ACL
 	redirected   bool // it is read like a pipe, but is a file with these permissions
 }
 

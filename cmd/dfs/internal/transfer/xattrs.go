@@ -15,7 +15,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/internal/dfs"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // Linux and the cluster both present an ACL as an extended attribute of the same format, so this
@@ -27,7 +27,7 @@ const RecordXattr = "user.dfs.sync"
 // keepsXattr reports whether a copy keeps an attribute. Only root can set those of the namespaces
 // trusted and security. An SELinux label belongs to the machine's policy.
 func (j *Job) keepsXattr(name string) bool {
-	if namespace.IsACLName(name) {
+	if permission.IsACLName(name) {
 		return j.Keep.ACL
 	}
 	if name == RecordXattr { // it describes only the tree that has it
@@ -60,10 +60,10 @@ func (j *Job) copyXattrs(ctx context.Context, src Source, dst DestEntry) error {
 			return cli.WithPath(dst.Shown(), err)
 		}
 	}
-	if _, has := want[namespace.AccessACLName]; has && src.Info().acl != "" { // it sets the mode too, which must not expose the source
+	if _, has := want[permission.AccessACLName]; has && src.Info().acl != "" { // it sets the mode too, which must not expose the source
 		from, to := src.Info().access(), dst.access()
 		to.Mode, to.ACL = from.Mode, from.ACL
-		want[namespace.AccessACLName] = string(from.ACLWith(from.Limit(to)))
+		want[permission.AccessACLName] = string(from.ACLWith(from.Limit(to)))
 	}
 	var errs []error
 	for name := range have {

@@ -10,7 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/internal/frontend"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 )
 
 // Access is a canned ACL of S3. The zero value asks for nothing.
@@ -25,9 +25,9 @@ const (
 )
 
 const (
-	read   = namespace.Read
-	write  = namespace.Write
-	search = namespace.Exec
+	read   = permission.Read
+	write  = permission.Write
+	search = permission.Exec
 )
 
 // othersMay checks the permissions of "others". The master's check is not enough for an anonymous

@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/method"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 	"dfs/master/internal/access/keys"
 	"dfs/master/internal/access/pki"
@@ -88,7 +89,7 @@ func (az *Authorizer) Authorize(ctx context.Context, req any) error {
 			if link := c.GetLink(); link != nil && err == nil {
 				// The state machine does not check the permission to link here. A mount uses
 				// write-back only for links to files that its users have created.
-				if n, gone := az.Inode(dfs.InodeID(link.GetTarget().GetInode())); gone == nil && !anyUserMay(v.Users, &n, namespace.Read|namespace.Write) {
+				if n, gone := az.Inode(dfs.InodeID(link.GetTarget().GetInode())); gone == nil && !anyUserMay(v.Users, &n, permission.Read|permission.Write) {
 					err = dfserr.Errorf(dfserr.ErrPermission, "hard link to inode %d", link.GetTarget().GetInode())
 				}
 			}
@@ -286,24 +287,24 @@ func checksCaller(req any) bool {
 // anyUserMay reports whether any of users may open an inode with the access want, or in any way if
 // want is method.AnyAccess. The owner always may: it can change the mode, and may have opened the
 // file earlier.
-func anyUserMay(users auth.Users, n *namespace.Inode, want namespace.Access) bool {
+func anyUserMay(users auth.Users, n *namespace.Inode, want permission.Access) bool {
 	if want == method.AnyAccess {
-		return anyUserMay(users, n, namespace.Read) || anyUserMay(users, n, namespace.Write) || anyUserMay(users, n, namespace.Exec)
+		return anyUserMay(users, n, permission.Read) || anyUserMay(users, n, permission.Write) || anyUserMay(users, n, permission.Exec)
 	}
 	if users.Has(n.UID) || users.Groups == nil && n.UID == auth.Nobody {
 		return true
 	}
-	may := func(who namespace.Caller) bool { return namespace.Check(who, 0, n, want) == nil }
+	may := func(who permission.Caller) bool { return namespace.Check(who, 0, n, want) == nil }
 	if users.Groups != nil {
-		return may(namespace.Caller{UID: users.First, GID: users.Groups[0], Groups: users.Groups[1:]})
+		return may(permission.Caller{UID: users.First, GID: users.Groups[0], Groups: users.Groups[1:]})
 	}
 	// Try each user and group that the inode names, and one that it does not.
 	uids, gids := []uint32{users.First}, []uint32{n.GID}
 	for _, e := range n.ACL.Entries() {
 		switch e.Tag {
-		case namespace.ACLUser:
+		case permission.ACLUser:
 			uids = append(uids, e.ID, e.ID+1)
-		case namespace.ACLGroup:
+		case permission.ACLGroup:
 			gids = append(gids, e.ID)
 		}
 	}
@@ -312,13 +313,13 @@ func anyUserMay(users auth.Users, n *namespace.Inode, want namespace.Access) boo
 		otherGID++
 	}
 	return slices.ContainsFunc(uids, func(uid uint32) bool {
-		return (uid == users.First || users.Has(uid)) && (may(namespace.Caller{UID: uid, GID: otherGID}) ||
-			slices.ContainsFunc(gids, func(gid uint32) bool { return users.HasGroup(gid) && may(namespace.Caller{UID: uid, GID: gid}) }))
+		return (uid == users.First || users.Has(uid)) && (may(permission.Caller{UID: uid, GID: otherGID}) ||
+			slices.ContainsFunc(gids, func(gid uint32) bool { return users.HasGroup(gid) && may(permission.Caller{UID: uid, GID: gid}) }))
 	})
 }
 
 // peerMay is anyUserMay for a peer and an inode number.
-func (az *Authorizer) peerMay(v *auth.Peer, id dfs.InodeID, want namespace.Access) bool {
+func (az *Authorizer) peerMay(v *auth.Peer, id dfs.InodeID, want permission.Access) bool {
 	n, err := az.Inode(id)
 	return err == nil && anyUserMay(v.Users, &n, want)
 }
@@ -356,9 +357,9 @@ func (az *Authorizer) AddPermits(ctx context.Context, req, reply any) {
 		if open, ok := req.(*dfsv1.OpenRequest); ok {
 			write, checked = open.GetWrite(), open.GetRead() || open.GetWrite()
 		}
-		want, as := method.AnyAccess, namespace.Read
+		want, as := method.AnyAccess, permission.Read
 		if write {
-			want, as = namespace.Write, namespace.Write
+			want, as = permission.Write, permission.Write
 		}
 		snapshot := r.GetAttr().GetSnapshot()
 		if !checked { // opened for execution, or found by a create: read permission was not checked

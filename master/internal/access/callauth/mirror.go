@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 	"dfs/master/internal/access/pki"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -39,7 +40,7 @@ func MirrorLogin(ctx context.Context, v *fsm.View, c *dfsv1.Caller, dir dfs.Inod
 	if !peer.Limited() || !peer.Users.ReadOnly { // Authorize has refused the other read-only clients
 		return "", nil
 	}
-	limit, err := namespace.LimitOf(v, namespace.Caller{Within: peer.Path()})
+	limit, err := namespace.LimitOf(v, permission.Caller{Within: peer.Path()})
 	if err != nil || dir != limit.Dir() || !fsm.CallerOf(c).IsRoot() {
 		return "", dfserr.Errorf(dfserr.ErrNotPermitted, "a mirror login can take and delete snapshots only as root, and only of the directory in its --path")
 	}

@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 	"dfs/master/internal/access/pki"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -27,7 +28,7 @@ func Provisions(ctx context.Context, v *fsm.View, c *dfsv1.Caller, dir dfs.Inode
 	if !peer.IsProvisioner() || c.GetUid() != 0 {
 		return false
 	}
-	who := namespace.Caller{Within: peer.Path()}
+	who := permission.Caller{Within: peer.Path()}
 	limit, err := namespace.LimitOf(v, who)
 	if err == nil {
 		_, _, err = namespace.ResolveToUse(v, who, namespace.Ref{Inode: dir})

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/method"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/access/pki"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -70,7 +71,7 @@ func (az *Authorizer) checkWithin(limit string, id dfs.InodeID, passing bool) er
 	if passing {
 		resolve = namespace.Resolve
 	}
-	_, _, err = resolve(v, namespace.Caller{Within: limit}, namespace.Ref{Inode: id})
+	_, _, err = resolve(v, permission.Caller{Within: limit}, namespace.Ref{Inode: id})
 	return err
 }
 
@@ -100,7 +101,7 @@ func (az *Authorizer) mayAccess(v *auth.Peer, a *dfsv1.Access) bool {
 	if v.Path() != "" && (a.GetPermit() != az.permits.Inodes(v.Holder()).Of(id) || az.checkWithin(v.Path(), id, false) != nil) {
 		return false
 	}
-	return az.peerMay(v, id, namespace.Read)
+	return az.peerMay(v, id, permission.Read)
 }
 
 // AuthorizeNames removes from a keep-alive message the directories whose names its sender cannot

@@ -7,7 +7,7 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/smallset"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -74,7 +74,7 @@ type handles struct {
 	at               time.Time // of the last open or close
 	// allowed is the access that was checked when the session opened the inode. Handles that it
 	// merely announced add nothing.
-	allowed   namespace.Access
+	allowed   permission.Access
 	announced int // how many are known only from Announce; they have no numbers, and count as writers
 }
 
@@ -262,7 +262,7 @@ func (t *Table) countLocked(s *session, ino dfs.InodeID, write bool, now time.Ti
 }
 
 // Allow records the access that was checked when a session opened an inode.
-func (t *Table) Allow(id dfs.SessionID, ino dfs.InodeID, want namespace.Access) {
+func (t *Table) Allow(id dfs.SessionID, ino dfs.InodeID, want permission.Access) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s := t.sessions[id]; s != nil && s.opens[ino] != nil {
@@ -271,7 +271,7 @@ func (t *Table) Allow(id dfs.SessionID, ino dfs.InodeID, want namespace.Access) 
 }
 
 // Allowed reports whether a session still has an inode open with a checked access in want.
-func (t *Table) Allowed(id dfs.SessionID, ino dfs.InodeID, want namespace.Access) bool {
+func (t *Table) Allowed(id dfs.SessionID, ino dfs.InodeID, want permission.Access) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]

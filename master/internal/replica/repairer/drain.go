@@ -9,7 +9,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/chunks"
 	"dfs/master/fsm"
 	"dfs/master/internal/replica/cluster"
@@ -189,7 +189,7 @@ func (mv *Mover) fileOf(id dfs.ChunkID) string {
 		id = r.Fragments.Chunk
 		r, _, _ = v.Chunk(id)
 	}
-	if path, ok, _ := snapdiff.FilePath(v.Records(), namespace.Root(), dfs.RootInode, r.Inode, 0); ok {
+	if path, ok, _ := snapdiff.FilePath(v.Records(), permission.Root(), dfs.RootInode, r.Inode, 0); ok {
 		return fmt.Sprintf("%q", "/"+string(path))
 	}
 	for _, pin := range slices.Backward(r.Pins) {

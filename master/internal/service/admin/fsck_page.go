@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/chunks"
 	"dfs/master/fsm"
 	"dfs/master/internal/replica/cluster"
@@ -28,7 +29,7 @@ const fewChunks = 4
 // chunk ids and the chunk records, each kind in key order.
 type fsckPage struct {
 	view     *fsm.View // closed before send
-	caller   namespace.Caller
+	caller   permission.Caller
 	snapshot dfs.Index // the one that view shows, or 0
 	replicas *replicas.Replicas
 	states   map[dfs.ServerID]cluster.Server

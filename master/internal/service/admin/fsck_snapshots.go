@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/chunks"
 	"dfs/master/fsm"
 	"dfs/master/internal/service/snapdir"
@@ -301,7 +302,7 @@ func (p *fsckPage) pathOfList(dir dfs.InodeID) []byte {
 		return nil
 	}
 	_, n, err := namespace.ResolveToUse(p.view, p.caller, namespace.Ref{Path: path})
-	if err != nil || namespace.Check(p.caller, dir, &n, namespace.Exec) != nil {
+	if err != nil || namespace.Check(p.caller, dir, &n, permission.Exec) != nil {
 		return nil
 	}
 	return slices.Concat(bytes.TrimSuffix(path, []byte("/")), []byte("/"+dfs.SnapshotDir+"/"))

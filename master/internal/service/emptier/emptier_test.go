@@ -16,6 +16,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -128,7 +129,7 @@ func (m *machine) exists(p string) bool {
 		m.t.Fatal(err)
 	}
 	defer v.Close()
-	_, _, err = v.Resolve(namespace.Root(), namespace.Ref{Path: []byte(p), NoFollow: true})
+	_, _, err = v.Resolve(permission.Root(), namespace.Ref{Path: []byte(p), NoFollow: true})
 	return err == nil
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/trash"
 	"dfs/master/fsm"
 	"dfs/master/internal/term"
@@ -29,7 +30,7 @@ const (
 // is a path, so nothing has to be kept between two pages.
 type page struct {
 	v        *fsm.View
-	who      namespace.Caller
+	who      permission.Caller
 	clauses  []*dfsv1.ExpiryClause
 	nowNs    int64
 	downtime term.Downtime // does not count towards ages
@@ -65,7 +66,7 @@ func (p *page) read(dir dfs.InodeID, after string) error {
 	}
 	n, err := p.v.GetInode(dir)
 	if err == nil {
-		err = namespace.Check(p.who, dir, &n, namespace.Read)
+		err = namespace.Check(p.who, dir, &n, permission.Read)
 	}
 	if err != nil {
 		return err
@@ -130,7 +131,7 @@ func (p *page) enter(dir dfs.InodeID, parentPath, name string, movedNs int64, af
 	if err != nil || n.Entries == 0 {
 		return err
 	}
-	if namespace.Check(p.who, dir, &n, namespace.Read|namespace.Exec) != nil {
+	if namespace.Check(p.who, dir, &n, permission.Read|permission.Exec) != nil {
 		p.closed++
 		return nil
 	}

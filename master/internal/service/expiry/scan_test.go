@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"dfs/internal/dfs"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/suite"
 	"dfs/master/fsm"
 	"dfs/master/kv"
@@ -92,7 +92,7 @@ func scanAll(t testing.TB, f *state, top dfs.InodeID, clause *dfsv1.ExpiryClause
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := page{v: v, who: namespace.Root(), clauses: []*dfsv1.ExpiryClause{clause}, nowNs: 100}
+		p := page{v: v, who: permission.Root(), clauses: []*dfsv1.ExpiryClause{clause}, nowNs: 100}
 		err = p.read(top, after)
 		if v.Close(); err != nil {
 			t.Fatal(err)

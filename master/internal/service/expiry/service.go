@@ -20,6 +20,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/trash"
 	"dfs/master/fsm"
 	"dfs/master/internal/access/keys"
@@ -145,7 +146,7 @@ func checkClauses(clauses []*dfsv1.ExpiryClause) error {
 }
 
 // listable resolves a live directory that the caller may list.
-func listable(v *fsm.View, c namespace.Caller, ref *dfsv1.Ref) (dfs.InodeID, error) {
+func listable(v *fsm.View, c permission.Caller, ref *dfsv1.Ref) (dfs.InodeID, error) {
 	if ref.GetSnapshot() != 0 {
 		return 0, dfserr.Errorf(dfserr.ErrInvalid, "nothing expires in a snapshot: name the live directory")
 	}
@@ -156,7 +157,7 @@ func listable(v *fsm.View, c namespace.Caller, ref *dfsv1.Ref) (dfs.InodeID, err
 	if err != nil {
 		return 0, err
 	}
-	return dir, namespace.Check(c, dir, &n, namespace.Read|namespace.Exec)
+	return dir, namespace.Check(c, dir, &n, permission.Read|permission.Exec)
 }
 
 // ListExpiry returns one directory's rule, or a page of the rules that the caller may change.

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/trash"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -155,7 +156,7 @@ func (j *job) lookUp(dir dfs.InodeID, name string) (e entry, _ error) {
 	if e.inode, err = v.GetInode(e.id); err != nil || !e.inode.IsDir() {
 		return e, err
 	}
-	_, sums, err := v.Summary(namespace.Root(), namespace.Ref{Inode: e.id})
+	_, sums, err := v.Summary(permission.Root(), namespace.Ref{Inode: e.id})
 	e.hasQuota = sums.GetQuota().GetLimits() != nil
 	return e, err
 }

@@ -5,6 +5,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -53,7 +54,7 @@ type treeWalk struct {
 	svc     *Service
 	v       *fsm.View
 	session dfs.SessionID
-	caller  namespace.Caller
+	caller  permission.Caller
 	left    int64 // remaining budget of entries
 	dirs    []dfs.InodeID
 }
@@ -66,7 +67,7 @@ func (w *treeWalk) isAbove(top, dir dfs.InodeID) bool {
 		if dir == top || err != nil {
 			return err == nil
 		}
-		if namespace.Check(w.caller, dir, &n, namespace.Exec) != nil {
+		if namespace.Check(w.caller, dir, &n, permission.Exec) != nil {
 			return false
 		}
 		dir = n.Parent
@@ -78,7 +79,7 @@ func (w *treeWalk) isAbove(top, dir dfs.InodeID) bool {
 // after.
 func (w *treeWalk) visit(dir dfs.InodeID, after []byte) {
 	n, err := w.v.GetInode(dir)
-	if err != nil || namespace.Check(w.caller, dir, &n, namespace.Read|namespace.Write|namespace.Exec) != nil {
+	if err != nil || namespace.Check(w.caller, dir, &n, permission.Read|permission.Write|permission.Exec) != nil {
 		return
 	}
 	if n.DelegatedTo != w.session {

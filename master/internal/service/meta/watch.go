@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/smallset"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -120,7 +121,7 @@ func (s *Service) watched(ctx context.Context, r *dfsv1.WatchRequest) ([]dfs.Ino
 		_, _, err = namespace.ResolveToUse(v, caller, namespace.Ref{Inode: id})
 	}
 	if err == nil {
-		err = namespace.Check(caller, id, &dir, namespace.Read|namespace.Exec)
+		err = namespace.Check(caller, id, &dir, permission.Read|permission.Exec)
 	}
 	if err == nil && dir.Entries > dfs.WatchMax {
 		err = dfserr.Errorf(dfserr.ErrTooBig, "a directory of %d entries, the limit is %d", dir.Entries, dfs.WatchMax)

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -338,7 +339,7 @@ func checkXattr(h *dfsv1.MutationHeader, ref *dfsv1.Ref, name []byte) error {
 	if err := checkRequest(h, []*dfsv1.Ref{ref}); err != nil {
 		return err
 	}
-	if namespace.IsACLName(string(name)) {
+	if permission.IsACLName(string(name)) {
 		h.Covers = nil // a client that does not know ACLs must lose its lease
 	}
 	if len(name) == 0 || len(name) > dfs.XattrNameMax {

@@ -4,6 +4,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 )
 
@@ -11,7 +12,7 @@ import (
 // in a snapshot that contains it. That is a shortcut for the path through the .snapshot of the
 // snapshot's own directory, and must not get the caller further than that path would. Otherwise
 // opening or moving a live directory would reveal what it once contained.
-func checkEntry(v *fsm.View, c namespace.Caller, dir dfs.InodeID, s fsm.Snapshot) error {
+func checkEntry(v *fsm.View, c permission.Caller, dir dfs.InodeID, s fsm.Snapshot) error {
 	if dir == s.Dir() || c.IsRoot() && c.Within == "" {
 		return nil
 	}
@@ -59,13 +60,13 @@ func climb(v *fsm.View, dir, top dfs.InodeID) (dirs map[dfs.InodeID]bool, err er
 }
 
 // checkSearch returns ErrPermission unless the caller may search all the directories.
-func checkSearch(v *fsm.View, c namespace.Caller, dirs map[dfs.InodeID]bool, s fsm.Snapshot) error {
+func checkSearch(v *fsm.View, c permission.Caller, dirs map[dfs.InodeID]bool, s fsm.Snapshot) error {
 	for id := range dirs {
 		n, _, err := v.Inode(id)
 		if err != nil {
 			return err
 		}
-		if namespace.Check(c, id, &n, namespace.Exec) != nil {
+		if namespace.Check(c, id, &n, permission.Exec) != nil {
 			return dfserr.Errorf(dfserr.ErrPermission, "search the directories above this one in snapshot %q", s.GetName())
 		}
 	}

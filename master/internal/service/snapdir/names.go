@@ -10,7 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 )
 
@@ -25,7 +25,7 @@ type Entry struct {
 
 // Entries returns the entries of a live directory's .snapshot that the caller may enter, oldest
 // first.
-func Entries(v *fsm.View, c namespace.Caller, dir dfs.InodeID) ([]Entry, error) {
+func Entries(v *fsm.View, c permission.Caller, dir dfs.InodeID) ([]Entry, error) {
 	all, err := v.SnapshotsAround(dir, nil)
 	if err != nil {
 		return nil, err
@@ -61,7 +61,7 @@ func qualified(s fsm.Snapshot) []byte {
 
 // Lookup returns the snapshot that a name in a live directory's .snapshot stands for. Errors:
 // ErrNotExist; ErrPermission if the caller may not enter it there.
-func Lookup(v *fsm.View, c namespace.Caller, dir dfs.InodeID, name []byte) (fsm.Snapshot, error) {
+func Lookup(v *fsm.View, c permission.Caller, dir dfs.InodeID, name []byte) (fsm.Snapshot, error) {
 	found, err := v.SnapshotsAround(dir, func(s fsm.Snapshot) bool { return bytes.Equal(s.GetName(), name) })
 	if at := bytes.LastIndexByte(name, '@'); len(found) == 0 && err == nil && at >= 0 {
 		id, _ := strconv.ParseUint(string(name[at+1:]), 10, 64) // no snapshot has the id 0

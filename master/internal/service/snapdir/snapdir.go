@@ -16,6 +16,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -90,7 +91,7 @@ const (
 // tree is the namespace.Reader of one walk. It implements only what a walk needs for the aliases.
 type tree struct {
 	*fsm.View
-	caller namespace.Caller
+	caller permission.Caller
 	nodes  []node
 }
 

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 	"dfs/master/internal/access/callauth"
 	"dfs/master/internal/access/pki"
@@ -125,7 +126,7 @@ func toChange(ctx context.Context, v *fsm.View, c *dfsv1.Caller, ref *dfsv1.Ref,
 func searchableDir(ctx context.Context, v *fsm.View, c *dfsv1.Caller, ref *dfsv1.Ref) (dfs.InodeID, namespace.Inode, error) {
 	dir, n, err := liveDir(ctx, v, c, ref)
 	if err == nil && !pki.IsAdmin(ctx, c) {
-		err = namespace.Check(fsm.CallerOf(c), dir, &n, namespace.Exec)
+		err = namespace.Check(fsm.CallerOf(c), dir, &n, permission.Exec)
 	}
 	return dir, n, err
 }

@@ -9,6 +9,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 	"dfs/master/internal/service/meta"
 	"dfs/master/internal/service/snapdir"
@@ -38,7 +39,7 @@ func (s *Service) openPast(r *dfsv1.OpenRequest, found *snapdir.Found) (*dfsv1.O
 	case found.Node.IsSymlink():
 		err = dfserr.Errorf(dfserr.ErrLoop, "open the symbolic link %q itself", r.GetRef().GetPath())
 	case r.GetRead():
-		err = namespace.Check(fsm.CallerOf(r.GetCaller()), found.Inode, &found.Node, namespace.Read)
+		err = namespace.Check(fsm.CallerOf(r.GetCaller()), found.Inode, &found.Node, permission.Read)
 	}
 	if err != nil {
 		return nil, err
@@ -199,5 +200,5 @@ func (s *Service) sourceOf(ctx context.Context, r *dfsv1.AdoptChunksRequest) (*d
 	if found.Snapshot == 0 || !found.Node.IsRegular() {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "only a regular file in a snapshot has chunks to adopt")
 	}
-	return found.Attr(), namespace.Check(fsm.CallerOf(caller), found.Inode, &found.Node, namespace.Read)
+	return found.Attr(), namespace.Check(fsm.CallerOf(caller), found.Inode, &found.Node, permission.Read)
 }

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 	"dfs/master/internal/service/snapdir"
 	"dfs/master/internal/state/listing"
@@ -147,10 +148,10 @@ func refTo(found *snapdir.Found) *dfsv1.Ref { return &dfsv1.Ref{Inode: uint64(fo
 // listPage returns a page of a .snapshot.
 func listPage(list *snapdir.Found, r *dfsv1.ReadDirRequest, limit int) (listing.Page, error) {
 	caller := fsm.CallerOf(r.GetCaller())
-	if err := namespace.Check(caller, list.Inode, &list.Node, namespace.Read); err != nil {
+	if err := namespace.Check(caller, list.Inode, &list.Node, permission.Read); err != nil {
 		return listing.Page{}, err
 	}
-	namesOnly := r.GetNamesOnly() || namespace.Check(caller, list.Inode, &list.Node, namespace.Exec) != nil
+	namesOnly := r.GetNamesOnly() || namespace.Check(caller, list.Inode, &list.Node, permission.Exec) != nil
 	all, err := snapdir.Entries(list.View, caller, list.Inode)
 	if err != nil {
 		return listing.Page{}, err
@@ -205,7 +206,7 @@ func (s *Service) ListXattr(ctx context.Context, r *dfsv1.ListXattrRequest) (*df
 			if !found.IsList() {
 				reply.Names, err = found.View.ListXattr(snapdir.Inside(r.GetCaller()), refTo(found))
 			} else if found.Node.ACL != "" {
-				reply.Names = [][]byte{[]byte(namespace.AccessACLName)}
+				reply.Names = [][]byte{[]byte(permission.AccessACLName)}
 			}
 			return reply, err
 		},

@@ -19,6 +19,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/fsm"
 	"dfs/master/internal/access/pki"
 	"dfs/master/internal/replica/replicas"
@@ -94,7 +95,7 @@ func liveDir(ctx context.Context, v *fsm.View, c *dfsv1.Caller, ref *dfsv1.Ref) 
 	}
 	who := fsm.CallerOf(c)
 	if pki.IsAdmin(ctx, c) {
-		who = namespace.Root()
+		who = permission.Root()
 	}
 	id, n, err := v.ResolveDir(who, fsm.RefOf(ref))
 	if err == nil {
@@ -116,9 +117,9 @@ func (s *Service) orEarlierReply(ctx context.Context, h *dfsv1.MutationHeader, r
 }
 
 // privileged returns a request's caller, or root for an administrator.
-func privileged(ctx context.Context, c *dfsv1.Caller) namespace.Caller {
+func privileged(ctx context.Context, c *dfsv1.Caller) permission.Caller {
 	if pki.IsAdmin(ctx, c) {
-		return namespace.Root()
+		return permission.Root()
 	}
 	return fsm.CallerOf(c)
 }

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -165,15 +166,15 @@ func cutColumns[T any](n int, lists ...*[]T) {
 // at most limit of them (0: 1000; at most 4096). If namesOnly is set or the caller may not search
 // the directory, the entries have only the inode number and type. Errors: those of Resolve;
 // ErrNotDir; ErrPermission.
-func ReadDir(v schema.Records, caller namespace.Caller, ref namespace.Ref, after []byte, limit int, namesOnly bool) (Page, error) {
+func ReadDir(v schema.Records, caller permission.Caller, ref namespace.Ref, after []byte, limit int, namesOnly bool) (Page, error) {
 	id, dir, err := v.ResolveDir(caller, ref)
 	if err != nil {
 		return Page{}, err
 	}
-	if err := namespace.Check(caller, id, &dir, namespace.Read); err != nil {
+	if err := namespace.Check(caller, id, &dir, permission.Read); err != nil {
 		return Page{}, err
 	}
-	namesOnly = namesOnly || namespace.Check(caller, id, &dir, namespace.Exec) != nil
+	namesOnly = namesOnly || namespace.Check(caller, id, &dir, permission.Exec) != nil
 	within, err := namespace.LimitOf(v, caller)
 	if err != nil {
 		return Page{}, err
@@ -224,7 +225,7 @@ func readDir(v schema.Records, within *namespace.Limit, id dfs.InodeID, dir *nam
 // of the directory, and then those of the entries. A value is nil if the inode lacks it or the
 // caller may not read it. The list ends early when the page and the values reach the limit of a
 // page.
-func PageXattrs(v schema.Records, c namespace.Caller, page *Page, name []byte) ([][]byte, error) {
+func PageXattrs(v schema.Records, c permission.Caller, page *Page, name []byte) ([][]byte, error) {
 	inodes := append([]uint64{page.Dir.GetInode()}, page.Entries.GetInode()...)
 	counts := append([]uint32{page.Dir.GetXattrs()}, page.Entries.GetXattrs()...) // The column is omitted if it has only zeros.
 	values, bytes := make([][]byte, len(inodes)), proto.Size(page.Entries)

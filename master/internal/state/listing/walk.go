@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/schema"
 )
 
@@ -33,7 +34,7 @@ func (e *WalkEntry) Path() []byte {
 // entries, beginning at the relative path from, or after the place where that would be. It lists a
 // hard-linked file once per name, and lists but does not enter directories that the caller may not
 // read and search. It reads the inodes of directories only. Errors are those of namespace.Resolve.
-func Walk(v schema.Records, c namespace.Caller, ref namespace.Ref, from []byte, limit int) (start dfs.InodeID, entries []WalkEntry, err error) {
+func Walk(v schema.Records, c permission.Caller, ref namespace.Ref, from []byte, limit int) (start dfs.InodeID, entries []WalkEntry, err error) {
 	w := walker{v: v, caller: c}
 	start, n, err := namespace.Resolve(v, w.caller, ref)
 	if err != nil {
@@ -67,7 +68,7 @@ func Walk(v schema.Records, c namespace.Caller, ref namespace.Ref, from []byte, 
 // walker is one call of Walk.
 type walker struct {
 	v      schema.Records
-	caller namespace.Caller
+	caller permission.Caller
 	within namespace.Limit
 	stack  []walkFrame
 }
@@ -128,7 +129,7 @@ func (w *walker) enter(e WalkEntry) (entered bool, err error) {
 	if n == nil {
 		return false, w.v.Fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q points to inode %d, which does not exist", e.name, e.Inode))
 	}
-	if n.Entries == 0 || namespace.Check(w.caller, e.Inode, n, namespace.Read|namespace.Exec) != nil {
+	if n.Entries == 0 || namespace.Check(w.caller, e.Inode, n, permission.Read|permission.Exec) != nil {
 		return false, nil
 	}
 	dir := e // a copy, so that only directories escape to the heap

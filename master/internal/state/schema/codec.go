@@ -8,6 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/chunks"
 	"dfs/master/internal/state/locks"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -257,7 +258,7 @@ func inodeOf(m *dfsv1.Inode) *namespace.Inode {
 		TailOpen: m.GetTailOpen(), Chunks: m.GetChunks(), Parent: dfs.InodeID(m.GetParent()), Version: dfs.Index(m.GetVersion()),
 		Entries: m.GetEntries(), Subdirs: m.GetSubdirs(), Xattrs: m.GetXattrs(), XattrBytes: m.GetXattrBytes(), Holes: m.GetHoles(),
 		DelegatedTo: dfs.SessionID(m.GetBehindSession()), DelegationIndex: dfs.Index(m.GetBehindNumber()), FencedAt: dfs.Index(m.GetFencedAt()), Awaits: m.GetAwaits(),
-		ACL: namespace.ACL(m.GetAcl()), DefaultACL: namespace.ACL(m.GetDefaultAcl()), Flags: namespace.Flags(m.GetFlags()), Guarded: m.GetGuarded(),
+		ACL: permission.ACL(m.GetAcl()), DefaultACL: permission.ACL(m.GetDefaultAcl()), Flags: namespace.Flags(m.GetFlags()), Guarded: m.GetGuarded(),
 		Home: dfs.InodeID(m.GetHome()), RestoredIn: dfs.InodeID(m.GetRestoredIn()), Moves: movesOf(m),
 		DatedAt: dfs.Index(m.GetDatedAt()), TimeSet: m.GetTimeSet(), WritesWatched: m.GetWritesWatched(), Unclosed: m.GetUnclosed(),
 		Shared:  m.GetShared(),
@@ -286,7 +287,7 @@ func RecastOrNil[To, From ~uint64](list []From) []To {
 	return dfs.Recast[To](list)
 }
 
-func bytesOf(a namespace.ACL) []byte {
+func bytesOf(a permission.ACL) []byte {
 	if a == "" {
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/chunks"
 )
 
@@ -31,7 +32,7 @@ type Records interface {
 	ScanIDs(prefix []byte, after uint64, fn func(id uint64, value any) bool) error
 
 	// The tree. SharedInode returns nil for an inode that does not exist.
-	ResolveDir(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error)
+	ResolveDir(c permission.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error)
 	SharedInode(id dfs.InodeID) (*namespace.Inode, error)
 	Inodes(after dfs.InodeID, fn func(id dfs.InodeID, n *namespace.Inode) bool) error
 	Ancestors(dir dfs.InodeID) iter.Seq[dfs.InodeID]

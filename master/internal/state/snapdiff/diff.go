@@ -13,6 +13,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -23,7 +24,7 @@ import (
 // Query says what Diff compares: the tree below a directory in two snapshots that contain it,
 // in either order of age. Index 0 stands for the live tree.
 type Query struct {
-	Caller   namespace.Caller
+	Caller   permission.Caller
 	Dir      dfs.InodeID
 	From, To dfs.Index
 	MaxBytes int  // bounds what the diff holds in memory, before compression; 0: no limit

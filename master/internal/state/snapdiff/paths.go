@@ -4,21 +4,21 @@ import (
 	"slices"
 
 	"dfs/internal/dfs"
-	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/schema"
 )
 
 // FilePath returns one path of a file relative to a directory, in a snapshot or, with index 0, in
 // the live tree. ok is false if the file is not below the directory there. It considers only the
 // names that the caller could find by listing directories.
-func FilePath(v schema.Records, c namespace.Caller, dir, file dfs.InodeID, index dfs.Index) (path []byte, ok bool, err error) {
+func FilePath(v schema.Records, c permission.Caller, dir, file dfs.InodeID, index dfs.Index) (path []byte, ok bool, err error) {
 	paths, err := FilePaths(v, c, dir, []dfs.InodeID{file}, index)
 	path, ok = paths[file]
 	return path, ok, err
 }
 
 // FilePaths is FilePath for several files, for which it lists each directory only once.
-func FilePaths(v schema.Records, c namespace.Caller, dir dfs.InodeID, files []dfs.InodeID, index dfs.Index) (map[dfs.InodeID][]byte, error) {
+func FilePaths(v schema.Records, c permission.Caller, dir dfs.InodeID, files []dfs.InodeID, index dfs.Index) (map[dfs.InodeID][]byte, error) {
 	side, err := newSide(v, c, dir, index)
 	if err != nil {
 		return nil, err

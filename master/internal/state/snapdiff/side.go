@@ -7,6 +7,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/master/internal/state/schema"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -15,7 +16,7 @@ import (
 type diffSide struct {
 	schema.Records
 	index  dfs.Index // the snapshot's; above all of them for the live tree
-	caller namespace.Caller
+	caller permission.Caller
 	top    dfs.InodeID
 	// places caches the results of place, which are nil for a directory that is not in the tree.
 	places      map[dfs.InodeID]*dirPlace
@@ -43,7 +44,7 @@ type dirPlace struct {
 }
 
 // newSide returns the tree below a directory in a snapshot, or in the live tree if index is 0.
-func newSide(v schema.Records, c namespace.Caller, dir dfs.InodeID, index dfs.Index) (*diffSide, error) {
+func newSide(v schema.Records, c permission.Caller, dir dfs.InodeID, index dfs.Index) (*diffSide, error) {
 	side := &diffSide{
 		Records: v, index: v.Index() + 1, caller: c, top: dir,
 		places: map[dfs.InodeID]*dirPlace{}, subdirs: map[dfs.InodeID]map[dfs.InodeID]string{},
@@ -105,8 +106,8 @@ func (s *diffSide) climb(dir dfs.InodeID) *dirPlace {
 		}
 		p.dir, p.parent, p.searchable = n.Parent, parent, parent.searchable
 	}
-	p.searchable = p.searchable && namespace.Check(s.caller, dir, n, namespace.Exec) == nil
-	p.listable = p.searchable && namespace.Check(s.caller, dir, n, namespace.Read) == nil
+	p.searchable = p.searchable && namespace.Check(s.caller, dir, n, permission.Exec) == nil
+	p.listable = p.searchable && namespace.Check(s.caller, dir, n, permission.Read) == nil
 	s.places[dir] = p
 	return p
 }
