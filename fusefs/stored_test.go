@@ -26,7 +26,7 @@ var keepMountState = flag.Bool("keep-mount-state", false, "TestStoredMountState 
 
 // storedStates has VERSION.gz and VERSION-export.gz, which real mounts have written, and for each a
 // text with what a worker knows after it has read the file.
-const storedStates = "../internal/compat/testdata/mount-state/"
+const storedStates = "../internal/releasetest/testdata/mount-state/"
 
 func listedNames() (names []string) {
 	for i := range 20 {

@@ -258,8 +258,8 @@ const (
 	WatchMax      = 10_000 // entries in a watched directory
 )
 
-// LevelFloor is the apply level (docs/design/metadata.md) of release 0.8.0. Clients rely on all the
-// features up to it.
+// LevelFloor is the apply level (docs/design/metadata.md) of release 0.8.0. No cluster serves below
+// it, and clients rely on all the features up to it. Only stored states and logs have a lower one.
 const LevelFloor = 29
 
 // LevelPolicies is the apply level that added storage policies, classes and erasure coding.

@@ -78,7 +78,7 @@ func mayImport() map[string][]string {
 		"master/fsm":                            {"master/internal/state/schema", "master/internal/state/invariant", "internal/namespace", "internal/permission", "master/chunks", "master/internal/state/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/trash", "internal/wording"},
 		"master/internal/replica/cluster":       {"internal/dfs", "internal/dfserr", "internal/wording"},
 		"master/settings":                       {"proto/…", "internal/agekey", "internal/conf", "internal/dfs", "internal/dfserr"},
-		"master/internal/replica/lease":         {"internal/dfs", "internal/dfserr"},
+		"master/internal/replica/leasetable":    {"internal/dfs", "internal/dfserr"},
 		"master/internal/clientstate/coherence": {"internal/async", "internal/dfs", "internal/dfserr", "internal/smallset"},
 		"master/internal/replica/placement":     {"internal/dfs", "internal/dfserr"},
 		"master/internal/replica/repairplan":    {"internal/dfs", "master/internal/replica/placement"},
@@ -93,7 +93,7 @@ func mayImport() map[string][]string {
 		// neither sessions nor locks. Where a lower part calls a higher one, it defines an
 		// interface.
 		"master/internal/replica/fleet": {
-			"master/chunks", "master/internal/replica/cluster", "master/internal/replica/lease", "master/internal/replica/placement", "master/settings",
+			"master/chunks", "master/internal/replica/cluster", "master/internal/replica/leasetable", "master/internal/replica/placement", "master/settings",
 			"proto/…", "internal/async", "internal/dfs", "internal/dfserr", "internal/meter",
 		},
 		"master/internal/replica/records":    {"master/internal/replica/fleet", "master/chunks", "master/fsm", "proto/…", "internal/async", "internal/dfs", "internal/dfserr"},
@@ -102,19 +102,19 @@ func mayImport() map[string][]string {
 			"master/internal/replica/chunkcalls", "master/internal/replica/records", "master/internal/replica/fleet", "master/internal/replica/cluster", "master/settings",
 			"proto/…", "internal/…",
 		},
-		"master/internal/replica/configs":  replicaPart("master/internal/replica/repairplan", "internal/lru"),
-		"master/internal/replica/garbage":  replicaPart("master/internal/replica/repairplan"),
-		"master/internal/replica/repairer": replicaPart("master/internal/state/snapdiff", "master/internal/replica/garbage", "master/internal/replica/placement", "master/internal/replica/repairplan", "master/settings"),
-		"master/internal/replica/coder":    replicaPart("master/internal/replica/garbage", "master/internal/state/schema", "master/internal/replica/placement", "master/internal/replica/repairplan"),
-		"master/internal/replica/reports":  replicaPart("master/internal/replica/repairer", "master/internal/replica/garbage", "master/internal/minrelease", "internal/dirreport"),
-		"master/internal/minrelease":       {"master/fsm", "proto/…", "internal/dfs", "internal/dfserr", "internal/rpc"},
-		"master/internal/replica/unsynced": replicaPart("master/internal/replica/repairer", "master/internal/replica/configs"),
-		"master/internal/service/clients":  {"master/fsm", "master/internal/state/locks", "master/internal/clientstate/lockwait", "master/internal/access/pki", "master/internal/clientstate/session", "master/internal/term", "master/internal/state/schema", "proto/…", "internal/…"},
-		"master/internal/service/losses":   {"master/fsm", "proto/…", "internal/…"},
+		"master/internal/replica/chunkconfigs": replicaPart("master/internal/replica/repairplan", "internal/lru"),
+		"master/internal/replica/garbage":      replicaPart("master/internal/replica/repairplan"),
+		"master/internal/replica/repairer":     replicaPart("master/internal/state/snapdiff", "master/internal/replica/garbage", "master/internal/replica/placement", "master/internal/replica/repairplan", "master/settings"),
+		"master/internal/replica/coder":        replicaPart("master/internal/replica/garbage", "master/internal/state/schema", "master/internal/replica/placement", "master/internal/replica/repairplan"),
+		"master/internal/replica/reports":      replicaPart("master/internal/replica/repairer", "master/internal/replica/garbage", "master/internal/minrelease", "internal/dirreport"),
+		"master/internal/minrelease":           {"master/fsm", "proto/…", "internal/dfs", "internal/dfserr", "internal/rpc"},
+		"master/internal/replica/unsynced":     replicaPart("master/internal/replica/repairer", "master/internal/replica/chunkconfigs"),
+		"master/internal/service/clients":      {"master/fsm", "master/internal/state/locks", "master/internal/clientstate/lockwait", "master/internal/access/pki", "master/internal/clientstate/session", "master/internal/term", "master/internal/state/schema", "proto/…", "internal/…"},
+		"master/internal/service/losses":       {"master/fsm", "proto/…", "internal/…"},
 		// Scripted chunkservers and a state machine without Raft, for the tests of these parts.
 		"master/internal/replica/replicatest": replicaPart("master/kv", "master/settings", "internal/rpc/memnet"),
 		"master/internal/replica/replicas": replicaPart(
-			"master/internal/replica/reports", "master/internal/replica/repairer", "master/internal/replica/garbage", "master/internal/replica/configs", "master/internal/replica/coder", "master/settings",
+			"master/internal/replica/reports", "master/internal/replica/repairer", "master/internal/replica/garbage", "master/internal/replica/chunkconfigs", "master/internal/replica/coder", "master/settings",
 			"master/internal/replica/unsynced", "internal/hosts",
 		),
 
@@ -133,7 +133,7 @@ func mayImport() map[string][]string {
 		"master/internal/service/meta": {
 			"master/internal/term", "master/internal/access/callauth", "master/internal/service/gc", "master/internal/access/audit", "master/chunks", "master/internal/clientstate/coherence", "master/fsm", "master/intents",
 			"master/internal/state/locks", "master/internal/clientstate/lockwait", "master/internal/access/pki", "master/internal/replica/replicas", "master/internal/clientstate/session", "proto/…", "master/internal/state/schema", "master/internal/state/listing", "internal/…",
-			"master/internal/replica/configs", "master/internal/minrelease",
+			"master/internal/replica/chunkconfigs", "master/internal/minrelease",
 		},
 		"master/internal/service/expiry": {"master/internal/term", "master/internal/service/meta", "master/internal/access/keys", "master/fsm", "master/internal/access/pki", "master/internal/clientstate/session", "proto/…", "internal/…"},
 		"master/internal/service/policy": {
@@ -142,7 +142,7 @@ func mayImport() map[string][]string {
 		},
 		"master/internal/service/snapdir": {"master/fsm", "proto/…", "internal/…"},
 		"master/internal/service/snapshots": {
-			"master/internal/term", "master/internal/access/callauth", "master/internal/service/meta", "master/internal/service/gc", "master/fsm", "master/internal/access/pki", "master/internal/replica/replicas", "master/internal/replica/configs", "master/internal/service/snapdir",
+			"master/internal/term", "master/internal/access/callauth", "master/internal/service/meta", "master/internal/service/gc", "master/fsm", "master/internal/access/pki", "master/internal/replica/replicas", "master/internal/replica/chunkconfigs", "master/internal/service/snapdir",
 			"proto/…", "master/internal/state/snapdiff", "master/internal/state/retained", "master/internal/state/listing", "master/internal/clientstate/session", "master/chunks", "internal/…",
 		},
 		"master/internal/service/admin": {

@@ -9,7 +9,7 @@ import (
 )
 
 // TestReleaseNumbers compares each copy of the next release's number with the changelog. The script
-// internal/compat/keep lists the steps of a release.
+// internal/releasetest/keep lists the steps of a release.
 func TestReleaseNumbers(t *testing.T) {
 	const number = `(\d+\.\d+\.\d+)`
 	r := load(t)

@@ -338,7 +338,7 @@ func checkContextFirst(s *source) (found []finding) {
 
 // checkDeterministic keeps clocks and randomness out of the packages that must not depend on them.
 func checkDeterministic(s *source) (found []finding) {
-	pure := strings.Fields("internal/namespace internal/permission master/chunks master/internal/state/locks master/internal/replica/placement master/internal/replica/repairplan master/internal/replica/cluster master/internal/replica/lease master/internal/clientstate/coherence master/fsm")
+	pure := strings.Fields("internal/namespace internal/permission master/chunks master/internal/state/locks master/internal/replica/placement master/internal/replica/repairplan master/internal/replica/cluster master/internal/replica/leasetable master/internal/clientstate/coherence master/fsm")
 	if s.test || !slices.Contains(pure, s.dir) {
 		return nil
 	}
@@ -403,8 +403,8 @@ func TestRulesFire(t *testing.T) {
 		{"NoErrorText", "a/a.go", `package a; import "strings"; func f(err error) bool { return strings.Contains(strings.ToLower(err.Error()), "x") || err.Error() == "y" || re.MatchString(err.Error()) }`, 3},
 		{"ContextFirst", "a/a.go", `package a; import ("context"; "testing"); func f(ctx context.Context, a int); func g(t *testing.T, ctx context.Context); func h(a int)`, 0},
 		{"ContextFirst", "a/a.go", `package a; import "context"; func f(a int, ctx context.Context); type I interface { M(a, b int, c context.Context) }; var _ = func(a any, c context.Context) {}`, 2},
-		{"Deterministic", "master/internal/replica/lease/a.go", `package lease; import "time"; func f(time time.Time) { time.Now() }; var d = time.Second`, 0},
-		{"Deterministic", "master/internal/replica/lease/a.go", `package lease; import ("time"; "math/rand"); func f() { time.Now(); time.Since(x) }`, 3},
+		{"Deterministic", "master/internal/replica/leasetable/a.go", `package lease; import "time"; func f(time time.Time) { time.Now() }; var d = time.Second`, 0},
+		{"Deterministic", "master/internal/replica/leasetable/a.go", `package lease; import ("time"; "math/rand"); func f() { time.Now(); time.Since(x) }`, 3},
 		{"DiskSeam", "master/kv/a.go", `package kv; import "os"; func f() { os.Open("") }`, 0},
 		{"DiskSeam", "chunkserver/store/a.go", `package store; import "os"; func f() { os.Open(""); g(os.O_RDWR, os.Rename) }`, 2},
 		{"NoMessagesInLogs", "a/a.go", `package a; import v1 "dfs/proto/dfs/v1"; func f(r *v1.R, id ID) { log.Info("x", "id", id.String(), "n", r.GetN()) }`, 0},

@@ -90,10 +90,6 @@ const (
 	Level = 31
 )
 
-// Floor is the lowest apply level at which a cluster serves: that of release 0.8.0. Only stored
-// states and logs have a lower one.
-const Floor = dfs.LevelFloor
-
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
 const maxDepth = 1000
 

@@ -22,7 +22,7 @@ import (
 var keepMountState = flag.Bool("keep-mount-state", false, "TestStoredMountSettings first records the settings of the current version")
 
 // storedStates has the settings and state files that guards of earlier releases hold.
-const storedStates = "../../../../internal/compat/testdata/mount-state/"
+const storedStates = "../../../../internal/releasetest/testdata/mount-state/"
 
 func TestStoredMountSettings(t *testing.T) {
 	want := settings{

@@ -11,7 +11,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/master/internal/replica/chunkcalls"
-	"dfs/master/internal/replica/configs"
+	"dfs/master/internal/replica/chunkconfigs"
 	"dfs/master/internal/replica/garbage"
 	"dfs/master/internal/replica/repairer"
 	"dfs/master/internal/replica/repairplan"
@@ -91,7 +91,7 @@ func (w *world) giveUpAfter(d time.Duration) {
 // connect builds the parts for the current term.
 func (w *world) connect() {
 	r := repairer.New(w.Env)
-	co, rm := configs.New(w.Env, r, r.Defects), garbage.New(w.Env, r)
+	co, rm := chunkconfigs.New(w.Env, r, r.Defects), garbage.New(w.Env, r)
 	w.repairs = &watchedRepairs{Repairer: r, beforeConfirm: func() {}}
 	w.coder = New(w.Env, co, w.repairs, rm)
 	r.Connect(co, w.coder, rm)

@@ -35,7 +35,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/meter"
 	"dfs/master/internal/replica/cluster"
-	"dfs/master/internal/replica/lease"
+	"dfs/master/internal/replica/leasetable"
 	"dfs/master/settings"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -120,7 +120,7 @@ func New(cfg Config, now time.Time) *Fleet {
 		minReplicas: cfg.Settings.MinReplicas,
 	}
 	f.Leases = Leases{
-		fleet: f, table: lease.New(lease.Config{Duration: cfg.WriteLease}), fresh: map[dfs.ChunkID]struct{}{},
+		fleet: f, table: leasetable.New(leasetable.Config{Duration: cfg.WriteLease}), fresh: map[dfs.ChunkID]struct{}{},
 		unsynced: unsynced{files: map[dfs.InodeID]map[dfs.ChunkID]struct{}{}, chunks: map[dfs.ChunkID]unsyncedChunk{}},
 	}
 	f.Exclusions = Exclusions{fleet: f, excluded: map[dfs.ServerID]map[dfs.ChunkID]exclusionState{}, excludedFrom: map[dfs.ChunkID][]dfs.ServerID{}}

@@ -6,14 +6,14 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/master/internal/replica/lease"
+	"dfs/master/internal/replica/leasetable"
 )
 
 // Leases holds the write leases, and the chunks in which they may have left unsynced data. The
 // fleet's lock guards the fields.
 type Leases struct {
 	fleet    *Fleet
-	table    *lease.Table
+	table    *leasetable.Table
 	unsynced unsynced
 	fresh    map[dfs.ChunkID]struct{} // chunks created in this term and never leased; at most maxFresh
 }
@@ -143,7 +143,7 @@ func (ls *Leases) ChunksMade(chunks []dfs.ChunkID) {
 
 // Grant grants the write lease on a chunk of a file. first means that the chunk has never had
 // a lease.
-func (ls *Leases) Grant(chunk dfs.ChunkID, inode dfs.InodeID, version dfs.Version, primary dfs.ServerID) (l lease.Lease, first bool, err error) {
+func (ls *Leases) Grant(chunk dfs.ChunkID, inode dfs.InodeID, version dfs.Version, primary dfs.ServerID) (l leasetable.Lease, first bool, err error) {
 	ls.fleet.mu.Lock()
 	defer ls.fleet.mu.Unlock()
 	l, err = ls.table.Grant(chunk, version, primary, time.Now())

@@ -16,7 +16,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
-	"dfs/master/internal/replica/configs"
+	"dfs/master/internal/replica/chunkconfigs"
 	"dfs/master/internal/replica/garbage"
 	"dfs/master/internal/replica/repairplan"
 	"dfs/master/internal/replica/replicatest"
@@ -82,7 +82,7 @@ func (f *fixture) expectLocked() {
 // connect builds the parts for the current term.
 func (f *fixture) connect() {
 	f.r = New(f.Env)
-	f.r.Connect(configs.New(f.Env, f.r, f.r.Defects), &f.coder, garbage.New(f.Env, f.r))
+	f.r.Connect(chunkconfigs.New(f.Env, f.r, f.r.Defects), &f.coder, garbage.New(f.Env, f.r))
 	f.Notify(replicatest.Events{Lost: f.r.ServerLost, Wake: f.r.Wake})
 }
 

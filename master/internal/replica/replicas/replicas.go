@@ -53,8 +53,8 @@ import (
 	"context"
 	"time"
 
+	"dfs/master/internal/replica/chunkconfigs"
 	"dfs/master/internal/replica/coder"
-	"dfs/master/internal/replica/configs"
 	"dfs/master/internal/replica/garbage"
 	"dfs/master/internal/replica/records"
 	"dfs/master/internal/replica/repairer"
@@ -68,7 +68,7 @@ import (
 // are safe for concurrent use.
 type Replicas struct {
 	*replicaenv.Env
-	Configs  *configs.Coordinator
+	Configs  *chunkconfigs.Coordinator
 	Reports  *reports.Receiver
 	Repairer *repairer.Repairer
 	Coder    *coder.Coder
@@ -86,7 +86,7 @@ func New(ctx context.Context, cfg replicaenv.Config, meta records.Metadata) (*Re
 		return nil, err
 	}
 	r := repairer.New(e)
-	rs := &Replicas{Env: e, Repairer: r, Configs: configs.New(e, r, r.Defects), garbage: garbage.New(e, r)}
+	rs := &Replicas{Env: e, Repairer: r, Configs: chunkconfigs.New(e, r, r.Defects), garbage: garbage.New(e, r)}
 	rs.Coder = coder.New(e, rs.Configs, r, rs.garbage)
 	r.Connect(rs.Configs, rs.Coder, rs.garbage)
 	rs.Reports = reports.New(e, r, r.Defects, rs.garbage)

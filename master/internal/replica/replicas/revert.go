@@ -13,8 +13,8 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/master/chunks"
 	"dfs/master/internal/replica/chunkcalls"
+	"dfs/master/internal/replica/chunkconfigs"
 	"dfs/master/internal/replica/cluster"
-	"dfs/master/internal/replica/configs"
 	"dfs/master/internal/replica/records"
 	"dfs/master/internal/replica/repairer"
 	"dfs/master/internal/replica/unsynced"
@@ -207,7 +207,7 @@ const revertReason = "an administrator reverted it to the best surviving replica
 func (rs *Replicas) enroll(ctx context.Context, id dfs.ChunkID, r chunks.Record, server dfs.ServerID) (chunks.Record, error) {
 	members := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return !records.UpToDate(s, &r) })
 	members = append(members[:min(len(members), dfs.MaxReplication-1)], server)
-	r, err := rs.Configs.ReconfigureLosing(ctx, id, r, members, revertReason, &configs.Loss{})
+	r, err := rs.Configs.ReconfigureLosing(ctx, id, r, members, revertReason, &chunkconfigs.Loss{})
 	if err == nil {
 		rs.Repairer.Defects.Update(id, server, repairer.DefectStale, 0) // if the revert stops after this step, the replica is compared first
 		err = rs.Records.CommitActivated(ctx, id, &r)

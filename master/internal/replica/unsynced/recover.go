@@ -14,7 +14,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	"dfs/master/chunks"
-	"dfs/master/internal/replica/configs"
+	"dfs/master/internal/replica/chunkconfigs"
 	"dfs/master/internal/replica/records"
 	"dfs/master/internal/replica/repairer"
 	"dfs/master/internal/replica/replicaenv"
@@ -252,7 +252,7 @@ func (t *Tracker) recoverChunk(ctx context.Context, file dfs.InodeID, id dfs.Chu
 			Inode: uint64(file), Chunks: []*dfsv1.SyncedCommand_Chunk{{Chunk: uint64(id), Version: uint64(r.Version), Damaged: true}},
 		})
 	case found == lostToPower:
-		a := Acceptance{Log: members[0].log, Why: configs.PowerFailure}
+		a := Acceptance{Log: members[0].log, Why: chunkconfigs.PowerFailure}
 		for _, m := range members {
 			a.Replicas = append(a.Replicas, m.server)
 		}
@@ -309,14 +309,14 @@ func sameHistory(a, b member) bool {
 type Acceptance struct {
 	Replicas   []dfs.ServerID      // the first has Log
 	Log        *dfsv1.ReplicaState // nil if no log is left
-	RevertedTo *uint64             // as in configs.Loss
+	RevertedTo *uint64             // as in chunkconfigs.Loss
 	Why        string
 }
 
 // Accept makes a chunk continue with what is left of it, and cuts its file where appended bytes are
 // lost. The caller holds the chunk's lock.
 func (t *Tracker) Accept(ctx context.Context, id dfs.ChunkID, r chunks.Record, a Acceptance) error {
-	loss := &configs.Loss{
+	loss := &chunkconfigs.Loss{
 		RevertedTo: a.RevertedTo,
 		Survivor:   &dfsv1.SurvivingLog{Exists: a.Log != nil, Seq: a.Log.GetSeq(), Length: a.Log.GetLength()},
 	}

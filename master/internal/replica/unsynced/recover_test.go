@@ -6,7 +6,7 @@ import (
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
-	"dfs/master/internal/replica/configs"
+	"dfs/master/internal/replica/chunkconfigs"
 	"dfs/master/internal/replica/repairer"
 	"dfs/master/internal/replica/replicatest"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -27,7 +27,7 @@ func run(t *testing.T, test func(*rig)) {
 	bubble.Test(t, func(t *testing.T) {
 		c := replicatest.New(t)
 		repairs := repairer.New(c.Env)
-		tracker, err := New(c.Env, configs.New(c.Env, repairs, repairs.Defects), repairs)
+		tracker, err := New(c.Env, chunkconfigs.New(c.Env, repairs, repairs.Defects), repairs)
 		c.Must(err)
 		c.Notify(replicatest.Events{Applied: tracker.Changed})
 		c.AddServers(3)

@@ -32,7 +32,7 @@ import (
 	"dfs/internal/async"
 	"dfs/internal/dfs"
 	"dfs/master/fsm"
-	"dfs/master/internal/replica/configs"
+	"dfs/master/internal/replica/chunkconfigs"
 	"dfs/master/internal/replica/repairer"
 	"dfs/master/internal/replica/replicaenv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -49,7 +49,7 @@ type Files interface {
 // Tracker follows the marked files during one term. It is safe for concurrent use.
 type Tracker struct {
 	*replicaenv.Env
-	configs  *configs.Coordinator
+	configs  *chunkconfigs.Coordinator
 	repairer *repairer.Repairer
 	files    Files
 
@@ -69,7 +69,7 @@ type Tracker struct {
 }
 
 // New returns the Tracker of a term. The caller must call Connect, and pass each change to Changed.
-func New(e *replicaenv.Env, co *configs.Coordinator, r *repairer.Repairer) (*Tracker, error) {
+func New(e *replicaenv.Env, co *chunkconfigs.Coordinator, r *repairer.Repairer) (*Tracker, error) {
 	v, err := e.Meta.View()
 	if err != nil {
 		return nil, err

@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
 	"dfs/master/internal/term"
@@ -40,7 +41,7 @@ func (n *Node) ensureLevel(ctx context.Context) error {
 // because they return with the same software. It ignores this master's record, which may be
 // outdated.
 //
-// The result is at least fsm.Floor. After a full stop, all records still have the level of the
+// The result is at least dfs.LevelFloor. After a full stop, all records still have the level of the
 // former release. A master that really runs a release below the floor stops at the command.
 func commonLevel(all map[uint64]*dfsv1.MasterRecord, self uint64) uint32 {
 	highest := uint32(fsm.Level)
@@ -49,7 +50,7 @@ func commonLevel(all map[uint64]*dfsv1.MasterRecord, self uint64) uint32 {
 			highest = min(highest, r.GetLevel())
 		}
 	}
-	return max(highest, fsm.Floor)
+	return max(highest, dfs.LevelFloor)
 }
 
 // ProposeFirst commits a command at the start of a term, before the leader value exists. Only the

@@ -3,6 +3,7 @@ package group
 import (
 	"testing"
 
+	"dfs/internal/dfs"
 	"dfs/master/fsm"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -19,7 +20,7 @@ func TestLevelThatAllKnow(t *testing.T) {
 		{map[uint64]*dfsv1.MasterRecord{1: at(1)}, fsm.Level}, // its own, from before the upgrade
 		{map[uint64]*dfsv1.MasterRecord{1: at(fsm.Level), 2: at(fsm.Level - 1), 3: at(fsm.Level)}, fsm.Level - 1},
 		{map[uint64]*dfsv1.MasterRecord{1: at(fsm.Level), 2: at(fsm.Level + 1), 3: at(fsm.Level)}, fsm.Level},
-		{map[uint64]*dfsv1.MasterRecord{1: at(25), 2: at(25), 3: at(25)}, fsm.Floor}, // all were stopped and upgraded
+		{map[uint64]*dfsv1.MasterRecord{1: at(25), 2: at(25), 3: at(25)}, dfs.LevelFloor}, // all were stopped and upgraded
 	} {
 		if got := commonLevel(c.all, 1); got != c.want {
 			t.Errorf("%v: level %d, want %d", c.all, got, c.want)

@@ -11,7 +11,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/chunks"
-	"dfs/master/internal/replica/configs"
+	"dfs/master/internal/replica/chunkconfigs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -72,7 +72,7 @@ func (s *Service) holdTail(ctx context.Context, id dfs.InodeID, n *namespace.Ino
 		} else {
 			err = s.holdClosedTail(ctx, id, n)
 		}
-		if errors.Is(err, configs.ErrLost) { // it takes no append, and the file must be replaceable
+		if errors.Is(err, chunkconfigs.ErrLost) { // it takes no append, and the file must be replaceable
 			return 0, nil
 		}
 		if !errors.Is(err, dfserr.ErrStaleVersion) {

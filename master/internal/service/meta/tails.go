@@ -14,7 +14,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 	"dfs/master/fsm"
-	"dfs/master/internal/replica/configs"
+	"dfs/master/internal/replica/chunkconfigs"
 	"dfs/master/internal/term"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -208,7 +208,7 @@ func (s *Service) attr(ctx context.Context, id dfs.InodeID, n *namespace.Inode) 
 	term.DepsOf(ctx).AddInode(id)
 	for range 16 {
 		length, err := s.exactLength(ctx, id, n, false)
-		if errors.Is(err, configs.ErrLost) && n.Length > (n.Chunks-1)*n.ChunkSize() {
+		if errors.Is(err, chunkconfigs.ErrLost) && n.Length > (n.Chunks-1)*n.ChunkSize() {
 			length, err = n.Length, nil // the rest stays readable, and a reader gets an error before the end
 		}
 		if err == nil {

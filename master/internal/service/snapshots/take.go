@@ -12,7 +12,7 @@ import (
 	"dfs/master/fsm"
 	"dfs/master/internal/access/callauth"
 	"dfs/master/internal/access/pki"
-	"dfs/master/internal/replica/configs"
+	"dfs/master/internal/replica/chunkconfigs"
 	"dfs/master/internal/service/snapdir"
 	"dfs/master/internal/state/snapdiff"
 	"dfs/master/internal/term"
@@ -206,7 +206,7 @@ const patientRounds = 2
 
 // drain returns once no chunk below the paused directory can be written, and no file can be moved
 // there before the caller calls release.
-func (s *Service) drain(ctx context.Context, pause *configs.Pause) (release func(), err error) {
+func (s *Service) drain(ctx context.Context, pause *chunkconfigs.Pause) (release func(), err error) {
 	for round := 1; ; round++ {
 		if err := pause.Drain(ctx); err != nil {
 			return nil, err
@@ -229,7 +229,7 @@ func (s *Service) drain(ctx context.Context, pause *configs.Pause) (release func
 
 // nameFile adds the path of the file to an error about one of its chunks.
 func (s *Service) nameFile(ctx context.Context, h *dfsv1.MutationHeader, dir dfs.InodeID, err error) error {
-	failed, ok := errors.AsType[*configs.ChunkError](err)
+	failed, ok := errors.AsType[*chunkconfigs.ChunkError](err)
 	if !ok {
 		return err
 	}
