@@ -115,8 +115,7 @@ func TestCredentialCache(t *testing.T) {
 			cache.release(p)
 			cache.release(p)
 			for _, want := range []bool{!c.removed, false} {
-				time.Sleep(2 * credentialTTL)
-				synctest.Wait()
+				synctest.Sleep(2 * credentialTTL)
 				cache.mu.Lock()
 				kept := len(cache.all) > 0
 				cache.mu.Unlock()

@@ -134,8 +134,7 @@ func TestClientsShareADisk(t *testing.T) {
 				for range tc.heads { // even a fast device pauses
 					wg.Go(func() { d.occupy(slowRead); d.occupy(slowRead) })
 				}
-				time.Sleep(time.Until(from) + span/2)
-				synctest.Wait()
+				synctest.Sleep(time.Until(from) + span/2)
 				q.mu.Lock()
 				depth := q.depth
 				q.mu.Unlock()

@@ -23,3 +23,11 @@ func ClientVersion() string {
 	}
 	return Release
 }
+
+// IsBefore reports whether the version that a program reports is older than release major.minor.
+// The oldest releases report none.
+func IsBefore(version string, major, minor int) bool {
+	var hasMajor, hasMinor int
+	_, _ = fmt.Sscanf(version, "%d.%d", &hasMajor, &hasMinor) // After an error, the numbers stay 0.
+	return hasMajor < major || hasMajor == major && hasMinor < minor
+}

@@ -1,5 +1,5 @@
-// Package releasetest tests this build against earlier releases. Data that any release stored must open
-// intact (TestStored, TestStoredLog, TestProtocol). Programs, scripts and configurations that
+// Package releasetest tests this build against earlier releases. Data that any release stored must
+// open intact (TestStored, TestStoredLog, TestProtocol). Programs, scripts and configurations that
 // follow the last release's manual must keep working (TestAPI, TestCommands, TestManual).
 //
 // testdata names each release by its commit. It holds a small cluster that was killed under load

@@ -29,13 +29,8 @@ func userAgent(d *dfs.Deployment) string {
 // CallerDeployment returns the deployment that a call names. Joining members and earlier releases
 // name none.
 func CallerDeployment(ctx context.Context) (d dfs.Deployment, named bool) {
-	for _, agent := range metadata.ValueFromIncomingContext(ctx, "user-agent") {
-		if _, rest, ok := strings.Cut(agent, deploymentToken); ok {
-			name, _, _ := strings.Cut(rest, " ")
-			return dfs.Deployment(name), true
-		}
-	}
-	return "", false
+	name, named := agentValue(ctx, deploymentToken)
+	return dfs.Deployment(name), named
 }
 
 // WrongDeployment returns the error for a caller from another deployment. It wraps ErrUnavailable,

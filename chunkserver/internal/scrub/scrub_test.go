@@ -70,17 +70,14 @@ func TestRun(t *testing.T) {
 				Intact: func(context.Context, dfs.ChunkID) {},
 			})
 		}()
-		time.Sleep(time.Minute + 9*time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Minute + 9*time.Second)
 		// 5 replicas of 128 KiB at 64 KiB/s take 10 s: the round cannot be over.
 		if err := fs.Corrupt("chunks/03/0000000000000003", func(b []byte) { b[len(b)/2] ^= 4 }); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(30 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(30 * time.Second)
 		first, _ := times()
-		time.Sleep(2 * time.Hour)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Hour)
 		all, chunks := times()
 		if n := all - first; chunks != 1 || n != 2 {
 			t.Errorf("after %v the damage was found %d times, then %d times in two rounds, in %d chunks", time.Since(begin), first, n, chunks)

@@ -26,17 +26,17 @@
 //
 // A Writer sends the mutations of one chunk to its primary. Writers share a stream per lane and
 // chunkserver. Each mutation has a fixed (writer, request) id, so replicas apply it once however
-// often it is sent. A Writer has at most dfs.WriterWindow/2 requests and WindowBytes bytes
-// outstanding. A mutation waits for outstanding ones that overlap it, so overlapping mutations of
-// one Writer take effect in the order in which they were started. Others may be retried
-// independently. If the failure detector finds the primary silent, the Writer reports it, and moves
-// on once the leader has replaced it. A primary that is merely slow gets more time. After a
-// failure, the Writer reports it to the leader, fetches the configuration, and resends the
+// often it is sent. A Writer has at most dfs.WriterWindow/2 requests and dfs.WriterWindowBytes
+// bytes outstanding. A mutation waits for outstanding ones that overlap it, so overlapping
+// mutations of one Writer take effect in the order in which they were started. Others may be
+// retried independently. If the failure detector finds the primary silent, the Writer reports it,
+// and moves on once the leader has replaced it. A primary that is merely slow gets more time. After
+// a failure, the Writer reports it to the leader, fetches the configuration, and resends the
 // unacknowledged mutations in order.
 //
 // If a link holds more than such a stream carries per round trip, Writers send large mutations on a
-// second, wide stream. There they may exceed WindowBytes, within a window that follows the link
-// (link.go). A large mutation whose caller waits for it travels in pieces (pieces.go).
+// second, wide stream. There they may exceed dfs.WriterWindowBytes, within a window that follows
+// the link (link.go). A large mutation whose caller waits for it travels in pieces (pieces.go).
 //
 // # Goroutines and locks
 //
@@ -159,9 +159,6 @@ type Config struct {
 	// the reply is used. It must not block.
 	PowerFailedAt func(index uint64)
 }
-
-// WindowBytes bounds the payload that one Writer has outstanding, except on a wide stream.
-const WindowBytes = dfs.WriterWindowBytes
 
 // windowRequests bounds the requests that one Writer has outstanding, counted from the oldest one.
 const windowRequests = dfs.WriterWindow / 2

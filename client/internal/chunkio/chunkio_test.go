@@ -585,8 +585,8 @@ func TestWindow(t *testing.T) {
 			start(write(int64(i)<<20, make([]byte, 1<<20)))
 		}
 		synctest.Wait()
-		if n := now.Load(); n != chunkio.WindowBytes>>20 {
-			t.Errorf("%d MiB outstanding, want %d", n, chunkio.WindowBytes>>20)
+		if n := now.Load(); n != dfs.WriterWindowBytes>>20 {
+			t.Errorf("%d MiB outstanding, want %d", n, dfs.WriterWindowBytes>>20)
 		}
 		// A caller that gives up while it waits for the window leaves nothing behind.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -803,8 +803,7 @@ func TestStreamIsShared(t *testing.T) {
 		if n := chunkio.Streams(b.x); n != 1 {
 			t.Errorf("%d streams", n)
 		}
-		time.Sleep(2 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Minute)
 		if n := chunkio.Streams(b.x); n != 0 {
 			t.Errorf("%d streams after two idle minutes", n)
 		}

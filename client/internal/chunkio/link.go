@@ -18,7 +18,7 @@ const (
 	windowGain = 3
 
 	// MaxWriteWindow bounds the payload that all Writers together may have outstanding while one of
-	// them exceeds WindowBytes.
+	// them exceeds dfs.WriterWindowBytes.
 	MaxWriteWindow = 64 * dfs.MiB
 	// writeWindowTime bounds the write window by what the link carries in this time.
 	writeWindowTime = 250 * time.Millisecond
@@ -112,10 +112,10 @@ func (w *Writer) fitsLocked(m *Mutation) bool {
 	switch {
 	case !w.wide && w.wantsWideLocked(m):
 		return false // the Writer changes streams once it is idle
-	case w.bytes+n <= WindowBytes:
+	case w.bytes+n <= dfs.WriterWindowBytes:
 		return true
 	}
-	// On any other stream, the primary refuses what exceeds WindowBytes while it is busy.
+	// On any other stream, the primary refuses what exceeds dfs.WriterWindowBytes while it is busy.
 	st := w.queue[len(w.queue)-1].stream
 	return st != nil && st.granted.Load() && w.x.uplink.fits(n)
 }

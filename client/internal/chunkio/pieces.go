@@ -3,6 +3,8 @@ package chunkio
 import (
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
+
+	"dfs/internal/dfs"
 )
 
 // A chunkserver forwards a frame only once it has all of it, so a lone frame crosses the chain one
@@ -12,7 +14,7 @@ import (
 const (
 	// OverlapBytes is the outstanding payload up to which pieces pay. With more, the frames
 	// themselves keep all hops busy.
-	OverlapBytes = WindowBytes / 2
+	OverlapBytes = dfs.WriterWindowBytes / 2
 	// minPieces is the fewest full pieces into which a mutation is divided, and maxPieces the most.
 	minPieces = 4
 	maxPieces = 32

@@ -40,8 +40,7 @@ func TestSchedulerFairness(t *testing.T) {
 				t.Errorf("user %d has %d transfers, and pieces at the cluster, want %d", uid, got, want)
 			}
 		}
-		time.Sleep(maxPieceHold + 1)
-		synctest.Wait()
+		synctest.Sleep(maxPieceHold + 1)
 		if n := moving[0].Load(); n != 2*maxPiecesPerUser {
 			t.Errorf("%d pieces have had their turn: those that hang keep theirs", n)
 		}

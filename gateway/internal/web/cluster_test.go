@@ -114,8 +114,7 @@ func TestMonitor(t *testing.T) {
 		v.get("/servers/1").is(http.StatusServiceUnavailable, "No master is responding")
 
 		silence(false)
-		time.Sleep(2*time.Hour - pollLate)
-		synctest.Wait()
+		synctest.Sleep(2*time.Hour - pollLate)
 		asked := m.asked
 		for range 20 {
 			v.get("/").is(ok, "3 of 3 chunkservers").lacks("stale")

@@ -69,7 +69,5 @@ const levelOfLocalUsers = 31
 // hasTrustingGateway reports whether some clients are gateways of a release before 0.9.0. A gateway
 // that has only read has no session, so the report lacks it.
 func hasTrustingGateway(c client.ClientVersion) bool {
-	var major, minor int
-	_, _ = fmt.Sscanf(c.Software, "%d.%d", &major, &minor) // The oldest releases report none.
-	return major == 0 && minor < 9 && slices.Contains(c.Examples, dfs.GatewayClient)
+	return dfs.IsBefore(c.Software, 0, 9) && slices.Contains(c.Examples, dfs.GatewayClient)
 }

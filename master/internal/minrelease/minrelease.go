@@ -15,8 +15,8 @@ package minrelease
 
 import (
 	"context"
-	"fmt"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -36,11 +36,7 @@ func CheckChunkserver(ctx context.Context, beat *dfsv1.HeartbeatRequest) error {
 func hasProtocol(ctx context.Context) bool { return rpc.CallerProtocol(ctx) > 0 }
 
 // isSupported reports whether a client's version is 0.8.0 or later. An empty one is not.
-func isSupported(software string) bool {
-	var major, minor int
-	_, _ = fmt.Sscanf(software, "%d.%d", &major, &minor) // After an error, the numbers stay 0.
-	return major > 0 || minor >= 8
-}
+func isSupported(software string) bool { return !dfs.IsBefore(software, 0, 8) }
 
 func refusal(program string) error {
 	return dfserr.Errorf(dfserr.ErrUnsupported,

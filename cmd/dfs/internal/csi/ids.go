@@ -65,9 +65,9 @@ func parseVolumeID(id string) (handle, bool) {
 }
 
 func parseSnapshotID(id string) (handle, bool) {
-	i := strings.LastIndexByte(id, ':')
-	h, ok := parseVolumeID(id[:max(i, 0)])
-	h.snapshot = id[i+1:]
+	volume, snapshot, _ := strings.CutLast(id, ":")
+	h, ok := parseVolumeID(volume)
+	h.snapshot = snapshot
 	return h, ok && isFileName(h.snapshot)
 }
 

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -74,8 +73,7 @@ func TestAddNeverBlocks(t *testing.T) {
 		l, name := open(t, tree)
 		l.queue.limit = 1 << 20
 		l.Add(event.Event{Src: inode(5)})
-		time.Sleep(batchDelay)
-		synctest.Wait() // the log waits for the tree now
+		synctest.Sleep(batchDelay) // the log waits for the tree now
 		const added = 1000
 		long := strings.Repeat("x", 4000)
 		for range added {
@@ -83,8 +81,7 @@ func TestAddNeverBlocks(t *testing.T) {
 		}
 		l.Add(event.Event{Op: "small"}) // it would fit, but would hide the position of the gap
 		close(tree.block)
-		time.Sleep(batchDelay)
-		synctest.Wait()
+		synctest.Sleep(batchDelay)
 		l.Add(event.Event{Op: "after", Src: path("/")})
 		if err := l.Close(); err != nil {
 			t.Fatal(err)
@@ -112,8 +109,7 @@ func TestWrittenSoon(t *testing.T) {
 		synctest.Wait()
 		for i := range int64(3) {
 			l.Add(event.Event{Op: "stat"})
-			time.Sleep(batchDelay)
-			synctest.Wait()
+			synctest.Sleep(batchDelay)
 			if there, _ := count(t, name); there != i+1 {
 				t.Errorf("%d lines after %d events", there, i+1)
 			}
@@ -122,13 +118,11 @@ func TestWrittenSoon(t *testing.T) {
 			t.Fatal(err)
 		}
 		l.Add(event.Event{Op: "stat"})
-		time.Sleep(batchDelay)
-		synctest.Wait()
+		synctest.Sleep(batchDelay)
 		if err := os.Remove(name); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(retryEvery)
-		synctest.Wait()
+		synctest.Sleep(retryEvery)
 		if there, missing := count(t, name); there != 0 || missing != 1 {
 			t.Errorf("%d lines and %d missing once the file can be written again", there, missing)
 		}

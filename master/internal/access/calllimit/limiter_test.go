@@ -52,8 +52,7 @@ func TestLimiter(t *testing.T) {
 		if len(begun) != slotsPerMember {
 			t.Errorf("%d calls are under way after 5 are over", len(begun))
 		}
-		time.Sleep(maxSlotTime)
-		synctest.Wait()
+		synctest.Sleep(maxSlotTime)
 		if len(begun) != 2*slotsPerMember {
 			t.Errorf("%d calls are under way, of which %d take long", len(begun), slotsPerMember)
 		}

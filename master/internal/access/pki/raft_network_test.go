@@ -59,8 +59,7 @@ func TestSilentPeersKeepNoMasterOut(t *testing.T) {
 			masters, served = append(masters, conn), append(served, other)
 		}
 
-		time.Sleep(rpc.HandshakeTime)
-		synctest.Wait()
+		synctest.Sleep(rpc.HandshakeTime)
 		if n := turnedAway.Load(); n != 2*maxHandshakes {
 			t.Errorf("%d of %d strangers are turned away when their time is over", n, 2*maxHandshakes)
 		}

@@ -1,6 +1,6 @@
-// Package chunkconfigs grants write leases and changes chunk configurations. It activates and fences
-// chunks, judges complaints about replicas, and pauses writers for snapshots. It does not know the
-// defects of replicas (Defects), and copies and deletes none (Repairs).
+// Package chunkconfigs grants write leases and changes chunk configurations. It activates and
+// fences chunks, judges complaints about replicas, and pauses writers for snapshots. It does not
+// know the defects of replicas (Defects), and copies and deletes none (Repairs).
 //
 // # Invariants
 //

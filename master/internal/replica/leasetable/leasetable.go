@@ -1,5 +1,5 @@
-// Package leasetable tracks write leases: which chunkserver is the primary of which chunk, and until
-// when. This is soft state of the leader, and starts empty after a failover. The package is
+// Package leasetable tracks write leases: which chunkserver is the primary of which chunk, and
+// until when. This is soft state of the leader, and starts empty after a failover. The package is
 // implementation.
 //
 // A lease lets a primary order writes, but versions do the fencing. The primary is the first
