@@ -16,7 +16,7 @@ import (
 
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/mount"
-	tree "dfs/internal/namespace"
+	"dfs/internal/permission"
 	"dfs/internal/suite"
 )
 
@@ -106,10 +106,10 @@ func TestMountMetricsAndFirstACL(t *testing.T) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	acl := must(tree.NewACL([]tree.ACLEntry{
-		{Tag: tree.ACLOwner, Perm: 7}, {Tag: tree.ACLUser, ID: 70001, Perm: 5}, {Tag: tree.ACLOwnerGroup}, {Tag: tree.ACLMask, Perm: 5}, {Tag: tree.ACLOther},
+	acl := must(permission.NewACL([]permission.ACLEntry{
+		{Tag: permission.ACLOwner, Perm: 7}, {Tag: permission.ACLUser, ID: 70001, Perm: 5}, {Tag: permission.ACLOwnerGroup}, {Tag: permission.ACLMask, Perm: 5}, {Tag: permission.ACLOther},
 	}))
-	if err := unix.Setxattr(dir, tree.AccessACLName, []byte(acl), 0); err != nil {
+	if err := unix.Setxattr(dir, permission.AccessACLName, []byte(acl), 0); err != nil {
 		t.Errorf("setting the cluster's first ACL: %v", err)
 	}
 	if got := w.ok("--masters", masters, "getfacl", "/d"); !strings.Contains(got, "user:70001:r-x") {
