@@ -18,7 +18,7 @@ func mayImport() map[string][]string {
 		"internal/dfserr":      {},
 		"internal/dfs":         {"internal/dfserr"}, // name validation returns sentinels
 		"internal/permission":  {"internal/dfserr"},
-		"internal/namespace":   {"internal/dfs", "internal/dfserr"},
+		"internal/namespace":   {"internal/dfs", "internal/dfserr", "internal/permission"},
 		"internal/vfs":         {"internal/kernel", "internal/dfs", "internal/dfserr"},
 		"internal/vfs/vfstest": {"internal/vfs"},
 		"internal/repocheck":   {},
