@@ -84,8 +84,8 @@ type ClusterReport struct {
 	FullestQuotas    []Quota
 
 	ClientVersions []ClientVersion // only for administrators and monitors
-	// RefusedClients names the clients from before release 0.8.0 that the leader has refused in the
-	// last ten minutes. Only administrators and monitors get it.
+	// RefusedClients names a client for each machine from which the leader has refused a release
+	// before 0.8.0 in the last ten minutes. Only administrators and monitors get the real names.
 	RefusedClients []string
 
 	Level int // the apply level

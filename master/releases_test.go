@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
@@ -41,11 +42,17 @@ func TestOldClientGetsNoSession(t *testing.T) {
 		for software, refused := range map[string]bool{
 			"": true, "0.5.0": true, "0.6.0+cc4ff24f": true, "0.7.0": true, "0.8.0": false, "0.8.0+9e4f47af": false, "0.10.0": false, "1.0.0": false,
 		} {
-			_, err := dfsv1.NewMasterClient(conn).OpenSession(w.ctx(), &dfsv1.OpenSessionRequest{Client: "job", Software: software})
+			_, err := dfsv1.NewMasterClient(conn).OpenSession(w.ctx(), &dfsv1.OpenSessionRequest{Client: "job " + software, Software: software})
 			wantRefusal(t, "version "+software, err, refused)
+			if status.Code(err) == codes.Unimplemented {
+				t.Errorf("version %s: a mount would hide the text of %v", software, err)
+			}
 		}
-		if got := w.report().GetRefusedClients(); len(got) != 1 || !strings.HasPrefix(got[0], `"job" at `) {
+		if got := w.report().GetRefusedClients(); len(got) != 1 || !strings.HasPrefix(got[0], `"job `) {
 			t.Errorf("the report names %q", got)
+		}
+		if f, err := w.m.Figures(); err != nil || len(f.Report.GetRefusedClients()) != 1 {
+			t.Errorf("the metrics count %q, %v", f.Report.GetRefusedClients(), err)
 		}
 		time.Sleep(11 * time.Minute)
 		if got := w.report().GetRefusedClients(); len(got) != 0 {

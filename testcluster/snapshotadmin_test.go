@@ -397,8 +397,8 @@ func TestFsckCountsAChunkOnce(t *testing.T) {
 		count := func(when string) {
 			for path, want := range map[string]int64{"/": 2, "/d/sub": 1} {
 				totals, err := c.Admin().Fsck(ctx, path, client.FsckOptions{IncludeSnapshots: true, PageSize: 1}, nil)
-				if err != nil || totals.Chunks != want {
-					t.Errorf("%s, fsck of %s: %+v, %v, want %d chunks", when, path, totals, err, want)
+				if err != nil || totals.Chunks != want || totals.Bytes != want*int64(len(before)) {
+					t.Errorf("%s, fsck of %s: %+v, %v, want %d chunks with their bytes", when, path, totals, err, want)
 				}
 			}
 		}

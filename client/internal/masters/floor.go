@@ -15,7 +15,8 @@ import (
 
 // ErrBelowFloor is the error of a call to such a cluster. It wraps ErrUnsupported.
 var ErrBelowFloor = dfserr.Errorf(dfserr.ErrUnsupported,
-	"this version of dfs needs apply level %d: upgrade every master to release 0.8.0 or later, and then run 'dfs admin masters lead'", dfs.LevelFloor)
+	"this version of dfs needs apply level %d. If all masters run release 0.8.0, run 'dfs admin masters lead'. "+
+		"If any is older, unmount the older mounts, stop all servers, and start them with this release", dfs.LevelFloor)
 
 // worksBelowFloor reports whether a call is needed to connect, or to finish an upgrade. req is nil
 // for a stream.

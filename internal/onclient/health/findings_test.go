@@ -23,12 +23,12 @@ type staged struct {
 // healthy returns a cluster of three masters and four chunkservers in which all is well.
 func healthy() *staged {
 	c := &staged{now: time.Date(2027, 3, 1, 12, 0, 0, 0, time.UTC)}
-	c.RepairsCounted, c.MinReplicas, c.Level, c.Backup = true, 2, 16, &client.BackupReport{Dir: "/b", Made: c.now}
+	c.RepairsCounted, c.MinReplicas, c.Level, c.Backup = true, 2, 30, &client.BackupReport{Dir: "/b", Made: c.now}
 	for i := range 4 {
 		c.Servers = append(c.Servers, client.ServerReport{Server: client.ServerID(i + 1), Addr: fmt.Sprint("s", i+1), State: "live", Software: "new"})
 	}
 	for i := range 3 {
-		c.masters = append(c.masters, client.MasterInfo{Name: fmt.Sprint("m", i+1), Leads: i == 0, Votes: true, Software: "new", Level: 16})
+		c.masters = append(c.masters, client.MasterInfo{Name: fmt.Sprint("m", i+1), Addr: fmt.Sprint("m", i+1, ":1"), Leads: i == 0, Votes: true, Software: "new", Level: 30})
 	}
 	return c
 }
@@ -154,13 +154,14 @@ func TestAlerts(t *testing.T) {
 // TestUnfinishedUpgrade goes through the steps of docs/admin/upgrading.md.
 func TestUnfinishedUpgrade(t *testing.T) {
 	c := healthy()
-	c.Level, c.masters[2].Software, c.masters[2].Level, c.Servers[1].Software = 14, "old", 14, "old"
+	c.Level, c.masters[2].Software, c.masters[2].Level, c.Servers[1].Software = 25, "old", 25, "old"
 	for _, step := range []struct {
 		note string
 		then func()
 	}{
-		{"different releases (m1 new, m2 new, m3 old), so restart those with the old one", func() { c.masters[2].Software, c.masters[2].Level = "new", 16 }},
-		{"run 'dfs admin masters lead' to raise the apply level from 14 to 16", func() { c.Level = 16 }},
+		{"from before release 0.8.0, so a rolling upgrade would stop the cluster", func() { c.Level, c.masters[2].Level = 29, 29 }},
+		{"different releases (m1:1 new, m2:1 new, m3:1 old), so restart those with the old one", func() { c.masters[2].Software, c.masters[2].Level = "new", 30 }},
+		{"run 'dfs admin masters lead' to raise the apply level from 29 to 30", func() { c.Level = 30 }},
 		{"restart 1 chunkserver with the masters' release, one at a time (s2)", func() { c.Servers[1].Software = "new" }},
 	} {
 		if v := c.judge(); v.Status != OK || !strings.Contains(v.String(), step.note) {

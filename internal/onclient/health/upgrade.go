@@ -36,16 +36,20 @@ func (v *Verdict) upgrade(r *client.ClusterReport, masters []client.MasterInfo) 
 	var releases, others []string
 	for _, m := range masters {
 		supported = min(supported, m.Level)
-		releases = append(releases, m.Name+" "+m.Software)
+		releases = append(releases, m.Addr+" "+m.Software)
 	}
 	for _, s := range r.Servers {
 		if s.State == "live" && s.Software != release {
 			others = append(others, s.Addr)
 		}
 	}
-	withoutTLS := !slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return !s.CertificateEnds.IsZero() })
+	// Only a chunkserver that has registered can show that.
+	withoutTLS := slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return s.State == "live" }) &&
+		!slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return !s.CertificateEnds.IsZero() })
 	var step string
 	switch {
+	case r.Level < dfs.LevelFloor && supported < dfs.LevelFloor:
+		step = "a master is from before release 0.8.0, so a rolling upgrade would stop the cluster. Unmount the mounts from before 0.8.0, stop all servers, and start them with this release"
 	case slices.ContainsFunc(masters, func(m client.MasterInfo) bool { return m.Software != release }):
 		step = "the masters run different releases (" + abbreviate(releases) + "), so restart those with the old one, one at a time"
 	case r.Level < supported:

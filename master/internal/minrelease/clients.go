@@ -21,7 +21,7 @@ import (
 const (
 	// refusalMemory is how long a client is reported after its last refusal.
 	refusalMemory = 10 * time.Minute
-	// maxRefused bounds the reported clients.
+	// maxRefused bounds the reported hosts.
 	maxRefused = 100
 )
 
@@ -32,8 +32,14 @@ type Clients struct {
 	// does not change, so the calls of other sessions take no lock.
 	suspects map[dfs.SessionID]*suspect
 
-	mu        sync.Mutex
-	refusedAt map[string]time.Time // guarded by mu: by the client's description
+	mu      sync.Mutex
+	refused map[string]attempt // guarded by mu: by host, so that a script cannot hide other machines
+}
+
+// An attempt is the latest refused call from a host.
+type attempt struct {
+	client string
+	at     time.Time
 }
 
 // A suspect is a session that may belong to an old client. Below apply level 21 the masters
@@ -53,7 +59,7 @@ const (
 
 // NewClients returns the Clients of a term that begins at the state v.
 func NewClients(v *fsm.View, log hclog.Logger) (*Clients, error) {
-	c := &Clients{log: log, suspects: map[dfs.SessionID]*suspect{}, refusedAt: map[string]time.Time{}}
+	c := &Clients{log: log, suspects: map[dfs.SessionID]*suspect{}, refused: map[string]attempt{}}
 	return c, v.Sessions(func(id dfs.SessionID, r *dfsv1.SessionRecord) bool {
 		if r.GetSoftware() == "" {
 			c.suspects[id] = &suspect{client: r.GetClient()}
@@ -64,7 +70,7 @@ func NewClients(v *fsm.View, log hclog.Logger) (*Clients, error) {
 	})
 }
 
-// CheckOpen returns ErrUnsupported if an old client asks for a session.
+// CheckOpen returns ErrInvalid if an old client asks for a session.
 func (c *Clients) CheckOpen(ctx context.Context, r *dfsv1.OpenSessionRequest) error {
 	if isSupported(r.GetSoftware()) || hasProtocol(ctx) {
 		return nil
@@ -72,7 +78,7 @@ func (c *Clients) CheckOpen(ctx context.Context, r *dfsv1.OpenSessionRequest) er
 	return c.refuse(ctx, r.GetClient())
 }
 
-// CheckKeepAlive returns ErrUnsupported if the first message of a stream is from an old client,
+// CheckKeepAlive returns ErrInvalid if the first message of a stream is from an old client,
 // whose session then expires. Clients send their status from release 0.8.0.
 func (c *Clients) CheckKeepAlive(ctx context.Context, first *dfsv1.KeepAliveRequest) error {
 	id := dfs.SessionID(first.GetSession())
@@ -90,7 +96,7 @@ func (c *Clients) CheckKeepAlive(ctx context.Context, first *dfsv1.KeepAliveRequ
 	return c.CheckCall(ctx, id)
 }
 
-// CheckCall returns ErrUnsupported if an old client makes a call in a session. While its release is
+// CheckCall returns ErrInvalid if an old client makes a call in a session. While its release is
 // unknown, the error is ErrUnavailable, after which clients try again.
 func (c *Clients) CheckCall(ctx context.Context, id dfs.SessionID) error {
 	s := c.suspects[id]
@@ -109,29 +115,33 @@ func (c *Clients) CheckCall(ctx context.Context, id dfs.SessionID) error {
 	return c.refuse(ctx, s.client)
 }
 
-// refuse remembers a client for the report, and returns its error.
+// refuse remembers a client for the report, and returns its error. That is not ErrUnsupported,
+// whose text an old mount replaces by "not a master".
 func (c *Clients) refuse(ctx context.Context, name string) error {
-	who := fmt.Sprintf("%.100q at %s", name, cmp.Or(rpc.CallerHost(ctx), "the leader's machine"))
+	host := cmp.Or(rpc.CallerHost(ctx), "the leader's machine")
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.forgetLocked()
-	if _, known := c.refusedAt[who]; known {
-		c.refusedAt[who] = time.Now()
-	} else if len(c.refusedAt) < maxRefused {
-		c.refusedAt[who] = time.Now()
-		c.log.Warn("client refused, because its release is older than 0.8.0", "client", who)
+	if _, known := c.refused[host]; known {
+		c.refused[host] = attempt{name, time.Now()}
+	} else if len(c.refused) < maxRefused {
+		c.refused[host] = attempt{name, time.Now()}
+		c.log.Warn("client refused, because its release is older than 0.8.0", "client", name, "host", host)
 	}
-	return refusal("client")
+	return dfserr.Errorf(dfserr.ErrInvalid, "the masters refuse this client, %s; for a mount, run 'dfs umount -f' and mount again", reason)
 }
 
-// Refused returns the names and machines of the clients that were refused recently, in order.
-func (c *Clients) Refused() []string {
+// Refused describes the latest refused client of each machine that has had one recently.
+func (c *Clients) Refused() (clients []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.forgetLocked()
-	return slices.Sorted(maps.Keys(c.refusedAt))
+	for _, host := range slices.Sorted(maps.Keys(c.refused)) {
+		clients = append(clients, fmt.Sprintf("%.100q at %s", c.refused[host].client, host))
+	}
+	return clients
 }
 
 func (c *Clients) forgetLocked() {
-	maps.DeleteFunc(c.refusedAt, func(_ string, at time.Time) bool { return time.Since(at) > refusalMemory })
+	maps.DeleteFunc(c.refused, func(_ string, a attempt) bool { return time.Since(a.at) > refusalMemory })
 }

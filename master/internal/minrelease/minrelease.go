@@ -22,6 +22,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
+const reason = "because its release is older than 0.8.0: upgrade dfs on its machine, and restart it"
+
 // CheckChunkserver returns ErrUnsupported if a heartbeat is from before release 0.8.0. A server
 // reports no disks until it has joined the cluster, so its later heartbeats need the check too.
 func CheckChunkserver(ctx context.Context, beat *dfsv1.HeartbeatRequest) error {
@@ -29,7 +31,7 @@ func CheckChunkserver(ctx context.Context, beat *dfsv1.HeartbeatRequest) error {
 	if len(disks) == 0 || disks[0].GetVolume() != nil || hasProtocol(ctx) {
 		return nil
 	}
-	return refusal("chunkserver")
+	return dfserr.Errorf(dfserr.ErrUnsupported, "the masters refuse this chunkserver, %s", reason)
 }
 
 // hasProtocol reports whether the caller is of release 0.9.0 or later.
@@ -37,8 +39,3 @@ func hasProtocol(ctx context.Context) bool { return rpc.CallerProtocol(ctx) > 0 
 
 // isSupported reports whether a client's version is 0.8.0 or later. An empty one is not.
 func isSupported(software string) bool { return !dfs.IsBefore(software, 0, 8) }
-
-func refusal(program string) error {
-	return dfserr.Errorf(dfserr.ErrUnsupported,
-		"the masters refuse this %s, because its release is older than 0.8.0: upgrade dfs on its machine, and restart it; for a mount, run 'dfs umount -f' and mount again", program)
-}

@@ -203,6 +203,9 @@ func (p *Publisher) round(ctx context.Context) (o outcome, sent bool) {
 			cause = fmt.Sprintf(" (%s: %s)", s.Addr, dfserr.Words(err))
 		}
 	}
+	if cause == "" && len(e.unable) > 0 {
+		cause = " (those of release 0.8.0 cannot, so upgrade them)"
+	}
 	o = outcome{index: e.record.GetIndex(), leftOut: e.leftOut}
 	if needed := copiesNeeded(slices.DeleteFunc(servers, e.excludes)); len(e.stored) < needed {
 		o.lack = fmt.Errorf("%d of the %d chunkservers that are needed have stored the access record%s", len(e.stored), needed, cause)

@@ -135,11 +135,23 @@ func (p *snapshotPage) checkKept(ctx context.Context, kept []retained.KeptChunk,
 		if err := p.judge(c, p.replicas.Settings().MinReplicas); err != nil {
 			return err
 		}
+		p.countKeptBytes(c)
 		if c.file.missing {
 			p.missing = k.Inode
 		}
 	}
 	return nil
+}
+
+// countKeptBytes adds the size of a chunk that no file of the walk has counted.
+func (p *fsckPage) countKeptBytes(c *checkedChunk) {
+	if c.givenUp {
+		return
+	}
+	p.totals.Bytes += c.length()
+	if c.isCoded() {
+		p.totals.CodedBytes += c.length()
+	}
 }
 
 // recordsOf returns the records of kept chunks, with nil for those that were given up. It adds the

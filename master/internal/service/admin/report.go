@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -33,8 +34,8 @@ func (a *Service) ClusterReport(ctx context.Context, _ *dfsv1.ClusterReportReque
 		if reply.Snapshots != nil {
 			reply.Snapshots.Failing = nil
 		}
+		reply.RefusedClients = slices.Repeat([]string{"a client"}, len(reply.RefusedClients)) // their names can have other users' commands
 	} else if err == nil {
-		reply.RefusedClients = a.cfg.RefusedClients()
 		reply.ClientVersions, err = clientVersions(v)
 	}
 	return reply, err
@@ -60,6 +61,7 @@ func (a *Service) Report(v *fsm.View) (*dfsv1.ClusterReportReply, error) {
 		MinReplicas: uint32(a.cfg.Replicas.Settings().MinReplicas), MetadataBytes: a.DB.Bytes(), MetadataFreeBytes: a.Space.Free(),
 		ManualSafeMode: a.cfg.Replicas.Settings().ManualSafeMode(),
 		Margin:         a.cfg.Replicas.Fleet.MarginProto(st.Margin), SharedMachine: st.SharedMachine,
+		RefusedClients: a.cfg.RefusedClients(),
 	}
 	if full := a.CheckSpace(); full != nil {
 		reply.Refuses = full.Error()
