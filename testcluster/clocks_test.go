@@ -141,6 +141,18 @@ func TestChunkserversOutvoteAWrongClock(t *testing.T) {
 	})
 }
 
+func TestUnconfirmedTimeDeletesNothing(t *testing.T) {
+	withAging(t, Config{Chunkservers: 2}, func(a *aging) {
+		paths := a.place()
+		a.cl.kills(a.ctx, a.t, 0)
+		a.cl.kills(a.ctx, a.t, 1)
+		a.wantAfter(2*agingLimit, paths, nil)
+		a.cl.starts(a.ctx, a.t, 0)
+		a.cl.starts(a.ctx, a.t, 1)
+		a.wantAfter(agingLimit, paths, client.ErrNotExist)
+	})
+}
+
 func TestTwoClocksThatDisagreeDeleteNothing(t *testing.T) {
 	for _, by := range []time.Duration{clockYear, -clockYear} {
 		withAging(t, Config{Chunkservers: 1}, func(a *aging) {
