@@ -190,6 +190,39 @@ func TestReadAfterFooterReturns(t *testing.T) {
 	}
 }
 
+// tearTail kills a node, and appends a part of a record to its log.
+func (p powered) tearTail(w *world, nd *node) {
+	time.Sleep(8 * idleInterval) // the logs get their footers
+	w.kill(nd)
+	f, err := p[nd.host].OpenFile(fmt.Sprintf("chunks/%02x/%016x", testChunk&0xff, testChunk), os.O_RDWR, 0)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	_, err = f.WriteAt([]byte("torn"), 10_000)
+	if err := errors.Join(err, f.Close()); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// The first start cuts the tail off, so only the mark tells the second one.
+func TestTornMarkOutlastsARestart(t *testing.T) {
+	p := powered{}
+	inBubble(t, 3, p.tune, func(w *world) {
+		w.master.configure(testChunk, nil, w.nodes...)
+		nd := w.nodes[2]
+		w.retry(0, text(1, 5000), 1, 1)
+		p.tearTail(w, nd)
+		for start := range 2 {
+			w.boot(nd)
+			state, err := w.client(nd).Stat(w.ctx, &dfsv1.ChunkStatRequest{Chunk: testChunk})
+			if err != nil || !state.GetReplica().GetTorn() {
+				t.Errorf("after start %d the replica is %v, %v", start, state, err)
+			}
+			w.kill(nd)
+		}
+	})
+}
+
 // A torn tail need not have had a mutation. An activation must clear the mark all the same, or the
 // leader would never accept that replica as the last one.
 func TestActivationClearsTornMark(t *testing.T) {
@@ -198,16 +231,7 @@ func TestActivationClearsTornMark(t *testing.T) {
 		w.master.configure(testChunk, nil, w.nodes...)
 		nd, want := w.nodes[2], text(1, 5000)
 		w.retry(0, want, 1, 1)
-		time.Sleep(8 * idleInterval) // the logs get their footers
-		w.kill(nd)
-		f, err := p[nd.host].OpenFile(fmt.Sprintf("chunks/%02x/%016x", testChunk&0xff, testChunk), os.O_RDWR, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, err = f.WriteAt([]byte("torn"), 10_000)
-		if err := errors.Join(err, f.Close()); err != nil {
-			t.Fatal(err)
-		}
+		p.tearTail(w, nd)
 		w.boot(nd)
 		time.Sleep(testInterval + time.Second)
 		w.mustRead(w.nodes[0], w.master.configure(testChunk, nil, w.nodes...).GetVersion(), 0, want)

@@ -338,6 +338,19 @@ func TestTruncationUnderASnapshot(t *testing.T) {
 	})
 }
 
+// A revert changes bytes, which diffs must show. In older logs it names no surviving log.
+func TestRevertPinsTheChunk(t *testing.T) {
+	m := newMachine(t)
+	_, ids := m.chunkedFile("/", "f", 1)
+	s := m.take(1)
+	m.must(&dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: &dfsv1.ReconfigureCommand{
+		Chunk: uint64(ids[0]), ExpectVersion: uint64(m.records()[ids[0]].Version), Replicas: []uint64{11}, RevertedTo: new(uint64(s - 1)),
+	}}})
+	if pins := m.records()[ids[0]].Pins; !slices.Equal(pins, []dfs.Index{s}) {
+		t.Errorf("the pins are %d, want %d", pins, s)
+	}
+}
+
 func TestAdoption(t *testing.T) {
 	m := newMachine(t)
 	source, ids := m.chunkedFile("/", "f", 4)

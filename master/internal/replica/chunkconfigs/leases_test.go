@@ -167,6 +167,24 @@ func TestUnsyncedChunksOfAFile(t *testing.T) {
 	})
 }
 
+// Unless a writer has opened its tail, the Raft log has all bytes of a file with a seed. A sync then
+// need not wait for chunkservers, even if a new leader knows nothing of them.
+func TestOnlySeedIsNotUnsynced(t *testing.T) {
+	run(t, func(r *rig) {
+		r.do(seeded, newTerm(2, 3, 4))
+		v, err := r.Meta.View()
+		r.Must(err)
+		defer v.Close()
+		n, err := v.GetInode(r.record().Inode)
+		r.Must(err)
+		for _, n.TailOpen = range []bool{true, false} {
+			configs, err := r.co.UnsyncedConfigs(v, r.record().Inode, &n, 0, 9)
+			r.Must(err)
+			r.want("unsynced", len(configs) > 0, n.TailOpen)
+		}
+	})
+}
+
 func TestUnsyncedChunkLeavesItsFile(t *testing.T) {
 	each(t, map[string]step{"deleted": deleted, "ownerless": ownerless}, func(r *rig, remove step) {
 		inode := r.record().Inode

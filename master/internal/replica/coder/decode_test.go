@@ -59,6 +59,29 @@ func TestDecode(t *testing.T) {
 	})
 }
 
+// A restore would take a stripe for the last state of its chunk, so none may outlast a write.
+func TestDecodeDeletesTheStripeAtOnce(t *testing.T) {
+	runCoded(t, "before it returns", func(w *world) {
+		w.Must(w.decode())
+		w.expectServers("the holders of fragments", w.Holders(w.stripe))
+	})
+}
+
+// If a restore has taken such a stripe anyway, the newer replicas are the only copies of the write.
+func TestStrayThatIsNewerThanTheStripeStays(t *testing.T) {
+	for name, newer := range map[string]bool{"newer": true, "older": false} {
+		run(t, name, func(w *world) {
+			w.makeCodedWithStray()
+			if newer {
+				w.Server(1).Edit(w.id, func(r *dfsv1.ReplicaState) { r.LastVersion = uint64(w.Record(w.stripe).Birth) + 1 })
+			}
+			w.reportStray(w.id, 1)
+			stays := w.Server(1).Replica(w.id) != nil
+			w.check(stays == newer, "the stray stays: %v", stays)
+		})
+	}
+}
+
 func TestDecodeRefusals(t *testing.T) {
 	for name, c := range map[string]struct {
 		prepare func(w *world)

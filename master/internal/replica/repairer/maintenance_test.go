@@ -165,6 +165,15 @@ func TestReleaseReadsTheRecordAgain(t *testing.T) {
 	})
 }
 
+func TestReleaseOfAFormerMemberChangesNothing(t *testing.T) {
+	with(t, "other whole whole whole", func(f *fixture) {
+		before := f.record().Version
+		gone, err := f.r.releaseChunk(f.ctx, f.id, 1, Begin, "test")
+		expect(f, "it has succeeded", gone && err == nil, true)
+		expect(f, "the version", f.record().Version, before)
+	})
+}
+
 func TestReleaseFailsWithoutTheRecords(t *testing.T) {
 	with(t, "!View: dead", func(f *fixture) {
 		_, err := f.r.Release(f.ctx, 1, Plan)
