@@ -443,6 +443,9 @@ step_old_release() {
   ln -s usr/bin "$root/bin"
   { ldd "$old/dfs" | grep -o '/[^ ]*' || true; } | xargs -r cp -L --parents -t "$root"
   load_image localhost/dfs:old "$root" '"Entrypoint": ["/usr/bin/dfs"]'
+  for sidecar in provisioner resizer snapshotter; do # The old chart gets today's, under the names that it knows.
+    ctr images tag --force "$(sed -n "s/^  $sidecar: //p" "$chart/values.yaml")" "$(sed -n "s/^  $sidecar: //p" "$old/deploy/helm/dfs/values.yaml")"
+  done
   retry no_volumes
   retry mounts 1 # The kubelet unpublishes a volume some seconds after its pod was deleted.
   helm uninstall dfs -n dfs
