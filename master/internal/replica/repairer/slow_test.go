@@ -70,9 +70,13 @@ func TestLongCopyReplacesSlowMember(t *testing.T) {
 	})
 }
 
-func TestOnlySlowChunksSkipTheCopy(t *testing.T) {
-	with(t, "unborn: written gone gone", func(f *fixture) {
-		expect(f, "skips the copy", f.r.awaitsFirstWrite(f.ctx, repairplan.Command{Chunk: f.id, Source: 2}, f.record()), false)
+func TestOnlyNewSlowChunksSkipTheCopy(t *testing.T) {
+	table(t, map[string]bool{
+		"unborn: slow gone gone":    true,
+		"unborn: written gone gone": false,
+		"slow gone gone":            false,
+	}, func(f *fixture) bool {
+		return f.r.awaitsFirstWrite(f.ctx, repairplan.Command{Chunk: f.id, Source: 2}, f.record())
 	})
 }
 
