@@ -18,6 +18,7 @@ FILES = {
         "yarn.nodemanager.resource.memory-mb": 4096,
         "yarn.nodemanager.vmem-check-enabled": "false",
         "yarn.nodemanager.disk-health-checker.enable": "false",
+        "yarn.nodemanager.disk-health-checker.max-disk-utilization-per-disk-percentage": 100,  # checked at the start anyway
         "yarn.nodemanager.env-whitelist": "JAVA_HOME,JAVA_TOOL_OPTIONS,HADOOP_CONF_DIR,PATH",
     }),
     "yarn-log4j.properties": """
