@@ -167,8 +167,8 @@ func TestUnsyncedChunksOfAFile(t *testing.T) {
 	})
 }
 
-// Unless a writer has opened its tail, the Raft log has all bytes of a file with a seed. A sync then
-// need not wait for chunkservers, even if a new leader knows nothing of them.
+// Unless a writer has opened its tail, the Raft log has all bytes of a file with a seed. A sync
+// then need not wait for chunkservers, even if a new leader knows nothing of them.
 func TestOnlySeedIsNotUnsynced(t *testing.T) {
 	run(t, func(r *rig) {
 		r.do(seeded, newTerm(2, 3, 4))
