@@ -11,6 +11,7 @@ import (
 	"dfs/client"
 	"dfs/cmd/dfs/internal/cli"
 	"dfs/cmd/dfs/internal/shell"
+	"dfs/internal/dfs"
 	"dfs/internal/onclient/health"
 )
 
@@ -18,7 +19,7 @@ import (
 func healthy(now time.Time, servers int) client.ClusterReport {
 	r := client.ClusterReport{
 		RepairsScanned: true, RepairsCounted: true, MinReplicas: 2, Totals: client.FSStats{Capacity: 1000, Used: 410, Free: 590},
-		Backup: &client.BackupReport{Made: now.Add(-time.Hour), Dir: "/b"},
+		Backup: &client.BackupReport{Made: now.Add(-time.Hour), Dir: "/b"}, Level: dfs.LevelFloor,
 	}
 	for i := range servers {
 		r.Servers = append(r.Servers, client.ServerReport{Server: client.ServerID(i + 1), Addr: fmt.Sprintf("s%d", i+1), State: "live"})
