@@ -62,8 +62,7 @@ func (c *Clock) learn(answered time.Time, took time.Duration) {
 	defer c.mu.Unlock()
 	now, latest := c.host(), answered.Add(took)
 	if c.time.IsZero() {
-		c.time, c.at = answered.Add(took/2), now
-		return
+		c.time, c.at = now.Round(0), now
 	}
 	c.time, c.at = c.estimateLocked(now), now
 	if c.time.Before(answered) {

@@ -47,6 +47,16 @@ func TestClock(t *testing.T) {
 	}
 }
 
+// A slow first request put the times of new files into the future, although both clocks were right.
+func TestRightClockStaysRight(t *testing.T) {
+	truth := time.Unix(1e9, 0)
+	c := Clock{host: func() time.Time { return truth }}
+	c.learn(truth.Add(-time.Millisecond), time.Second)
+	if got := c.Now(); !got.Equal(truth) {
+		t.Errorf("the time is off by %v", got.Sub(truth))
+	}
+}
+
 func TestLater(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	for _, c := range []struct {
