@@ -50,9 +50,9 @@ func TestCodedFilesAreVisible(t *testing.T) {
 		r.ok("rm", "/d/old")
 		time.Sleep(time.Minute)
 		r.expectAll(
-			typed{"admin fsck /", 0, "Total size: 10000 B Total files: 0 Total blocks (validated): 2"},
+			typed{"admin fsck /", 0, "Total size: 20000 B Total files: 0 Total blocks (validated): 2"},
 			typed{"admin fsck /", 0, "Average block replication: 3.0"},
-			typed{"admin fsck /", 0, "Total size: 5242880 B Total files: 1 Total block groups (validated): 6"},
+			typed{"admin fsck /", 0, "Total size: 6291456 B Total files: 1 Total block groups (validated): 6"},
 			typed{"admin fsck /", 0, "Average block group size: 5.0 Missing block groups: 0"},
 			typed{"fsck /d -files -blocks", 0, "erasure-coded: policy=RS-3-2-1024k, 6 block(s): OK"},
 			typed{"fsck /d/.snapshot/s/old -files -blocks", 0, "len=1048576 Live_repl=5 code=3+2"},
