@@ -174,8 +174,8 @@ func TestAsyncCloseOnFullDisks(t *testing.T) {
 		if n := w.clientA.Inodes().Pending().LostFiles; n != 2 {
 			t.Errorf("the client reports %d lost files, want 2", n)
 		}
-		time.Sleep(100 * time.Millisecond) // The open would share the fate of an activation that is under way.
 		setFull(false)
+		time.Sleep(100 * time.Millisecond) // The open would share the fate of an activation that is under way.
 		if err := w.syncAgain(large); !errors.Is(err, dfserr.ErrNoSpace) {
 			t.Errorf("the fsync of a lost file returns %v", err)
 		}
