@@ -48,7 +48,7 @@ func TestOldClientGetsNoSession(t *testing.T) {
 				t.Errorf("version %s: a mount would hide the text of %v", software, err)
 			}
 		}
-		if got := w.report().GetRefusedClients(); len(got) != 1 || !strings.HasPrefix(got[0], `"job `) {
+		if got := w.report().GetRefusedClients(); len(got) != 1 || !strings.HasPrefix(got[0], `"job `) || !strings.Contains(got[0], `" at `) {
 			t.Errorf("the report names %q", got)
 		}
 		if f, err := w.m.Figures(); err != nil || len(f.Report.GetRefusedClients()) != 1 {

@@ -38,8 +38,8 @@ type Clients struct {
 
 // An attempt is the latest refused call from a host.
 type attempt struct {
-	client string
-	at     time.Time
+	who string // the client and its host, for the report
+	at  time.Time
 }
 
 // A suspect is a session that may belong to an old client. Below apply level 21 the masters
@@ -122,11 +122,13 @@ func (c *Clients) refuse(ctx context.Context, name string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.forgetLocked()
-	if _, known := c.refused[host]; known {
-		c.refused[host] = attempt{name, time.Now()}
-	} else if len(c.refused) < maxRefused {
-		c.refused[host] = attempt{name, time.Now()}
-		c.log.Warn("client refused, because its release is older than 0.8.0", "client", name, "host", host)
+	_, known := c.refused[host]
+	if known || len(c.refused) < maxRefused {
+		who := fmt.Sprintf("%.100q at %s", name, host)
+		c.refused[host] = attempt{who, time.Now()}
+		if !known {
+			c.log.Warn("client refused, because its release is older than 0.8.0", "client", who)
+		}
 	}
 	return dfserr.Errorf(dfserr.ErrInvalid, "the masters refuse this client, %s; for a mount, run 'dfs umount -f' and mount again", reason)
 }
@@ -137,7 +139,7 @@ func (c *Clients) Refused() (clients []string) {
 	defer c.mu.Unlock()
 	c.forgetLocked()
 	for _, host := range slices.Sorted(maps.Keys(c.refused)) {
-		clients = append(clients, fmt.Sprintf("%.100q at %s", c.refused[host].client, host))
+		clients = append(clients, c.refused[host].who)
 	}
 	return clients
 }
